@@ -207,8 +207,8 @@ impl ClusterState {
         let told = lock(&self.clocks.samples);
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
         let has_answered = |node| told.get(node).is_some_and(|told| told.fresh);
-        self.recovery.kept().has_waited(view, now)
-            || !self.recovery.kept().awaits_others(view, now)
+        self.recovery.warm_restart().has_waited(view, now)
+            || !self.recovery.warm_restart().awaits_others(view, now)
                 && awaited.all(|member| has_answered(&member.identity.node))
     }
 
@@ -223,9 +223,9 @@ impl ClusterState {
             .collect();
         let is_active = |node: NodeId| view.phase_of(node) == Some(Phase::Active);
         let serving =
-            |node: &&NodeId| is_active(**node) && self.ownership.reports().is_sure(**node);
+            |node: &&NodeId| is_active(**node) && self.ownership.reports().is_settled(**node);
         let serving: Vec<NodeId> = placed.iter().filter(serving).copied().collect();
-        let is_sure = self.fenced().is_none() && self.recovery.kept().until() == 0;
+        let is_sure = self.fenced().is_none() && self.recovery.warm_restart().until() == 0;
         let serves = is_active(view.me) && is_sure;
         let wanted = clocks.correction(serves, &placed, &serving);
         let is_step = wanted.unsigned_abs() >= STEP_MILLIS;
@@ -238,7 +238,7 @@ impl ClusterState {
             }
             if is_step && wanted < 0 {
                 // The clock was ahead, so entries were treated as expired too early.
-                self.recovery.kept().prove_again();
+                self.recovery.warm_restart().note_clock_was_ahead();
                 self.ownership.reports().changed();
             }
         }

@@ -8,7 +8,7 @@ use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term};
 
 use super::field_expiry::index::is_visible;
 use super::ownership::progress::Progress;
-use super::view::Standing;
+use super::view::Liveness;
 use super::{ClusterHandle, ClusterState};
 
 /// Counts of the entries that were removed without a client command.
@@ -180,7 +180,7 @@ impl ClusterState {
             view.replica_set(*slot).any(|placed| {
                 placed.node != view.me
                     && !is_declined(*slot, placed.node)
-                    && placed.standing != Standing::Gone
+                    && placed.standing != Liveness::Gone
                     && view.phase_of(placed.node) != Some(Phase::Paused)
             })
         };
@@ -224,7 +224,7 @@ impl ClusterState {
 
     /// Returns the number of slots in which a peer has missed writes that are not yet repaired.
     pub fn dirty_slots(&self, node: NodeId) -> usize {
-        self.replication.link(node).map_or(0, |link| link.missed().all().len())
+        self.replication.link(node).map_or(0, |link| link.dirty_slots().all().len())
     }
 
     /// Returns the state of those `slots` that this node holds or should hold.

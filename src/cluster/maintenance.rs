@@ -136,7 +136,7 @@ impl ClusterState {
     ///   deleted entry. That replica drops it, because this copy lacks it.
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
-        let unseen = !self.is_whole();
+        let unseen = !self.is_fully_replicated();
         self.replication.set_incomplete(unseen);
         let grace = if unseen {
             let grace = self.view.load().table.facts.tombstone_grace.as_millis();
@@ -165,7 +165,7 @@ impl ClusterState {
         {
             return;
         }
-        self.show_sync_progress(&view);
+        self.publish_sync_progress(&view);
         let counts = self.slot_counts();
         let gauges = &self.metrics.view;
         gauges.primary.set(level(counts.primary));
@@ -230,7 +230,7 @@ fn effective_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::cluster::replication::group::Group;
-    use crate::cluster::replication::link::{Link, Outgoing};
+    use crate::cluster::replication::link::{Link, OutgoingGroup};
     use crate::cluster::tests::{node, table};
     use crate::peer::wire::replication::{Item, ReplicationOp};
     use crate::store::SlotCopy;
@@ -253,7 +253,7 @@ mod tests {
         let item = Item { slot, term: Term::default(), op: ReplicationOp::Record(record) };
         let (link, queue) =
             (shared.replication.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
-        link.push(queue, Outgoing::untallied(slot, &Group::of(&item)));
+        link.push(queue, OutgoingGroup::unawaited(slot, &Group::of(&item)));
         fate(&link, queue);
         shared.sweep().await;
         let shard = shared.store.lock(slot);

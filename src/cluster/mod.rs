@@ -111,21 +111,24 @@ pub use coordinator::bundle::{BundlePosition, BundleReply, Bundles, SentBundle};
 pub use coordinator::call::{CommandCall, Port, StartResult};
 pub use coordinator::ordering::{CommandOrder, LockWait};
 pub use facts::{CopyFacts, GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
-pub use ownership::agreement::{Agreement, Lack};
+pub use ownership::agreement::{Agreement, MemberProblem};
 pub use ownership::fence::FenceReason;
 pub use ownership::progress::Progress;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 pub use recovery::warm_restart::Loaded;
 pub(crate) use recovery::warm_restart::UNKNOWN_CLOCK;
-pub use replication::quorum::Awaited;
+pub use replication::quorum::PendingWrite;
 pub(crate) use replication::quorum::acknowledgements;
 pub use serve::PeerService;
 pub use state::{ClusterHandle, ClusterOptions, ClusterState, MemberPort};
 pub use transaction::StalledIntent;
 pub use transaction::multi::{Queued, Transaction};
 pub use transaction::watch::WatchedKey;
-pub use view::{Placed, Standing, View};
+pub use view::{Liveness, Placed, View};
 
+/// The released name of [`Liveness`].
+#[doc(hidden)]
+pub use self::Liveness as Standing;
 /// The released name of [`ClusterState`].
 #[doc(hidden)]
 pub use state::ClusterState as Shared;

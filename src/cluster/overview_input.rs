@@ -11,7 +11,7 @@ use crate::runtime::tasks::lock;
 use crate::types::{Db, FigureId, Figures, NodeId, SLOTS, Slot, SlotSet};
 
 use super::ClusterState;
-use super::view::{Standing, View};
+use super::view::{Liveness, View};
 
 /// The latest figures of each member, including this node.
 #[derive(Debug, Default)]
@@ -128,7 +128,7 @@ impl ClusterState {
         let told = lock(&self.figures.0);
         let others = told
             .iter()
-            .filter(|(node, _)| **node != view.me && view.standing(**node) != Standing::Gone);
+            .filter(|(node, _)| **node != view.me && view.standing(**node) != Liveness::Gone);
         let mut all: BTreeMap<Db, (u64, u64)> = BTreeMap::new();
         let theirs = others.flat_map(|(_, figures)| &figures.databases);
         for (db, keys, expire) in theirs.chain(own) {
@@ -183,7 +183,7 @@ fn describe_member(
         is_placed: member.is_placed(),
         is_fenced: report.is_some_and(|report| report.fenced),
         answers: identity.node == view.me
-            || report.is_some() && view.standing(identity.node) == Standing::Alive,
+            || report.is_some() && view.standing(identity.node) == Liveness::Alive,
         placement: report.map(|report| report.placement).filter(|placement| *placement != 0),
         page: meta.and_then(|meta| meta.admin).map(|admin| admin.to_string()),
         is_self: identity.node == view.me,

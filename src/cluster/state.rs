@@ -35,7 +35,7 @@ use super::replication::link::ToDrive;
 use super::script::Scripts;
 use super::transaction::Transactions;
 use super::transient_memory::Workspace;
-use super::view::{Standing, View};
+use super::view::{Liveness, View};
 
 /// The settings of the cluster layer, fixed at startup.
 #[derive(Clone, Debug)]
@@ -209,7 +209,7 @@ pub(super) fn transfer_time(bytes: usize) -> Duration {
 impl Directory for ClusterState {
     fn locate(&self, node: NodeId) -> Option<SocketAddr> {
         let view = self.view.load();
-        if view.standing(node) == Standing::Gone {
+        if view.standing(node) == Liveness::Gone {
             return None;
         }
         view.peer_address(node)

@@ -173,9 +173,9 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     shared.publish(table(&[(0, Active), (1, Active), (2, Joining)]));
     shared.publish(grown);
     let link = shared.replication.link(joiner).expect("it is known now");
-    assert!(link.missed().all().contains(slot), "it is repaired");
+    assert!(link.dirty_slots().all().contains(slot), "it is repaired");
     let link = shared.replication.link(other).expect("it was known before");
-    assert!(!link.missed().all().contains(slot), "a node that was heard all the time is not");
+    assert!(!link.dirty_slots().all().contains(slot), "a node that was heard all the time is not");
 }
 
 /// Otherwise a former replica could drop its copy while the repair of the new one is still queued.
@@ -189,19 +189,19 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     assert_eq!(arrives(1), [false, true], "and back: what was between counts");
     link.set_dirty(slot);
     assert_eq!(arrives(1), [false, true], "something was missed");
-    let begun = link.missed().begin_repair(&[slot]);
-    link.missed().end_repair(&begun, &SlotSet::new());
+    let begun = link.dirty_slots().begin_repair(&[slot]);
+    link.dirty_slots().end_repair(&begun, &SlotSet::new());
     assert_eq!(arrives(1), [false, true], "and mended");
 
     let happened = crate::peer::wire::replication::ReplicationOp::Primary;
     let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op: happened };
     let group = group::Group::of(&item);
-    assert!(link.push(0, link::Outgoing::untallied(slot, &group)), "it is to be driven");
+    assert!(link.push(0, link::OutgoingGroup::unawaited(slot, &group)), "it is to be driven");
     assert!(link.has_arrived(0, 1), "it was queued after the question");
     assert_eq!(arrives(2), [false, false], "it has not arrived");
-    link.set_standing(Standing::Gone);
+    link.set_liveness(Liveness::Gone);
     assert!(!link.has_arrived(0, 2), "it was dropped");
-    assert!(link.missed().contains(slot));
+    assert!(link.dirty_slots().contains(slot));
 }
 
 /// Otherwise a deleted key could come back, because the next primary merges the former replica's
@@ -238,14 +238,14 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     let queued = shared.queued_bytes(former);
     assert_eq!(write()[0], queued, "it is not known to have a copy");
     let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };
-    shared.ownership.reports().heard(former, Some(report), false);
-    shared.mind_former_replicas(
+    shared.ownership.reports().record(former, Some(report), false);
+    shared.update_former_replicas(
         &shared.view(),
         &shared.ownership.reports().peers(),
         &mut ToDrive::new(),
     );
     assert!(
-        shared.replication.link(former).expect("it is known").missed().contains(slot),
+        shared.replication.link(former).expect("it is known").dirty_slots().contains(slot),
         "it is repaired"
     );
     let [to_former, to_newcomer] = write();
@@ -271,31 +271,34 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let placement = view.placement.id().get();
     let hear = |node, in_sync: &SlotSet, placement| {
         let report = SlotReport { in_sync: in_sync.clone(), placement, ..SlotReport::default() };
-        shared.ownership.reports().heard(node, Some(report), false);
+        shared.ownership.reports().record(node, Some(report), false);
     };
     let link = shared.replication.link(former).expect("it is known");
     // Whether the primary is waiting, and whether it dismisses the former replica.
     let round = || {
         let queued = link.queued_bytes();
         let peers = shared.ownership.reports().peers();
-        let waits = shared.mind_former_replicas(&view, &peers, &mut ToDrive::new());
+        let waits = shared.update_former_replicas(&view, &peers, &mut ToDrive::new());
         (waits, link.queued_bytes() > queued)
     };
     hear(former, &slots, placement);
     hear(member, &SlotSet::new(), placement);
     assert_eq!(round(), (false, false), "a member of the set is not in sync");
-    assert!(link.missed().contains(slot), "the former replica is repaired, and gets every write");
+    assert!(
+        link.dirty_slots().contains(slot),
+        "the former replica is repaired, and gets every write"
+    );
     hear(member, &slots, placement);
     assert_eq!(round(), (true, false));
-    let begun = link.missed().begin_repair(&[slot]);
-    link.missed().end_repair(&begun, &SlotSet::new());
+    let begun = link.dirty_slots().begin_repair(&[slot]);
+    link.dirty_slots().end_repair(&begun, &SlotSet::new());
     assert_eq!(round(), (true, false), "what mends it may be on its way");
     hear(former, &slots, placement + 1);
     assert_eq!(round(), (false, false), "it has another placement");
     hear(former, &slots, placement);
     shared.replication.link(member).expect("it is known").set_dirty(slot);
     assert_eq!(round(), (true, false), "the set misses something");
-    shared.replication.link(member).expect("it is known").missed().clear(slot);
+    shared.replication.link(member).expect("it is known").dirty_slots().clear(slot);
     assert_eq!([round(), round()][1], (false, true));
 
     let dismissed = node(table_of(former, &members).into());
@@ -322,9 +325,9 @@ fn a_replica_that_was_fenced_is_repaired() {
     let primary = slots.iter().next().expect("it has two");
     shared.store.lock(primary).header_mut(primary).copy = SlotCopy::PRIMARY;
     let report = SlotReport { in_sync: slots.clone(), doubtful: slots, ..SlotReport::default() };
-    shared.ownership.reports().heard(NodeId(1), Some(report), false);
-    shared.mind_doubts(&shared.ownership.reports().peers());
-    let missed = shared.replication.link(NodeId(1)).expect("it is known").missed().all();
+    shared.ownership.reports().record(NodeId(1), Some(report), false);
+    shared.mark_doubtful_dirty(&shared.ownership.reports().peers());
+    let missed = shared.replication.link(NodeId(1)).expect("it is known").dirty_slots().all();
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
 }
 
@@ -373,7 +376,7 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     let group =
         group::Group::of(&crate::peer::wire::replication::Item { slot, term, op: happened });
     let link = |node| shared.replication.link(node).expect("it is known");
-    assert!(link(late).push(queues[0], link::Outgoing::untallied(slot, &group)));
+    assert!(link(late).push(queues[0], link::OutgoingGroup::unawaited(slot, &group)));
 
     for is_mended in [false, true] {
         let followers = vec![(ME, false), (mended, false), (late, false)];
@@ -382,7 +385,7 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
         let drain = shared.drain_followers(&mut handed_over, &queues);
         let mend = async {
             if is_mended {
-                assert!(link(mended).missed().begin_mend(slot));
+                assert!(link(mended).dirty_slots().begin_slot_repair(slot));
             }
         };
         tokio::join!(drain, mend);
@@ -410,11 +413,11 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     let slots = [slot].into_iter().collect();
     let [first, second] = [0, 1].map(|_| shared.hand_over(&view, asker, &slots));
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
-    assert!(shared.is_given(&second[0], asker));
+    assert!(shared.is_handed_over(&second[0], asker));
     shared.take_back(&first, asker, &mut shared.ownership.attempt());
-    assert!(!shared.is_given(&second[0], asker), "this node is the primary again");
+    assert!(!shared.is_handed_over(&second[0], asker), "this node is the primary again");
     let link = shared.replication.link(asker).expect("it is known");
-    assert!(link.missed().contains(slot), "and the asker is repaired");
+    assert!(link.dirty_slots().contains(slot), "and the asker is repaired");
 }
 
 /// The old primary's placement does not have the new node in the replica set, so the node misses
@@ -444,7 +447,7 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
         let given = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
         assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
         let is_dirty =
-            |node| shared.replication.link(node).expect("it is known").missed().contains(slot);
+            |node| shared.replication.link(node).expect("it is known").dirty_slots().contains(slot);
         assert_eq!((is_dirty(newcomer), is_dirty(other)), (!follows, false));
     }
 }
@@ -506,16 +509,16 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     let happened = crate::peer::wire::replication::ReplicationOp::Primary;
     let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op: happened };
     let group = group::Group::of(&item);
-    let tally = quorum::Tally::new(1, 1);
-    let awaited = Awaited::new(Arc::clone(&tally), Duration::ZERO);
-    let outgoing = link::Outgoing { slot, group: &group, tally: Some(&tally) };
+    let tally = quorum::AckCounter::new(1, 1);
+    let awaited = PendingWrite::new(Arc::clone(&tally), Duration::ZERO);
+    let outgoing = link::OutgoingGroup { slot, group: &group, acks: Some(&tally) };
     let link = shared.replication.link(NodeId(1)).expect("it is known");
     assert!(link.push(shared.store.shard_index(slot), outgoing));
     assert_eq!(awaited.verdict(), None, "it is waited for");
     shared.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(shared.store.lock(slot).header(slot).copy.is_doubtful());
-    tally.answered(crate::peer::wire::message::ApplyOutcome::InSync);
+    tally.record_answer(crate::peer::wire::message::ApplyOutcome::InSync);
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 
@@ -610,7 +613,7 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     );
     drop(shard);
     for node in [other, joiner] {
-        assert!(shared.replication.link(node).expect("it is known").missed().contains(slot));
+        assert!(shared.replication.link(node).expect("it is known").dirty_slots().contains(slot));
     }
 }
 
@@ -678,7 +681,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
     shared.ownership.hints().set(slot, ME, 1);
     let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-    shared.ownership.reports().heard(other, Some(report), false);
+    shared.ownership.reports().record(other, Some(report), false);
     let mut list = OwnBlocks::default();
     (0..300).for_each(|_| ListMut::new(&mut list).push_back(&[7; 1_000]));
     let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));
@@ -701,9 +704,9 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
 #[test]
 fn any_answer_makes_a_peer_reachable_again() {
     let link = Link::new(NodeId(1), 1);
-    link.regard.set_unresponsive();
-    link.regard.answered();
+    link.health.set_unresponsive();
+    link.health.record_answer();
     link.set_unreachable();
-    link.regard.answered();
-    assert!(link.regard.is_waited_for());
+    link.health.record_answer();
+    assert!(link.health.is_waited_for());
 }

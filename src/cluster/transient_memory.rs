@@ -200,7 +200,7 @@ mod tests {
     use crate::cluster::primary::execute::{ExecutionResult, Operation};
     use crate::cluster::replication::link::ToDrive;
     use crate::cluster::tests::{cache_beside, node, table};
-    use crate::cluster::view::Standing;
+    use crate::cluster::view::Liveness;
     use crate::command::CommandSpec;
     use crate::command::table::parse;
     use crate::peer::memory::MemoryNetwork;
@@ -269,7 +269,7 @@ mod tests {
             (100_000..101_000).contains(&taken),
             "one record for all, the value is gone: {taken}"
         );
-        shared.replication.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
+        shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
         assert!(shared.workspace.is_empty());
     }
 
@@ -279,7 +279,7 @@ mod tests {
     fn replies_to_a_peer_hold_memory_until_they_are_sent() {
         let shared = primary();
         let cache = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
-        shared.replication.link(NodeId(1)).expect("it is known").set_standing(Standing::Gone);
+        shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
         let value = vec![b'v'; 200_000];
         let (row, set) = run(&[b"SET", b"k", &value]);
         assert!(matches!(cache.execute_for_peer(row, &set).0, ExecutionResult::Waiting(_)));

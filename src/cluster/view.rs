@@ -16,7 +16,7 @@ use crate::types::{MemberState, NodeId, Phase, Slot};
 
 use super::fault_injection::Rule;
 use super::replication::link::Link;
-pub use super::replication::peer_health::Standing;
+pub use super::replication::peer_health::Liveness;
 
 /// A ring member with its liveness and its replication link.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct Placed {
     /// The member's id.
     pub node: NodeId,
     /// The member's liveness.
-    pub standing: Standing,
+    pub standing: Liveness,
     /// The replication link to the member; `None` for this node itself.
     pub(super) link: Option<Arc<Link>>,
 }
@@ -51,16 +51,16 @@ pub struct View {
 }
 
 fn live_members_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
-    let heard = |member: &&MemberInfo| liveness_of(member) != Standing::Gone;
+    let heard = |member: &&MemberInfo| liveness_of(member) != Liveness::Gone;
     table.members.iter().filter(heard).map(|member| member.identity.node)
 }
 
 /// Returns the liveness of a member.
-pub(super) fn liveness_of(member: &MemberInfo) -> Standing {
+pub(super) fn liveness_of(member: &MemberInfo) -> Liveness {
     match member.state {
-        MemberState::Alive => Standing::Alive,
-        MemberState::Suspect => Standing::Suspect,
-        MemberState::Dead | MemberState::Left => Standing::Gone,
+        MemberState::Alive => Liveness::Alive,
+        MemberState::Suspect => Liveness::Suspect,
+        MemberState::Dead | MemberState::Left => Liveness::Gone,
     }
 }
 
@@ -140,7 +140,7 @@ impl View {
             .iter()
             .map(|member| Placed {
                 node: member.node,
-                standing: table.get(member.node).map_or(Standing::Gone, liveness_of),
+                standing: table.get(member.node).map_or(Liveness::Gone, liveness_of),
                 link: links.get(&member.node).cloned(),
             })
             .collect();
@@ -182,8 +182,8 @@ impl View {
     }
 
     /// Returns the liveness of a node. A node that is not a member counts as gone.
-    pub fn standing(&self, node: NodeId) -> Standing {
-        self.table.get(node).map_or(Standing::Gone, liveness_of)
+    pub fn standing(&self, node: NodeId) -> Liveness {
+        self.table.get(node).map_or(Liveness::Gone, liveness_of)
     }
 
     /// Returns the members that are alive or suspect in this view, including this node.
@@ -215,7 +215,7 @@ impl View {
             .members
             .iter()
             .filter(|member| member.identity.node != self.me)
-            .filter(|member| liveness_of(member) != Standing::Gone)
+            .filter(|member| liveness_of(member) != Liveness::Gone)
     }
 
     /// Returns the ids of [`Self::others`].
@@ -232,7 +232,7 @@ impl View {
     pub(super) fn is_alone(&self) -> bool {
         let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
         let lost = others.clone().any(|it| it.state != MemberState::Left);
-        lost && others.all(|it| liveness_of(it) != Standing::Alive)
+        lost && others.all(|it| liveness_of(it) != Liveness::Alive)
     }
 
     /// Returns whether any other member is neither gone nor paused.

@@ -13,7 +13,7 @@ use crate::admin::status::{
     StoreStatus,
 };
 use crate::admin::{AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions};
-use crate::cluster::{Agreement, Lack};
+use crate::cluster::{Agreement, MemberProblem};
 use crate::config::seed_address;
 use crate::hlc;
 use crate::membership::service::MemberInfo;
@@ -70,14 +70,14 @@ impl NodeSource {
         view.table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
     }
 
-    fn describe_lack(&self, node: NodeId, lack: Lack) -> String {
+    fn describe_lack(&self, node: NodeId, lack: MemberProblem) -> String {
         let name = self.name(node);
         match lack {
-            Lack::Unreachable => format!("{name} does not answer"),
-            Lack::Phase(phase) => format!("{name} is {phase}"),
-            Lack::Fenced => format!("{name} is fenced"),
-            Lack::OtherPlacement => format!("{name} has another placement"),
-            Lack::OutOfSync(slots) => format!("{slots} slots of {name} are not in sync"),
+            MemberProblem::Unreachable => format!("{name} does not answer"),
+            MemberProblem::Phase(phase) => format!("{name} is {phase}"),
+            MemberProblem::Fenced => format!("{name} is fenced"),
+            MemberProblem::OtherPlacement => format!("{name} has another placement"),
+            MemberProblem::OutOfSync(slots) => format!("{slots} slots of {name} are not in sync"),
         }
     }
 
@@ -342,7 +342,7 @@ impl AdminSource for NodeSource {
                 let missing = vec!["this node is stopping".to_owned()];
                 return Convergence { converged: false, replicated: false, missing };
             };
-            let Agreement { lacks, under_replicated } = agreement;
+            let Agreement { problems: lacks, under_replicated } = agreement;
             let own = self.0.reasons().into_iter().map(|why| format!("this node: {why}"));
             let others = lacks.into_iter().filter(|(node, _)| *node != self.0.me);
             let mut missing: Vec<String> =

@@ -15,7 +15,7 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::{
-    Awaited, Backend, DatabaseFacts, ServerFacts, SlotRange, Topology, TopologyNode,
+    Backend, DatabaseFacts, PendingWrite, ServerFacts, SlotRange, Topology, TopologyNode,
 };
 use crate::store::{Access, KeyPlace, Store, Totals};
 use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
@@ -77,7 +77,7 @@ impl Backend for FrontEnd {
         self.cache.send_bundles(bundles)
     }
 
-    fn unknown_outcome(&self, awaited: &Awaited, proto: Proto) -> Option<Bytes> {
+    fn unknown_outcome(&self, awaited: &PendingWrite, proto: Proto) -> Option<Bytes> {
         self.cache.unknown_outcome(awaited, proto)
     }
 

@@ -230,7 +230,7 @@ impl TrackingClient {
         let speaks_resp3 = |mailbox: &Mailbox| mailbox.proto() == Proto::Resp3;
         match &self.to {
             InvalidationTarget::Itself(mailbox) if speaks_resp3(mailbox) => {
-                send_invalidation(mailbox, name)
+                send_invalidation(mailbox, name);
             }
             // RESP2 has no push messages.
             InvalidationTarget::Itself(_) => {}

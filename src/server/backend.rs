@@ -14,7 +14,7 @@ use crate::runtime::tasks::BoxFuture;
 use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
 
 pub(crate) use crate::cluster::{
-    Access, Awaited, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, SentBundle,
+    Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, SentBundle,
     acknowledgements,
 };
 pub use crate::cluster::{CommandCall, Port, Queued, StartResult, Transaction, WatchedKey};
@@ -32,7 +32,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the error that replaces a write's reply if its outcome is unknown. Call it after the
     /// write's [`acknowledgements`] have been awaited.
-    fn unknown_outcome(&self, _awaited: &Awaited, _proto: Proto) -> Option<Bytes> {
+    fn unknown_outcome(&self, _awaited: &PendingWrite, _proto: Proto) -> Option<Bytes> {
         None
     }
 

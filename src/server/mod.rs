@@ -50,12 +50,12 @@ use arc_swap::{ArcSwap, Guard};
 use tokio::sync::Notify;
 
 pub use auth::password::{Passwords, PasswordsError};
-pub(crate) use backend::{
-    Awaited, BundlePosition, BundleReply, Bundles, CommandOrder, SentBundle, acknowledgements,
-};
 pub use backend::{
     Backend, CommandCall, DatabaseFacts, Port, Queued, ServerFacts, SlotRange, StartResult,
     Topology, TopologyNode, Transaction, WatchedKey,
+};
+pub(crate) use backend::{
+    BundlePosition, BundleReply, Bundles, CommandOrder, PendingWrite, SentBundle, acknowledgements,
 };
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;

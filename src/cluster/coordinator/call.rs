@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::ClusterHandle;
-use crate::cluster::replication::quorum::Awaited;
+use crate::cluster::replication::quorum::PendingWrite;
 use crate::command::CommandSpec;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Args;
@@ -109,7 +109,7 @@ pub enum StartResult {
     /// Done: the reply was appended.
     Done,
     /// The reply was appended, but may be sent only after replicas have acknowledged the write.
-    Written(Awaited),
+    Written(PendingWrite),
     /// In flight: the future returns the encoded reply.
     Waiting(BoxFuture<'static, Bytes>),
     /// Added to a bundle: [`ClusterHandle::send_bundles`] returns the future of the replies.

@@ -8,7 +8,7 @@ use futures_util::future::{Join, Ready, join, ready};
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::replication::quorum::{Awaited, acknowledgements};
+use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transaction::Program;
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
@@ -32,7 +32,7 @@ struct FanOut {
     /// The parts in flight: the positions of their values, and their replies.
     in_flight: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
     /// Local writes that await acknowledgements.
-    written: Vec<Awaited>,
+    written: Vec<PendingWrite>,
     /// The command that the parts run.
     row: &'static CommandSpec,
     /// The start time of a read that must not see half of a transaction.

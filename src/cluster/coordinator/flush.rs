@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::cluster::replication::link::ToDrive;
-use crate::cluster::replication::quorum::Awaited;
+use crate::cluster::replication::quorum::PendingWrite;
 use crate::cluster::view::View;
 use crate::cluster::{ClusterHandle, ClusterState, Port};
 use crate::peer::wire::message::{Request, Response};
@@ -87,7 +87,7 @@ impl ClusterHandle {
         let deadline = shared.clock.now() + timeout;
         let mut flushed = SlotSet::new();
         let mut waiting = Vec::new();
-        let is_whole = shared.is_whole();
+        let is_whole = shared.is_fully_replicated();
         for slots in shared.store.by_shard(slots) {
             let floors = self.raise_floors(db, &slots, is_whole, &mut flushed);
             if !floors.is_empty() {
@@ -101,7 +101,7 @@ impl ClusterHandle {
         }
         for (slot, awaited) in waiting {
             let timeout = deadline.saturating_since(shared.clock.now());
-            if self.verdict(awaited.within(timeout)).await.is_ok() {
+            if self.verdict(awaited.with_timeout(timeout)).await.is_ok() {
                 flushed.insert(slot);
             }
         }
@@ -118,7 +118,7 @@ impl ClusterHandle {
         slots: &[Slot],
         is_whole: bool,
         flushed: &mut SlotSet,
-    ) -> Vec<(Slot, Awaited)> {
+    ) -> Vec<(Slot, PendingWrite)> {
         let shared = &self.shared;
         let wall = self.shared.clock.wall();
         let mut to_drive = ToDrive::new();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::cluster::replication::quorum::{Awaited, Verdict, acknowledgements};
+use crate::cluster::replication::quorum::{PendingWrite, Verdict, acknowledgements};
 use crate::cluster::{ClusterHandle, StartResult};
 use crate::config::AcksShortfall;
 use crate::resp::{Proto, errors};
@@ -11,14 +11,20 @@ use super::call::error_reply;
 
 impl ClusterHandle {
     /// Waits for a write's acknowledgements. The error says why its outcome is unknown.
-    pub(in crate::cluster) async fn verdict(&self, awaited: Awaited) -> Result<(), &'static str> {
+    pub(in crate::cluster) async fn verdict(
+        &self,
+        awaited: PendingWrite,
+    ) -> Result<(), &'static str> {
         acknowledgements(std::slice::from_ref(&awaited)).await;
         self.outcome_of(&awaited)
     }
 
     /// Returns the outcome of a write after the wait for its acknowledgements. The error says why
     /// the outcome is unknown.
-    pub(in crate::cluster) fn outcome_of(&self, awaited: &Awaited) -> Result<(), &'static str> {
+    pub(in crate::cluster) fn outcome_of(
+        &self,
+        awaited: &PendingWrite,
+    ) -> Result<(), &'static str> {
         match awaited.verdict() {
             Some(Verdict::Enough) => Ok(()),
             Some(Verdict::Short) => {
@@ -35,7 +41,7 @@ impl ClusterHandle {
 
     /// Returns the error that replaces a write's reply if its outcome is unknown. Call this after
     /// awaiting [`acknowledgements`].
-    pub fn unknown_outcome(&self, awaited: &Awaited, proto: Proto) -> Option<Bytes> {
+    pub fn unknown_outcome(&self, awaited: &PendingWrite, proto: Proto) -> Option<Bytes> {
         let why = self.outcome_of(awaited).err()?;
         self.shared.metrics.cluster.outcome_unknown.increment(1);
         Some(error_reply(proto, &errors::outcome_unknown(why)))

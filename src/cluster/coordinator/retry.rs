@@ -12,7 +12,7 @@ use crate::cluster::primary::eviction::args_len;
 use crate::cluster::primary::execute::{ExecutionResult, Operation};
 use crate::cluster::state::transfer_time;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
-use crate::cluster::view::Standing;
+use crate::cluster::view::Liveness;
 use crate::cluster::{ClusterHandle, StartResult};
 use crate::command::CommandSpec;
 use crate::command::table::parse::is_repeatable;
@@ -317,7 +317,7 @@ impl ProxiedCommand {
     /// Tries a read on the other members of the replica set.
     async fn try_replicas(&mut self, asked: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
-        let others = view.replica_set(self.slot).filter(|it| it.standing != Standing::Gone);
+        let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);
         let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != asked).collect();
         for node in others {
             let target = Target { node: Some(node), term: 0, failover: true };
@@ -514,7 +514,7 @@ mod tests {
         cache.shared.publish(members);
         network.join(primary, Arc::new(FixedReplyPeer(Some(b":1\r\n"))));
         network.join(dead, Arc::new(FixedReplyPeer(None)));
-        cache.shared.replication.link(primary).unwrap().regard.set_unresponsive();
+        cache.shared.replication.link(primary).unwrap().health.set_unresponsive();
         let view = cache.view();
         let is_theirs =
             |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);

@@ -102,7 +102,7 @@ mod tests {
             let slot = Slot::all().find(is_theirs).unwrap();
             shared.ownership.hints().set(slot, primary, 1);
             let report = SlotReport { in_sync, ..SlotReport::default() };
-            shared.ownership.reports().heard(replica, Some(report), false);
+            shared.ownership.reports().record(replica, Some(report), false);
             let target = cache_beside(shared, &MemoryNetwork::default()).route(slot);
             assert_eq!((target.node, target.failover), (Some(asked), false));
         }

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::audit::LogThrottle;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::view::Standing;
+use crate::cluster::view::Liveness;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::parts;
@@ -64,7 +64,7 @@ impl ClusterHandle {
         let mut warnings = LogThrottle::default();
         while channels.want_events() {
             let view = self.view();
-            let is_there = |node| view.standing(node) != Standing::Gone;
+            let is_there = |node| view.standing(node) != Liveness::Gone;
             for node in view.peers().chain([view.me]).filter(|node| is_there(*node)) {
                 if asked.insert(node) {
                     answers.push(self.poll_events(node, EventCursor::default(), Duration::ZERO));
@@ -75,7 +75,7 @@ impl ClusterHandle {
             if let Some(ReadProgress { next, is_whole: false }) = heard {
                 self.shared.count_gap(node, from, next, &mut warnings);
             }
-            if self.view().standing(node) == Standing::Gone {
+            if self.view().standing(node) == Liveness::Gone {
                 asked.remove(&node);
             } else {
                 // A request that failed is repeated: the log still has its events.

@@ -42,7 +42,7 @@ impl Ownership {
 
     /// Returns a receiver that is notified whenever a view is published.
     pub(in crate::cluster) fn view_changes(&self) -> watch::Receiver<u64> {
-        self.viewed.subscribe()
+        self.views.subscribe()
     }
 
     /// Prevents other threads from publishing a view while the guard lives.
@@ -67,6 +67,6 @@ impl Ownership {
 
     /// Returns whether a request for a handover is unanswered.
     pub(in crate::cluster) fn has_pending_handovers(&self) -> bool {
-        !self.asked.is_empty()
+        !self.pending_handovers.is_empty()
     }
 }

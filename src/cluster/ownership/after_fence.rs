@@ -28,9 +28,8 @@ impl ClusterState {
         terms: &BTreeMap<NodeId, Terms>,
     ) {
         // If other members are alive and none of them answered, this node is the isolated one.
-        // RENAME is_unheard is_isolated
-        let is_unheard = terms.is_empty() && view.expects_answers();
-        if is_unheard || self.ownership.fence.count() != count {
+        let is_isolated = terms.is_empty() && view.expects_answers();
+        if is_isolated || self.ownership.fence.count() != count {
             return;
         }
         let mut lost = 0;
@@ -72,8 +71,7 @@ mod tests {
     use crate::types::Phase;
 
     #[test]
-    // RENAME a_copy_that_lacks_nothing_still_hears_of_a_renewed_term an_up_to_date_copy_still_learns_a_renewed_term
-    fn a_copy_that_lacks_nothing_still_hears_of_a_renewed_term() {
+    fn an_up_to_date_copy_still_learns_a_renewed_term() {
         let shared = node(table(&[(0, Phase::Active)]));
         let slot = Slot::from_hash(7);
         let [old, term] = [3, 4].map(|counter| Term { counter, node: 9 });

@@ -6,15 +6,14 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::ClusterHandle;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response, SlotReport};
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 /// A problem of a member that is neither dead nor has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Lack MemberProblem
-pub enum Lack {
+pub enum MemberProblem {
     /// The member does not answer, or is suspect.
     Unreachable,
     /// The member is not active: it is joining, returning, paused or leaving.
@@ -31,8 +30,7 @@ pub enum Lack {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Agreement {
     /// The members that have a problem.
-    // RENAME lacks problems
-    pub lacks: Vec<(NodeId, Lack)>,
+    pub problems: Vec<(NodeId, MemberProblem)>,
     /// The number of slots with fewer in-sync copies than configured, or with a copy that missed
     /// writes.
     pub under_replicated: usize,
@@ -57,14 +55,13 @@ impl ClusterHandle {
             });
             reports.insert(node, report);
         }
-        taken_together(&view, &reports, &lagging)
+        summarize(&view, &reports, &lagging)
     }
 }
 
 /// Summarizes the slot reports. `None` stands for a member that did not answer, and `lagging` has
 /// the slots with a copy that missed writes.
-// RENAME taken_together summarize
-fn taken_together(
+fn summarize(
     view: &View,
     reports: &BTreeMap<NodeId, Option<SlotReport>>,
     lagging: &SlotSet,
@@ -85,26 +82,30 @@ fn taken_together(
     }
     for (node, report) in reports {
         let missing = out_of_sync.get(node).copied().unwrap_or(0);
-        let lack = lack_of(view, *node, report.as_ref(), missing);
-        agreement.lacks.extend(lack.map(|lack| (*node, lack)));
+        let lack = problem_of(view, *node, report.as_ref(), missing);
+        agreement.problems.extend(lack.map(|lack| (*node, lack)));
     }
     agreement
 }
 
-// RENAME lack_of problem_of
-fn lack_of(view: &View, node: NodeId, report: Option<&SlotReport>, missing: usize) -> Option<Lack> {
-    let Some(report) = report.filter(|_| view.standing(node) == Standing::Alive) else {
-        return Some(Lack::Unreachable);
+fn problem_of(
+    view: &View,
+    node: NodeId,
+    report: Option<&SlotReport>,
+    missing: usize,
+) -> Option<MemberProblem> {
+    let Some(report) = report.filter(|_| view.standing(node) == Liveness::Alive) else {
+        return Some(MemberProblem::Unreachable);
     };
     let phase = view.phase_of(node).unwrap_or(Phase::Joining);
     if phase != Phase::Active {
-        Some(Lack::Phase(phase))
+        Some(MemberProblem::Phase(phase))
     } else if report.fenced {
-        Some(Lack::Fenced)
+        Some(MemberProblem::Fenced)
     } else if report.placement != view.placement.id().get() {
-        Some(Lack::OtherPlacement)
+        Some(MemberProblem::OtherPlacement)
     } else {
-        (missing > 0).then_some(Lack::OutOfSync(missing))
+        (missing > 0).then_some(MemberProblem::OutOfSync(missing))
     }
 }
 
@@ -115,8 +116,7 @@ mod tests {
     use crate::types::MemberState;
 
     /// Returns the reports of three healthy members.
-    // RENAME all_well healthy_reports
-    fn all_well(view: &View) -> BTreeMap<NodeId, Option<SlotReport>> {
+    fn healthy_reports(view: &View) -> BTreeMap<NodeId, Option<SlotReport>> {
         let placement = view.placement.id().get();
         let in_sync = |node| Slot::all().filter(|slot| view.placement.holds(node, *slot)).collect();
         (0..3)
@@ -129,31 +129,39 @@ mod tests {
     }
 
     #[test]
-    // RENAME each_member_is_held_to_its_own_word each_member_is_judged_by_its_own_report
-    fn each_member_is_held_to_its_own_word() {
+    fn each_member_is_judged_by_its_own_report() {
         let table = table_of(NodeId(0), &[0, 1, 2].map(|node| (node, Phase::Active)));
         let view = View::build(table.clone().into(), &BTreeMap::new(), None);
-        let reports = all_well(&view);
+        let reports = healthy_reports(&view);
         let none = SlotSet::new();
-        assert_eq!(taken_together(&view, &reports, &none), Agreement::default());
+        assert_eq!(summarize(&view, &reports, &none), Agreement::default());
         let one = Slot::all().take(1).collect();
-        assert_eq!(taken_together(&view, &reports, &one).under_replicated, 1);
+        assert_eq!(summarize(&view, &reports, &one).under_replicated, 1);
 
         let change = |change: &dyn Fn(&mut SlotReport)| {
             let mut reports = reports.clone();
             change(reports.get_mut(&NodeId(2)).unwrap().as_mut().unwrap());
-            taken_together(&view, &reports, &none)
+            summarize(&view, &reports, &none)
         };
         let lack = |lack| vec![(NodeId(2), lack)];
-        assert_eq!(change(&|report| report.fenced = true).lacks, lack(Lack::Fenced));
-        assert_eq!(change(&|report| report.placement += 1).lacks, lack(Lack::OtherPlacement));
+        assert_eq!(change(&|report| report.fenced = true).problems, lack(MemberProblem::Fenced));
+        assert_eq!(
+            change(&|report| report.placement += 1).problems,
+            lack(MemberProblem::OtherPlacement)
+        );
         let emptied = change(&|report| report.in_sync = SlotSet::new());
         let missing = emptied.under_replicated;
-        assert!(missing > 0 && emptied.lacks == lack(Lack::OutOfSync(missing)), "{emptied:?}");
+        assert!(
+            missing > 0 && emptied.problems == lack(MemberProblem::OutOfSync(missing)),
+            "{emptied:?}"
+        );
 
         let mut unreachable = reports.clone();
         unreachable.insert(NodeId(2), None);
-        assert_eq!(taken_together(&view, &unreachable, &none).lacks, lack(Lack::Unreachable));
+        assert_eq!(
+            summarize(&view, &unreachable, &none).problems,
+            lack(MemberProblem::Unreachable)
+        );
 
         // A dead member stays on the ring for a while. The others are healthy, but copies are
         // missing.
@@ -162,7 +170,7 @@ mod tests {
         let view = View::build(table.into(), &BTreeMap::new(), None);
         let mut left = reports;
         left.remove(&NodeId(2));
-        let agreement = taken_together(&view, &left, &none);
-        assert!(agreement.lacks.is_empty() && agreement.under_replicated == missing);
+        let agreement = summarize(&view, &left, &none);
+        assert!(agreement.problems.is_empty() && agreement.under_replicated == missing);
     }
 }

@@ -22,10 +22,9 @@ pub(in crate::cluster) struct Attempt {
 
 /// The number of `Terms` requests, claims included, that this node has received.
 #[derive(Debug, Default)]
-// RENAME HeardClaims ClaimCounter
-pub(in crate::cluster) struct HeardClaims(AtomicU32);
+pub(in crate::cluster) struct ClaimCounter(AtomicU32);
 
-impl HeardClaims {
+impl ClaimCounter {
     /// Counts a request, and returns its moment.
     pub(super) fn next(&self) -> Moment {
         Moment(self.0.fetch_add(1, Ordering::SeqCst) + 1)

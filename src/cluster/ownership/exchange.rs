@@ -9,8 +9,7 @@ use crate::types::{Generation, NodeId, SlotSet, WallMillis};
 impl ClusterState {
     /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
     /// previous report is kept.
-    // RENAME hear_report store_report
-    pub(super) fn hear_report(
+    pub(super) fn store_report(
         &self,
         view: &View,
         node: NodeId,
@@ -29,7 +28,7 @@ impl ClusterState {
         };
         self.clocks.record_sample(node, extras.wall, extras.lead, asked_at, self.clock.wall());
         self.figures.record(node, extras.figures);
-        self.ownership.reports.heard(node, report, view.lacks_any_of(&extras.heard));
+        self.ownership.reports.record(node, report, view.lacks_any_of(&extras.heard));
     }
 
     /// Answers a peer's request for this node's slot report, including the extras.
@@ -61,8 +60,7 @@ mod tests {
     /// Otherwise the primary would keep seeing an old placement in a leaving node's report, and
     /// never dismiss that node.
     #[test]
-    // RENAME a_report_is_told_anew_when_only_the_placement_has_changed a_report_is_resent_when_only_the_placement_has_changed
-    fn a_report_is_told_anew_when_only_the_placement_has_changed() {
+    fn a_report_is_resent_when_only_the_placement_has_changed() {
         let shared = node(table(&[(0, Active), (1, Active)]));
         let before = shared.own_report();
         let known = Some((before.generation, before.revision));

@@ -18,8 +18,7 @@ use crate::types::{NodeId, Slot};
 
 impl ClusterHandle {
     /// Waits until this node is the slot's primary or clearly will not be, for at most `timeout`.
-    // RENAME patience timeout
-    pub(in crate::cluster) async fn failover(&self, slot: Slot, patience: Duration) {
+    pub(in crate::cluster) async fn failover(&self, slot: Slot, timeout: Duration) {
         let shared = &self.shared;
         let mut rounds = shared.ownership.completed_rounds();
         let Some(primary) = shared.primary_of(slot).filter(|node| *node != shared.options.me)
@@ -32,7 +31,7 @@ impl ClusterHandle {
         let decided =
             async { while !shared.is_decided(slot, primary) && rounds.changed().await.is_ok() {} };
         // The caller reads the result from the slot's header.
-        let _decided_or_late = within(patience.min(FAILOVER_TIMEOUT), decided).await;
+        let _decided_or_late = within(timeout.min(FAILOVER_TIMEOUT), decided).await;
     }
 }
 
@@ -44,6 +43,6 @@ impl ClusterState {
         let copy = &shard.header(slot).copy;
         copy.is_primary()
             || !copy.is_in_sync()
-            || self.replication.link(primary).is_none_or(|link| !link.regard.is_unresponsive())
+            || self.replication.link(primary).is_none_or(|link| !link.health.is_unresponsive())
     }
 }

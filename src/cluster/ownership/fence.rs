@@ -55,22 +55,19 @@ impl fmt::Display for FenceReason {
 /// The fence state of this node, and its stall detection.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Fence {
-    state: Mutex<State>,
+    state: Mutex<FenceState>,
     /// The time of the last tick, in milliseconds of the monotonic clock.
     last_tick: AtomicU64,
     /// The number of stalls that lasted `client.op_timeout` or longer.
-    // RENAME stops stalls
-    stops: AtomicU64,
+    stalls: AtomicU64,
     /// Notified of each such stall.
-    // RENAME stopped stalled
-    stopped: Notify,
+    stalled: Notify,
     /// Held by the first thread that detects a late tick, while it fences the node.
     waking: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-// RENAME State FenceState
-struct State {
+struct FenceState {
     /// The reason for the current fence, if any.
     reason: Option<FenceReason>,
     /// The number of fences so far. Answers to requests from before the latest fence cannot lift
@@ -112,8 +109,7 @@ impl Fence {
     }
 
     /// Records that a thread that set a fence has dropped all roles.
-    // RENAME has_dropped finish_dropping
-    fn has_dropped(&self) {
+    fn finish_dropping(&self) {
         let mut state = lock(&self.state);
         debug_assert!(state.dropping > 0, "each fence drops its roles once");
         state.dropping -= 1;
@@ -155,7 +151,7 @@ impl ClusterState {
         {
             self.wake_late(now);
         }
-        self.ownership.fence.stops.load(Ordering::SeqCst)
+        self.ownership.fence.stalls.load(Ordering::SeqCst)
     }
 
     #[cold]
@@ -167,8 +163,8 @@ impl ClusterState {
         }
         self.fence_off(FenceReason::Late);
         if late >= span(self.options.op_timeout) && !Rule::StaleCommands.is_broken() {
-            self.ownership.fence.stops.fetch_add(1, Ordering::SeqCst);
-            self.ownership.fence.stopped.notify_one();
+            self.ownership.fence.stalls.fetch_add(1, Ordering::SeqCst);
+            self.ownership.fence.stalled.notify_one();
         }
         // Must follow the fence: a thread that sees the new tick must also see the dropped roles.
         self.ownership.fence.last_tick.fetch_max(now, Ordering::SeqCst);
@@ -176,7 +172,7 @@ impl ClusterState {
 
     /// Waits for a stall that lasted `client.op_timeout` or longer.
     pub async fn has_stood_still(&self) {
-        self.ownership.fence.stopped.notified().await;
+        self.ownership.fence.stalled.notified().await;
     }
 
     /// Records a tick of the node's timer, after fencing the node if the tick is late.
@@ -201,7 +197,7 @@ impl ClusterState {
             }
             debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
         });
-        self.ownership.fence.has_dropped();
+        self.ownership.fence.finish_dropping();
         // Once a role is dropped, every write made under it is already in its queue.
         self.replication.disown_queued_writes();
         self.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);

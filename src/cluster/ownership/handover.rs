@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::recovery::watermarks;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response, SlotHandover};
@@ -39,7 +39,7 @@ impl ClusterHandle {
         let answer = self.peers.call(primary, request, shared.options.op_timeout).await;
         let Ok(answer) = answer else { return };
         if let Some(Response::HandedOver(handed_over)) = Response::decode(&answer)
-            && shared.ownership.asked.contains(slots)
+            && shared.ownership.pending_handovers.contains(slots)
         {
             let taken = shared.accept(primary, &handed_over, &mut attempt);
             self.drive(attempt.to_drive);
@@ -76,11 +76,12 @@ impl ClusterHandle {
             }
             // A slot is incomplete at the requester if it has become dirty since, or is being
             // repaired.
-            let has_all = |given: &SlotHandover| drained && !link.missed().contains(given.slot);
+            let has_all =
+                |given: &SlotHandover| drained && !link.dirty_slots().contains(given.slot);
             let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
             shared.take_back(&kept, asker, &mut attempt);
             cache.drive(attempt.to_drive);
-            given.retain(|given| shared.is_given(given, asker));
+            given.retain(|given| shared.is_handed_over(given, asker));
             Response::HandedOver(given).encode()
         }))
     }
@@ -101,7 +102,7 @@ impl ClusterState {
     ) -> Vec<SlotHandover> {
         let wall = self.clock.wall();
         let link = self.replication.link(asker);
-        let missed = link.map_or_else(SlotSet::new, |link| link.missed().all());
+        let missed = link.map_or_else(SlotSet::new, |link| link.dirty_slots().all());
         let may_have = |slot: &Slot| comes_before(view, asker, *slot) && !missed.contains(*slot);
         let mut handed_over = Vec::new();
         for slot in slots.iter().filter(may_have) {
@@ -131,8 +132,7 @@ impl ClusterState {
 
     /// Returns whether a slot that was handed to `asker` is still handed over. This node may have
     /// taken it back, because an earlier request from the same node failed.
-    // RENAME is_given is_handed_over
-    pub(in crate::cluster) fn is_given(&self, given: &SlotHandover, asker: NodeId) -> bool {
+    pub(in crate::cluster) fn is_handed_over(&self, given: &SlotHandover, asker: NodeId) -> bool {
         let shard = self.store.lock(given.slot);
         let copy = &shard.header(given.slot).copy;
         !copy.is_primary() && copy.successor() == Some(asker) && copy.term() == given.term
@@ -145,7 +145,7 @@ impl ClusterState {
         asker: NodeId,
         attempt: &mut Attempt,
     ) {
-        for given in handed_over.iter().filter(|given| self.is_given(given, asker)) {
+        for given in handed_over.iter().filter(|given| self.is_handed_over(given, asker)) {
             // This node was not the primary when new members of the set were last marked dirty.
             self.take_and_repair(given.slot, attempt, |_| true);
         }
@@ -231,7 +231,7 @@ impl ClusterState {
                 let dirty = self
                     .replication
                     .link(*node)
-                    .is_some_and(|link| link.missed().contains(given.slot));
+                    .is_some_and(|link| link.dirty_slots().contains(given.slot));
                 *all = arrived.contains(node) && !dirty;
             }
         }
@@ -253,7 +253,7 @@ fn followers(view: &View, slot: Slot, followers: &[NodeId], asker: NodeId) -> Ve
 fn comes_before(view: &View, asker: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
     match set.find(|placed| placed.node == asker || placed.node == view.me) {
-        Some(first) if first.node == asker => first.standing != Standing::Gone,
+        Some(first) if first.node == asker => first.standing != Liveness::Gone,
         Some(_) => view.phase == Phase::Paused && set.any(|later| later.node == asker),
         None => false,
     }

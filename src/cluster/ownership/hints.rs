@@ -102,8 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    // RENAME a_hint_is_what_was_last_heard the_latest_hint_wins
-    fn a_hint_is_what_was_last_heard() {
+    fn the_latest_hint_wins() {
         let hints = Hints::new(NodeId(99));
         let slot = Slot::new(5).unwrap();
         assert_eq!(hints.get(slot), None);

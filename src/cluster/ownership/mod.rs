@@ -64,11 +64,11 @@ use tokio::sync::{Notify, watch};
 use crate::ring::Placement;
 use crate::types::{Generation, Instant, NodeId};
 
-use attempt::HeardClaims;
+use attempt::ClaimCounter;
 use custody::CustodyDeclined;
 use fence::Fence;
 use hints::Hints;
-use pending_handovers::Asked;
+use pending_handovers::PendingHandovers;
 use progress::Progress;
 use reports::SlotReports;
 
@@ -80,14 +80,12 @@ pub(super) struct Ownership {
     reports: SlotReports,
     fence: Fence,
     /// Slots whose handover was requested and not answered yet.
-    // RENAME asked pending_handovers
-    asked: Asked,
-    claims: HeardClaims,
+    pending_handovers: PendingHandovers,
+    claims: ClaimCounter,
     /// Whether this node has memory for the slots of stopping nodes.
     custody_declined: CustodyDeclined,
     /// The placement under which the terms of this node's roles began, or an older one.
-    // RENAME placed term_placement
-    placed: Mutex<Arc<Placement>>,
+    term_placement: Mutex<Arc<Placement>>,
     /// The result of the reconciler's last round.
     progress: Mutex<Progress>,
     /// Wakes the reconciler for a round.
@@ -95,8 +93,7 @@ pub(super) struct Ownership {
     /// The number of rounds that have ended.
     rounds: watch::Sender<u64>,
     /// The number of views that were published.
-    // RENAME viewed views
-    viewed: watch::Sender<u64>,
+    views: watch::Sender<u64>,
     /// Held while a view is built and published.
     publishing: Mutex<()>,
     /// Primary roles lost to higher terms, until the next round logs them.
@@ -119,14 +116,14 @@ impl Ownership {
             hints: Hints::new(me),
             reports: SlotReports::new(generation),
             fence: Fence::new(now),
-            asked: Asked::default(),
-            claims: HeardClaims::default(),
+            pending_handovers: PendingHandovers::default(),
+            claims: ClaimCounter::default(),
             custody_declined: CustodyDeclined::default(),
-            placed: Mutex::new(placement),
+            term_placement: Mutex::new(placement),
             progress: Mutex::default(),
             round_request: Notify::new(),
             rounds: watch::Sender::new(0),
-            viewed: watch::Sender::new(0),
+            views: watch::Sender::new(0),
             publishing: Mutex::default(),
             roles_lost: AtomicUsize::new(0),
             taken_over: AtomicUsize::new(0),

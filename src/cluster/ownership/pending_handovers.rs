@@ -8,10 +8,9 @@ use crate::types::{NodeId, SlotSet};
 
 /// The handover requests in flight, each with the node that was asked.
 #[derive(Debug, Default)]
-// RENAME Asked PendingHandovers
-pub(in crate::cluster) struct Asked(Mutex<Vec<(NodeId, Arc<SlotSet>)>>);
+pub(in crate::cluster) struct PendingHandovers(Mutex<Vec<(NodeId, Arc<SlotSet>)>>);
 
-impl Asked {
+impl PendingHandovers {
     /// Registers a request. The returned `Arc` identifies it.
     pub(in crate::cluster) fn begin(&self, node: NodeId, slots: SlotSet) -> Arc<SlotSet> {
         let slots = Arc::new(slots);
@@ -56,7 +55,7 @@ mod tests {
     /// Otherwise a killed primary's slots could not be claimed until the request timed out.
     #[test]
     fn slots_asked_of_an_unreachable_node_are_free() {
-        let asked = Asked::default();
+        let asked = PendingHandovers::default();
         let of = |slots: &[u16]| slots.iter().filter_map(|slot| Slot::new(*slot)).collect();
         let dead = asked.begin(NodeId(1), of(&[1, 2]));
         let well = asked.begin(NodeId(2), of(&[3]));

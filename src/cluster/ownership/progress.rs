@@ -31,16 +31,14 @@ impl Progress {
 
 impl ClusterState {
     /// Publishes the result of a round, for status and metrics.
-    // RENAME show_progress publish_progress
-    pub(super) fn show_progress(&self, progress: Progress) {
+    pub(super) fn publish_progress(&self, progress: Progress) {
         self.metrics.view.under_replicated.set(level(progress.under_replicated));
         *lock(&self.ownership.progress) = progress;
     }
 
     /// Updates the metric for the fraction of this node's slots that is in sync. Rounds are too
     /// infrequent for that.
-    // RENAME show_sync_progress publish_sync_progress
-    pub(in crate::cluster) fn show_sync_progress(&self, view: &View) {
+    pub(in crate::cluster) fn publish_sync_progress(&self, view: &View) {
         let assigned: SlotSet = Slot::all().filter(|it| view.target.holds(view.me, *it)).collect();
         let in_sync = assigned.intersection(&self.own_report().in_sync).len();
         let ratio = if assigned.is_empty() { 1.0 } else { level(in_sync) / level(assigned.len()) };
@@ -58,7 +56,7 @@ impl ClusterState {
         };
         // A node that formed a new cluster was active from the start.
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
-        if done || is_sure && !self.recovery.kept().is_loading() {
+        if done || is_sure && !self.recovery.warm_restart().is_loading() {
             self.confirm_kept();
         }
         done

@@ -26,7 +26,7 @@ impl ClusterState {
         let links = self.replication.links();
         let Some(link) = links.get(&node) else { return };
         match answer {
-            Ok(_) => link.regard.answered(),
+            Ok(_) => link.health.record_answer(),
             Err(
                 CallError::TimedOut
                 | CallError::Lost
@@ -41,7 +41,7 @@ impl ClusterState {
 
     /// Marks a peer as unresponsive, and requests a round to ping it.
     pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
-        if link.regard.set_unresponsive() {
+        if link.health.set_unresponsive() {
             tracing::debug!(node = %self.name(link.node), "member does not answer");
             self.ownership.request_round();
         }

@@ -16,7 +16,7 @@ use crate::peer::{Answer, CallError};
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup};
 use crate::types::{NodeId, Phase, SlotSet};
 
-use super::round::{About, Act};
+use super::round::{Action, Subject};
 use super::round_effects::{begin_round, run_effects};
 
 /// The minimum time between rounds, so that a burst of changes causes only one.
@@ -56,9 +56,8 @@ pub(in crate::cluster) async fn run(
 }
 
 /// A completed operation that a round was waiting for.
-// RENAME Heard RoundInput
-enum Heard {
-    Answer(NodeId, About, Answer),
+enum RoundInput {
+    Answer(NodeId, Subject, Answer),
     Pulled(NodeId, SlotSet, Result<(), CallError>),
 }
 
@@ -67,33 +66,35 @@ impl ClusterHandle {
     async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> bool {
         let shared = &self.shared;
         let mut round = begin_round(shared);
-        let mut awaited: FuturesUnordered<BoxFuture<'static, Heard>> = FuturesUnordered::new();
+        let mut awaited: FuturesUnordered<BoxFuture<'static, RoundInput>> = FuturesUnordered::new();
         loop {
             while let Some(act) = round.poll() {
                 match act {
-                    Act::Ask { of, about, request, patience } => {
+                    Action::Ask { node: of, about, request, timeout: patience } => {
                         let call = self.peers.call(of, request, patience);
-                        awaited.push(Box::pin(async move { Heard::Answer(of, about, call.await) }));
+                        awaited.push(Box::pin(
+                            async move { RoundInput::Answer(of, about, call.await) },
+                        ));
                     }
-                    Act::Pull { from, slots, lone } => {
+                    Action::Pull { from, slots, lone } => {
                         let cache = self.clone();
                         awaited.push(Box::pin(async move {
                             let (done, ended) = cache.pull_slots(from, &slots, &lone).await;
-                            Heard::Pulled(from, done, ended)
+                            RoundInput::Pulled(from, done, ended)
                         }));
                     }
-                    Act::Activate => members.announce(Phase::Active).await,
-                    Act::Send(queues) => self.drive(queues),
+                    Action::Activate => members.announce(Phase::Active).await,
+                    Action::Send(queues) => self.drive(queues),
                     // Syncs and handovers run concurrently with later rounds.
-                    Act::Sync(source, slots) => {
+                    Action::Sync(source, slots) => {
                         let cache = self.clone();
                         tasks.spawn("sync", async move { cache.sync_from(source, slots).await });
                     }
-                    Act::AskHandover { of, slots, both } => {
+                    Action::AskHandover { of, slots, both } => {
                         let cache = self.clone();
                         tasks.spawn("handover", async move {
                             cache.ask_handover(of, &slots, &both).await;
-                            cache.shared.ownership.asked.end(&slots);
+                            cache.shared.ownership.pending_handovers.end(&slots);
                         });
                     }
                 }
@@ -102,10 +103,10 @@ impl ClusterHandle {
                 return round.is_idle();
             }
             match awaited.next().await {
-                Some(Heard::Answer(node, about, answer)) => {
+                Some(RoundInput::Answer(node, about, answer)) => {
                     round.handle_answer(node, about, answer);
                 }
-                Some(Heard::Pulled(node, done, ended)) => {
+                Some(RoundInput::Pulled(node, done, ended)) => {
                     if let Err(error) = ended {
                         let node = shared.name(node);
                         tracing::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");

@@ -18,23 +18,20 @@ pub(in crate::cluster) struct PeerReport {
     /// Whether the peer sent or confirmed the report in this round.
     pub(in crate::cluster) fresh: bool,
     /// Whether the peer sees a live member that is dead or unknown here.
-    // RENAME hears_more sees_more_members
-    pub(in crate::cluster) hears_more: bool,
+    pub(in crate::cluster) sees_more_members: bool,
 }
 
 impl PeerReport {
     /// Returns whether the report is reliable: the peer is not fenced.
-    // RENAME is_sure is_reliable
-    pub(in crate::cluster) const fn is_sure(&self) -> bool {
+    pub(in crate::cluster) const fn is_reliable(&self) -> bool {
         !self.report.fenced
     }
 }
 
 /// Returns whether a peer that reported in this round sees a live member that is dead or unknown
 /// here.
-// RENAME hear_others any_sees_more_members
-pub(super) fn hear_others(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
-    peers.values().any(|peer| peer.fresh && peer.hears_more)
+pub(super) fn any_sees_more_members(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
+    peers.values().any(|peer| peer.fresh && peer.sees_more_members)
 }
 
 /// The slot reports of this node and its peers.
@@ -79,8 +76,7 @@ impl SlotReports {
     /// If `has_kept` is set, the report lists the copies kept over a restart. That includes empty
     /// ones, because an older copy must not undo a flush or an expiry. A partly synced copy has no
     /// clock, and is not listed.
-    // RENAME keeps has_kept
-    pub(in crate::cluster) fn own(&self, store: &Store, keeps: bool) -> SlotReport {
+    pub(in crate::cluster) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
         let mut cached = lock(&self.own);
         // Read before the headers: a change in between is seen by the next call.
         let revision = self.revision();
@@ -97,7 +93,7 @@ impl SlotReports {
             }
             if header.copy.is_in_sync() {
                 own.in_sync.insert(slot);
-            } else if keeps && header.copy.as_of() != 0 {
+            } else if has_kept && header.copy.as_of() != 0 {
                 own.kept_slots.insert(slot);
             }
         });
@@ -127,22 +123,20 @@ impl SlotReports {
 
     /// Stores a peer's report. `None` means that the peer confirmed its previous one. `more` is
     /// [`PeerReport::sees_more_members`].
-    // RENAME heard record
-    pub(in crate::cluster) fn heard(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
+    pub(in crate::cluster) fn record(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
         let mut peers = lock(&self.peers);
         if let Some(report) = report {
-            peers.insert(node, PeerReport { report, fresh: true, hears_more: more });
+            peers.insert(node, PeerReport { report, fresh: true, sees_more_members: more });
         } else if let Some(known) = peers.get_mut(&node) {
             known.fresh = true;
-            known.hears_more = more;
+            known.sees_more_members = more;
         }
     }
 
     /// Returns whether a peer's last report shows neither a fence nor a restart in progress.
-    // RENAME is_sure is_settled
-    pub(in crate::cluster) fn is_sure(&self, node: NodeId) -> bool {
+    pub(in crate::cluster) fn is_settled(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
-        peers.get(&node).is_some_and(|it| it.is_sure() && it.report.kept == 0)
+        peers.get(&node).is_some_and(|it| it.is_reliable() && it.report.kept == 0)
     }
 
     /// Returns the slots of which a peer last reported being the primary.
@@ -181,10 +175,11 @@ impl SlotReports {
 impl ClusterState {
     /// Returns this node's current slot report.
     pub(in crate::cluster) fn own_report(&self) -> SlotReport {
-        let mut own = self.ownership.reports.own(&self.store, self.recovery.kept().until() != 0);
+        let mut own =
+            self.ownership.reports.own(&self.store, self.recovery.warm_restart().until() != 0);
         own.placement = self.view.load().placement.id().get();
         own.fenced = self.fenced().is_some();
-        own.kept = self.recovery.kept().reported_clock();
+        own.kept = self.recovery.warm_restart().reported_clock();
         own
     }
 }
@@ -213,11 +208,10 @@ mod tests {
         }
         store.lock(kept).header_mut(kept).copy.keep_from_before(7);
         store.lock(in_sync).header_mut(in_sync).copy = SlotCopy::IN_SYNC;
-        // RENAME book reports
-        let book = SlotReports::new(Generation(1));
-        assert!(book.own(&store, false).kept_slots.is_empty());
-        book.changed();
-        let own = book.own(&store, true);
+        let reports = SlotReports::new(Generation(1));
+        assert!(reports.own(&store, false).kept_slots.is_empty());
+        reports.changed();
+        let own = reports.own(&store, true);
         assert_eq!(own.kept_slots.iter().collect::<Vec<_>>(), [kept]);
     }
 }

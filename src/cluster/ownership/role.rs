@@ -6,7 +6,7 @@ use super::Ownership;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::ClusterState;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::peer::wire::message::PrimaryHint;
 use crate::store::Shard;
 use crate::types::{NodeId, Slot, Term};
@@ -30,9 +30,9 @@ impl ClusterState {
             return Some(self.options.me);
         }
         let claims = self.ownership.reports.primary_peer(slot);
-        claims.filter(|node| view.standing(*node) != Standing::Gone).or_else(|| {
+        claims.filter(|node| view.standing(*node) != Liveness::Gone).or_else(|| {
             let mut set = view.replica_set(slot);
-            set.find(|placed| placed.standing != Standing::Gone).map(|placed| placed.node)
+            set.find(|placed| placed.standing != Liveness::Gone).map(|placed| placed.node)
         })
     }
 
@@ -45,12 +45,11 @@ impl ClusterState {
             if term <= header.copy.term() {
                 return;
             }
-            // RENAME heir successor
-            let heir = primary.filter(|hint| {
+            let successor = primary.filter(|hint| {
                 hint.node != self.options.me
-                    && self.view.load().standing(hint.node) != Standing::Gone
+                    && self.view.load().standing(hint.node) != Liveness::Gone
             });
-            if header.copy.is_primary() && header.copy.term().is_hollow() && heir.is_none() {
+            if header.copy.is_primary() && header.copy.term().is_hollow() && successor.is_none() {
                 // The higher term's primary is gone, so this node takes a term above it. A repair
                 // sends the new term to the nodes that were synced under the hollow one.
                 header.copy.go_above(term, self.options.me);

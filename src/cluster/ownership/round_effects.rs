@@ -20,7 +20,7 @@ pub(super) fn begin_round(shared: &ClusterState) -> Round {
     let silent_member = |link: &Arc<Link>| {
         let node = link.node;
         let is_pinged = !Rule::FailoverPings.is_broken() && view.peer_address(node).is_some();
-        let answers = link.regard.answers();
+        let answers = link.health.answers();
         SilentMember { node, answers, witnesses: is_pinged.then(|| shared.witnesses(&view, node)) }
     };
     let silent = shared.replication.unresponsive(&view).iter().map(silent_member).collect();
@@ -41,18 +41,18 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
     match effect {
         Effect::NoteAnswered(node) => {
             if let Some(link) = replication.link(node) {
-                link.regard.answered();
+                link.health.record_answer();
             }
         }
         Effect::CountAnswers(nodes) => {
-            let count = |node| (node, replication.link(node).map(|link| link.regard.answers()));
+            let count = |node| (node, replication.link(node).map(|link| link.health.answers()));
             round.handle_answer_counts(&nodes.into_iter().map(count).collect::<Vec<_>>());
         }
         Effect::GiveUpUnreachable => {
             for link in round.unreachable().iter().filter_map(|node| replication.link(*node)) {
                 link.set_unreachable();
             }
-            ownership.asked.give_up(round.unreachable());
+            ownership.pending_handovers.give_up(round.unreachable());
         }
         Effect::BeginExchange(nodes) => {
             ownership.reports.begin_round(&round.view().peers().collect::<Vec<_>>());
@@ -61,13 +61,13 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
             round.handle_exchange_begun(now, known.collect());
         }
         Effect::StoreReport { node, answer, asked_at } => {
-            shared.hear_report(round.view(), node, &answer, asked_at);
+            shared.store_report(round.view(), node, &answer, asked_at);
         }
         Effect::SetClock => shared.set_clock(round.view()),
         Effect::ReadEpoch => round.handle_epoch(&epoch(shared)),
         Effect::ReviewReports => {
             let peers = ownership.reports.peers();
-            shared.mind_doubts(&peers);
+            shared.mark_doubtful_dirty(&peers);
             round.handle_reports(peers, shared.fenced().is_some());
         }
         Effect::ListFencedSlots => {
@@ -107,7 +107,7 @@ fn start_plan(
     RoundPlan { plan, peers, .. }: &RoundPlan,
 ) -> PlanStart {
     let mut to_drive = ToDrive::new();
-    let is_settling = shared.mind_former_replicas(view, peers, &mut to_drive);
+    let is_settling = shared.update_former_replicas(view, peers, &mut to_drive);
     shared.renew_terms(view, &mut to_drive);
     if !plan.drops.is_empty() {
         tracing::info!(slots = plan.drops.len(), "dropped slots that other nodes now hold");
@@ -120,10 +120,10 @@ fn start_plan(
     }
     let mut handovers = Vec::new();
     for (of, slots) in &plan.handovers {
-        handovers.push((*of, shared.ownership.asked.begin(*of, slots.clone())));
+        handovers.push((*of, shared.ownership.pending_handovers.begin(*of, slots.clone())));
     }
     let turns_active = shared.follow_phase(plan.progress, view);
-    shared.show_progress(plan.progress);
+    shared.publish_progress(plan.progress);
     PlanStart {
         to_drive,
         is_settling,

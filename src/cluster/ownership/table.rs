@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::replication::link::Link;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::cluster::{ClusterState, view};
 use crate::membership::service::MemberTable;
 use crate::store::Store;
@@ -17,7 +17,7 @@ impl ClusterState {
     /// view.
     pub fn publish(&self, table: Arc<MemberTable>) {
         let _one_at_a_time = self.ownership.lock_view();
-        let links = self.follow_links(&table);
+        let links = self.update_links(&table);
         let last = self.view.load_full();
         let view = Arc::new(View::build(table, &links, Some(&last)));
         let has_moved = view.placement.id() != last.placement.id();
@@ -31,7 +31,7 @@ impl ClusterState {
         if has_moved {
             // The slot report names the placement.
             self.ownership.reports.changed();
-            suspect_newcomers(&self.store, &last, &view);
+            mark_dirty_for_new_replicas(&self.store, &last, &view);
             self.metrics.view.ring_changes.increment(1);
             tracing::info!(
                 placement_id = %view.placement.id(),
@@ -39,17 +39,16 @@ impl ClusterState {
                 "placement changed"
             );
         }
-        if let Some(why) = was_away(&last, &self.view()) {
+        if let Some(why) = fence_reason(&last, &self.view()) {
             self.fence_off(why);
         }
-        self.ownership.viewed.send_modify(|count| *count += 1);
+        self.ownership.views.send_modify(|count| *count += 1);
         self.ownership.request_round();
     }
 
     /// Ensures one link for each other member, reusing existing ones, and updates their liveness.
     /// The links of removed members are marked as gone.
-    // RENAME follow_links update_links
-    fn follow_links(&self, table: &MemberTable) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
+    fn update_links(&self, table: &MemberTable) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
         let known = self.replication.links();
         let mut links = BTreeMap::new();
         let mut strangers = Vec::new();
@@ -63,11 +62,11 @@ impl ClusterState {
                 Arc::new(Link::new(node, self.store.shards()))
             });
             let standing = view::liveness_of(member);
-            link.set_standing(standing);
-            if standing == Standing::Suspect {
+            link.set_liveness(standing);
+            if standing == Liveness::Suspect {
                 self.note_unresponsive(&link);
             }
-            if standing == Standing::Gone {
+            if standing == Liveness::Gone {
                 for slot in Slot::all() {
                     self.ownership.hints.clear_if(slot, node);
                 }
@@ -76,7 +75,7 @@ impl ClusterState {
         }
         for (node, link) in known.iter() {
             if !links.contains_key(node) {
-                link.set_standing(Standing::Gone);
+                link.set_liveness(Liveness::Gone);
             }
         }
         // A member without a link received no writes, so it stops being a follower until its next
@@ -92,8 +91,7 @@ impl ClusterState {
 
 /// Returns a reason to fence if other members may have declared this node dead: they suspected it,
 /// or it was alone.
-// RENAME was_away fence_reason
-fn was_away(last: &View, view: &View) -> Option<FenceReason> {
+fn fence_reason(last: &View, view: &View) -> Option<FenceReason> {
     if !last.table.formed {
         return None;
     }
@@ -105,8 +103,7 @@ fn was_away(last: &View, view: &View) -> Option<FenceReason> {
 
 /// Marks this primary's slots as dirty for members that are new in the replica set and were not
 /// followers. They are then repaired before any handover to them.
-// RENAME suspect_newcomers mark_dirty_for_new_replicas
-fn suspect_newcomers(store: &Store, last: &View, view: &View) {
+fn mark_dirty_for_new_replicas(store: &Store, last: &View, view: &View) {
     store.each_header(|slot, header| {
         view.links(slot)
             .filter(|link| header.copy.is_primary() && !header.followers.contains(&link.node))

@@ -53,8 +53,10 @@ impl ClusterState {
     /// Starts a new term for each of this primary's slots whose replica set lost a node. If that
     /// node returns, its older term shows that its copy is behind.
     pub(super) fn renew_terms(&self, view: &View, to_drive: &mut ToDrive) {
-        let last =
-            std::mem::replace(&mut *lock(&self.ownership.placed), Arc::clone(&view.placement));
+        let last = std::mem::replace(
+            &mut *lock(&self.ownership.term_placement),
+            Arc::clone(&view.placement),
+        );
         if last.id() == view.placement.id() {
             return;
         }

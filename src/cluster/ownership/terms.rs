@@ -13,7 +13,7 @@ impl ClusterState {
     /// one of two concurrent claimants takes a slot. `claims` has the tags of all nodes that were
     /// asked.
     pub(in crate::cluster) fn terms(&self, slots: &SlotSet, claims: Option<&[u32]>) -> Terms {
-        let awaited = self.ownership.asked.slots();
+        let awaited = self.ownership.pending_handovers.slots();
         let now = self.ownership.claims.next();
         let mut held = Vec::with_capacity(slots.len());
         let mut taken = SlotSet::new();

@@ -7,7 +7,7 @@ use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::bundle::{INITIAL_CAPACITY, REPLY, RESPONSE};
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::primary::execute::{ExecutionResult, Operation};
-use crate::cluster::replication::quorum::{Awaited, acknowledgements};
+use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::command::table::{self, parse};
 use crate::command::{CommandSpec, Runs};
@@ -28,7 +28,7 @@ struct BundleAnswer {
     /// be of any size while the others are small.
     permits: Vec<MemoryPermit>,
     /// Writes that await acknowledgements, and the numbers of their parts.
-    written: Vec<Awaited>,
+    written: Vec<PendingWrite>,
     numbers: Vec<(usize, Proto)>,
     /// Slots in which a command could not be parked for a lock. Later ones must not overtake it.
     refused: Vec<Slot>,
@@ -127,7 +127,7 @@ impl BundleAnswer {
         let cache = cache.clone();
         ServerAnswer::Later(Box::pin(async move {
             acknowledgements(&self.written).await;
-            let unknown = |(awaited, (number, proto)): (&Awaited, &(usize, _))| {
+            let unknown = |(awaited, (number, proto)): (&PendingWrite, &(usize, _))| {
                 Some((*number, cache.unknown_outcome(awaited, *proto)?))
             };
             let unknown: Vec<_> =

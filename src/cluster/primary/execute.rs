@@ -7,7 +7,7 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::{memory_needed, needs_memory};
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
-use crate::cluster::replication::quorum::Awaited;
+use crate::cluster::replication::quorum::PendingWrite;
 use crate::cluster::transaction::Access;
 use crate::cluster::view::View;
 use crate::command::table::parse;
@@ -25,7 +25,7 @@ pub(in crate::cluster) enum ExecutionResult {
     /// Done; the reply was appended.
     Done,
     /// Applied, and the reply appended; it may be sent once the replicas have answered.
-    Waiting(Awaited),
+    Waiting(PendingWrite),
     /// Not executed: this node is not the slot's primary.
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the memory that it needs.

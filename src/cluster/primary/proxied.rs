@@ -84,7 +84,7 @@ impl ClusterHandle {
             ExecutionResult::Waiting(awaited) => {
                 let cache = self.clone();
                 let proto = proto_of(run);
-                let deadline = cache.shared.clock.now() + awaited.patience();
+                let deadline = cache.shared.clock.now() + awaited.timeout();
                 return Some(ServerAnswer::Later(Box::pin(async move {
                     awaited.decided(|| cache.shared.clock.now() >= deadline).await;
                     match cache.unknown_outcome(&awaited, proto) {

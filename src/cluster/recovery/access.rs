@@ -5,19 +5,18 @@ use std::sync::atomic::Ordering;
 use crate::types::ByteSize;
 
 use super::Recovery;
-use super::active_syncs::Syncs;
-use super::warm_restart::Kept;
+use super::active_syncs::ActiveSyncs;
+use super::warm_restart::WarmRestart;
 
 impl Recovery {
     /// Returns the slots that are being synced to this node.
-    pub(in crate::cluster) const fn syncs(&self) -> &Syncs {
+    pub(in crate::cluster) const fn syncs(&self) -> &ActiveSyncs {
         &self.syncs
     }
 
     /// Returns the state of the copies that this node kept over a restart.
-    // RENAME kept warm_restart
-    pub(in crate::cluster) const fn kept(&self) -> &Kept {
-        &self.kept
+    pub(in crate::cluster) const fn warm_restart(&self) -> &WarmRestart {
+        &self.warm_restart
     }
 
     /// Sets the bytes per second that syncs may send; 0 for unlimited.

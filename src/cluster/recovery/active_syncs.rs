@@ -11,31 +11,27 @@ pub(in crate::cluster) const TRIES_MAX: u8 = 2;
 
 /// The slots that are being synced to this node, each by one sync.
 #[derive(Debug, Default)]
-// RENAME Syncs ActiveSyncs
-pub(in crate::cluster) struct Syncs {
+pub(in crate::cluster) struct ActiveSyncs {
     slots: Mutex<SlotSet>,
     /// For each slot, the number of attempts to prove this node's existing copy equal.
     tries: Mutex<BTreeMap<Slot, u8>>,
 }
 
-impl Syncs {
+impl ActiveSyncs {
     /// Returns the slots that are being synced.
-    // RENAME under_way in_progress
-    pub(in crate::cluster) fn under_way(&self) -> SlotSet {
+    pub(in crate::cluster) fn in_progress(&self) -> SlotSet {
         lock(&self.slots).clone()
     }
 
     /// Returns whether a slot is being synced.
-    // RENAME is_under_way is_in_progress
-    pub(in crate::cluster) fn is_under_way(&self, slot: Slot) -> bool {
+    pub(in crate::cluster) fn is_in_progress(&self, slot: Slot) -> bool {
         lock(&self.slots).contains(slot)
     }
 
     /// Registers and returns those of `slots` that are not being synced already.
     pub(in crate::cluster) fn begin(&self, slots: &SlotSet) -> SlotSet {
-        // RENAME under_way in_progress
-        let mut under_way = lock(&self.slots);
-        slots.iter().filter(|slot| under_way.insert(*slot)).collect()
+        let mut in_progress = lock(&self.slots);
+        slots.iter().filter(|slot| in_progress.insert(*slot)).collect()
     }
 
     /// Ends the sync of a slot. If it failed, a later round requests the slot again.

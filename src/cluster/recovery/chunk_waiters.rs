@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 use crate::cluster::ClusterState;
 use crate::cluster::replication::link::Link;
-use crate::cluster::replication::quorum::Tally;
+use crate::cluster::replication::quorum::AckCounter;
 use crate::limits::CHUNK_WAITERS_MAX;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::runtime::tasks::lock;
@@ -15,35 +15,31 @@ use crate::types::{Slot, Term};
 
 /// The queue of waiting writes.
 #[derive(Debug, Default)]
-// RENAME Unfinished ChunkWaiters
-pub(in crate::cluster) struct Unfinished {
-    writes: Mutex<VecDeque<Write>>,
-    // RENAME came added
-    came: Notify,
+pub(in crate::cluster) struct ChunkWaiters {
+    writes: Mutex<VecDeque<WaitingWrite>>,
+    added: Notify,
 }
 
 /// A write that waits for the transfer of large values to one replica.
 #[derive(Debug)]
-// RENAME Write WaitingWrite
-pub(in crate::cluster) struct Write {
+pub(in crate::cluster) struct WaitingWrite {
     pub(in crate::cluster) link: Arc<Link>,
     pub(in crate::cluster) slot: Slot,
     pub(in crate::cluster) term: Term,
     /// The stored keys of the values that it changed.
     pub(in crate::cluster) keys: Vec<Vec<u8>>,
-    // RENAME tally acks
-    pub(in crate::cluster) tally: Arc<Tally>,
+    pub(in crate::cluster) acks: Arc<AckCounter>,
 }
 
-impl Unfinished {
+impl ChunkWaiters {
     /// Waits for a write, and removes it from the queue.
-    pub(in crate::cluster) async fn next_write(&self) -> Write {
+    pub(in crate::cluster) async fn next_write(&self) -> WaitingWrite {
         loop {
             let first = lock(&self.writes).pop_front();
             if let Some(write) = first {
                 return write;
             }
-            self.came.notified().await;
+            self.added.notified().await;
         }
     }
 }
@@ -56,14 +52,13 @@ impl ClusterState {
         &self,
         link: &Arc<Link>,
         items: &[Item<'_>],
-        // RENAME tally acks
-        tally: Arc<Tally>,
+        acks: Arc<AckCounter>,
     ) {
         let counts = |it: &&Item<'_>| {
-            !tally.is_of_any() && self.ownership.reports().is_in_sync(link.node, it.slot)
+            !acks.accepts_any_copy() && self.ownership.reports().is_in_sync(link.node, it.slot)
         };
         let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
-            return tally.given_up();
+            return acks.give_up_one();
         };
         let keys = items.iter().filter_map(|item| match item.op {
             ReplicationOp::Part(part) => Some(part.record.key.to_vec()),
@@ -71,12 +66,12 @@ impl ClusterState {
             _ => None,
         });
         self.metrics.cluster.replicated_lacking.increment(1);
-        let mut writes = lock(&self.recovery.unfinished.writes);
+        let mut writes = lock(&self.recovery.chunk_waiters.writes);
         if writes.len() < CHUNK_WAITERS_MAX {
             let link = Arc::clone(link);
             let keys = keys.collect();
-            writes.push_back(Write { link, slot, term, keys, tally });
-            self.recovery.unfinished.came.notify_one();
+            writes.push_back(WaitingWrite { link, slot, term, keys, acks });
+            self.recovery.chunk_waiters.added.notify_one();
         }
     }
 }

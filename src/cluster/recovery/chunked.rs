@@ -10,18 +10,17 @@ use std::time::Duration;
 
 use crate::cluster::ClusterHandle;
 use crate::cluster::replication::group::{Group, is_large};
-use crate::cluster::replication::link::{Link, Outgoing};
-use crate::cluster::replication::quorum::{Awaited, Tally, Verdict, acknowledgements};
+use crate::cluster::replication::link::{Link, OutgoingGroup};
+use crate::cluster::replication::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
 use crate::limits::CHUNK_BYTES;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 
-use super::chunk_waiters::Write;
+use super::chunk_waiters::WaitingWrite;
 
 /// The purpose of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-// RENAME SentFor TransferPurpose
-pub(in crate::cluster) enum SentFor {
+pub(in crate::cluster) enum TransferPurpose {
     /// A sync, which is limited to `peer.sync_rate`.
     Sync,
     /// A repair, which is not rate-limited because writes may wait for it.
@@ -30,8 +29,7 @@ pub(in crate::cluster) enum SentFor {
 
 /// The next step of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-// RENAME Next TransferStep
-enum Next {
+enum TransferStep {
     /// Send only the version, which the replica may already have.
     Version,
     /// Send the part that starts at block `first`. The value had `length` bytes when the previous
@@ -40,8 +38,7 @@ enum Next {
         first: usize,
         length: usize,
     },
-    // RENAME Nothing Done
-    Nothing,
+    Done,
 }
 
 impl ClusterHandle {
@@ -51,18 +48,17 @@ impl ClusterHandle {
         link: &Arc<Link>,
         slot: Slot,
         keys: Vec<Vec<u8>>,
-        // RENAME sent_for purpose
-        sent_for: SentFor,
+        purpose: TransferPurpose,
     ) -> bool {
         let mut have_arrived = true;
         for key in keys {
             // In sequence, a second transfer of the same value only finds that it has arrived.
-            let _one_at_a_time = match sent_for {
-                SentFor::Repair => link.transfers.acquire().await.ok(),
-                SentFor::Sync => None,
+            let _one_at_a_time = match purpose {
+                TransferPurpose::Repair => link.transfers.acquire().await.ok(),
+                TransferPurpose::Sync => None,
             };
             have_arrived &=
-                link.regard.is_waited_for() && self.transfer(link, slot, &key, sent_for).await;
+                link.health.is_waited_for() && self.transfer(link, slot, &key, purpose).await;
         }
         have_arrived
     }
@@ -70,38 +66,43 @@ impl ClusterHandle {
     /// Sends the values that writes are waiting for. Never returns.
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
-            let Write { link, slot, term, keys, tally } =
-                self.shared.recovery.unfinished.next_write().await;
-            let have_arrived = self.send_large(&link, slot, keys, SentFor::Repair).await;
+            let WaitingWrite { link, slot, term, keys, acks: tally } =
+                self.shared.recovery.chunk_waiters.next_write().await;
+            let have_arrived = self.send_large(&link, slot, keys, TransferPurpose::Repair).await;
             let shard = self.shared.store.lock(slot);
             let copy = &shard.header(slot).copy;
             if !copy.is_primary() || copy.term() != term {
-                tally.disowned();
+                tally.disown();
             } else if have_arrived {
                 // The answer shows whether the replica is in sync.
                 let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
-                self.tell_one(&link, Outgoing { slot, group: &group, tally: Some(&tally) });
+                self.replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&tally) });
             } else {
-                tally.given_up();
+                tally.give_up_one();
             }
         }
     }
 
-    // RENAME sent_for purpose
-    async fn transfer(&self, link: &Arc<Link>, slot: Slot, key: &[u8], sent_for: SentFor) -> bool {
-        let mut next = Next::Version;
-        while next != Next::Nothing {
+    async fn transfer(
+        &self,
+        link: &Arc<Link>,
+        slot: Slot,
+        key: &[u8],
+        purpose: TransferPurpose,
+    ) -> bool {
+        let mut next = TransferStep::Version;
+        while next != TransferStep::Done {
             let Some((awaited, behind)) = self.queue_part(link, slot, key, next) else {
                 return false;
             };
             acknowledgements(std::slice::from_ref(&awaited)).await;
-            if sent_for == SentFor::Sync && next != Next::Version {
+            if purpose == TransferPurpose::Sync && next != TransferStep::Version {
                 self.pace(CHUNK_BYTES).await;
             }
             next = match awaited.verdict() {
                 Some(Verdict::Enough) => behind,
-                Some(Verdict::Short) if next == Next::Version => {
-                    Next::Part { first: 0, length: usize::MAX }
+                Some(Verdict::Short) if next == TransferStep::Version => {
+                    TransferStep::Part { first: 0, length: usize::MAX }
                 }
                 _ => return false,
             };
@@ -116,15 +117,15 @@ impl ClusterHandle {
         link: &Arc<Link>,
         slot: Slot,
         key: &[u8],
-        next: Next,
-    ) -> Option<(Awaited, Next)> {
+        next: TransferStep,
+    ) -> Option<(PendingWrite, TransferStep)> {
         let shard = self.shared.store.lock(slot);
         let copy = &shard.header(slot).copy;
         let mut bytes = Vec::new();
         let record = shard.find(slot, key).filter(|_| copy.is_primary())?.record();
         let (happened, behind) = match (record.body, next) {
-            (body, _) if !is_large(body) => (ReplicationOp::Record(record), Next::Nothing),
-            (BodyRef::Collection(kind, blocks), Next::Part { first, length }) => {
+            (body, _) if !is_large(body) => (ReplicationOp::Record(record), TransferStep::Done),
+            (BodyRef::Collection(kind, blocks), TransferStep::Part { first, length }) => {
                 // The transfer must outpace a growing value.
                 let most = CHUNK_BYTES + 2 * blocks.bytes().saturating_sub(length);
                 let mut end = first;
@@ -136,16 +137,16 @@ impl ClusterHandle {
                 let first = u32::try_from(first).ok()?;
                 let is_last = end >= blocks.count();
                 let part = PartRef { record: RecordRef { body, ..record }, first, is_last };
-                let behind = Next::Part { first: end, length: blocks.bytes() };
-                (ReplicationOp::Part(part), if is_last { Next::Nothing } else { behind })
+                let behind = TransferStep::Part { first: end, length: blocks.bytes() };
+                (ReplicationOp::Part(part), if is_last { TransferStep::Done } else { behind })
             }
-            _ => (ReplicationOp::Part(PartRef::naming(record)), Next::Nothing),
+            _ => (ReplicationOp::Part(PartRef::naming(record)), TransferStep::Done),
         };
         let mut group = Group::of(&Item { slot, term: copy.term(), op: happened });
-        group.travel_alone(self.shared.workspace.charge(group.bytes()));
-        let tally = Tally::of_any_copy();
-        self.tell_one(link, Outgoing { slot, group: &group, tally: Some(&tally) });
-        Some((Awaited::new(tally, self.shared.op_timeout_for(group.bytes())), behind))
+        group.make_standalone(self.shared.workspace.charge(group.bytes()));
+        let tally = AckCounter::for_any_copy();
+        self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&tally) });
+        Some((PendingWrite::new(tally, self.shared.op_timeout_for(group.bytes())), behind))
     }
 
     /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.

@@ -25,21 +25,19 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crate::types::{ByteSize, Instant, NodeId};
 
-use active_syncs::Syncs;
-use chunk_waiters::Unfinished;
-use warm_restart::Kept;
+use active_syncs::ActiveSyncs;
+use chunk_waiters::ChunkWaiters;
+use warm_restart::WarmRestart;
 
 /// The state of the syncs and chunked transfers of this node, and of its warm restart.
 pub(super) struct Recovery {
     /// Bytes per second that syncs may send; 0 for unlimited.
     sync_rate: AtomicU64,
-    syncs: Syncs,
+    syncs: ActiveSyncs,
     /// The number of slots that were synced to this node.
     synced: AtomicUsize,
-    // RENAME unfinished chunk_waiters
-    unfinished: Unfinished,
-    // RENAME kept warm_restart
-    kept: Kept,
+    chunk_waiters: ChunkWaiters,
+    warm_restart: WarmRestart,
 }
 
 impl Recovery {
@@ -48,10 +46,10 @@ impl Recovery {
     pub(super) fn new(sync_rate: ByteSize, former: BTreeSet<NodeId>, now: Instant) -> Self {
         Self {
             sync_rate: AtomicU64::new(sync_rate.0),
-            syncs: Syncs::default(),
+            syncs: ActiveSyncs::default(),
             synced: AtomicUsize::new(0),
-            unfinished: Unfinished::default(),
-            kept: Kept::new(former, now),
+            chunk_waiters: ChunkWaiters::default(),
+            warm_restart: WarmRestart::new(former, now),
         }
     }
 }

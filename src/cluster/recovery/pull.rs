@@ -16,8 +16,7 @@ use crate::types::{NodeId, Slot, SlotSet};
 use super::repair::differ;
 
 /// The number of concurrent pulls from one member, which bounds the `Fetch` answers in memory.
-// RENAME PULLS_UNDER_WAY PULLS_IN_FLIGHT
-const PULLS_UNDER_WAY: usize = 16;
+const PULLS_IN_FLIGHT: usize = 16;
 
 impl ClusterHandle {
     /// Fetches a member's records of `slots` that are missing or older here. The slots are pulled
@@ -33,7 +32,7 @@ impl ClusterHandle {
     ) -> (SlotSet, Result<(), CallError>) {
         let pull =
             |slot| async move { (slot, self.pull_slot(node, slot, lone.contains(slot)).await) };
-        let mut pulls = stream::iter(slots.to_vec()).map(pull).buffer_unordered(PULLS_UNDER_WAY);
+        let mut pulls = stream::iter(slots.to_vec()).map(pull).buffer_unordered(PULLS_IN_FLIGHT);
         let mut done = SlotSet::new();
         let mut ended = Ok(());
         while let Some((slot, pulled)) = pulls.next().await {
@@ -54,7 +53,7 @@ impl ClusterHandle {
     async fn pull_slot(&self, node: NodeId, slot: Slot, is_lone: bool) -> Result<(), CallError> {
         let store = &self.shared.store;
         let (theirs, forgotten) = self.list_at(node, slot).await?;
-        let (ours, watermark) = self.shared.list_whole(slot, node);
+        let (ours, watermark) = self.shared.list_all(slot, node);
         if is_lone && forgotten > store.lock(slot).header(slot).newest_clock() {
             for (hash, version) in differ(&theirs, &ours, forgotten, u64::MAX).absent {
                 drop_hash(&mut store.lock(slot), slot, hash, version);

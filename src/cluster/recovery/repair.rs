@@ -25,8 +25,8 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use crate::cluster::replication::group::{Group, is_large};
-use crate::cluster::replication::link::{Link, Outgoing};
-use crate::cluster::view::{Standing, View};
+use crate::cluster::replication::link::{Link, OutgoingGroup};
+use crate::cluster::view::{Liveness, View};
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::hlc;
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -40,7 +40,7 @@ use crate::runtime::tasks::Stop;
 use crate::store::{LEDGER_HASH, MergeOutcome, Shard, Store};
 use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
 
-use super::chunked::SentFor;
+use super::chunked::TransferPurpose;
 use super::watermarks;
 
 /// The interval between checks for dirty slots.
@@ -50,8 +50,7 @@ const ARRIVED_MILLIS: u64 = 1_000;
 /// The number of slots in one `Digests` call.
 pub(in crate::cluster) const DIGESTS_AT_ONCE: usize = 1_024;
 /// The number of slots that are repaired concurrently. Each needs several sequential calls.
-// RENAME MENDS_AT_ONCE REPAIRS_AT_ONCE
-const MENDS_AT_ONCE: usize = 16;
+const REPAIRS_AT_ONCE: usize = 16;
 /// The number of records in one `Fetch` call.
 const FETCH_AT_ONCE: usize = 64;
 
@@ -78,9 +77,9 @@ pub(in crate::cluster) async fn run(cache: ClusterHandle, stop: Stop) {
 async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
     let interval = cache.shared.options.repair_interval;
     let mut last_full = cache.shared.clock.now();
-    let mut lives = lives_in(&cache.view());
+    let mut lives = generations_in(&cache.view());
     while stop.sleep(DIRTY_INTERVAL).await {
-        let last_lives = std::mem::replace(&mut lives, lives_in(&cache.view()));
+        let last_lives = std::mem::replace(&mut lives, generations_in(&cache.view()));
         let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
         let is_due = cache.shared.clock.now().saturating_since(last_full) >= interval;
         if is_due || last_lives.iter().any(has_ended) {
@@ -93,8 +92,7 @@ async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
 }
 
 /// Returns the generations of the other members that are not gone.
-// RENAME lives_in generations_in
-fn lives_in(view: &View) -> BTreeMap<NodeId, Generation> {
+fn generations_in(view: &View) -> BTreeMap<NodeId, Generation> {
     view.others().map(|member| (member.identity.node, member.identity.generation)).collect()
 }
 
@@ -106,10 +104,10 @@ impl ClusterHandle {
         let mut divergent = Some(0);
         for node in view.peers() {
             let Some(link) = self.shared.replication.link(node) else { continue };
-            if view.standing(node) != Standing::Alive || (!full && link.missed().is_empty()) {
+            if view.standing(node) != Liveness::Alive || (!full && link.dirty_slots().is_empty()) {
                 continue;
             }
-            let slots = if full { SlotSet::full() } else { link.missed().dirty() };
+            let slots = if full { SlotSet::full() } else { link.dirty_slots().dirty() };
             match self.repair_with(node, &slots).await {
                 Ok(more) => divergent = divergent.map(|so_far| so_far + more),
                 Err(error) => {
@@ -140,10 +138,10 @@ impl ClusterHandle {
         let mut divergent = 0;
         for chunk in due.chunks(DIGESTS_AT_ONCE) {
             // Before the slots are read, so that a write missed from now on makes them dirty again.
-            let dirty = link.missed().begin_repair(chunk);
+            let dirty = link.dirty_slots().begin_repair(chunk);
             let mut left = dirty.clone();
             let outcome = self.repair_chunk(&link, chunk, &mut left).await;
-            link.missed().end_repair(&dirty, &left);
+            link.dirty_slots().end_repair(&dirty, &left);
             divergent += outcome?;
         }
         Ok(divergent)
@@ -159,8 +157,7 @@ impl ClusterHandle {
     ) -> Result<usize, CallError> {
         let shared = &self.shared;
         let fetching = &Semaphore::new(1);
-        // RENAME mends repairs
-        let (mut divergent, mut mends, mut failed) = (0, FuturesUnordered::new(), None);
+        let (mut divergent, mut repairs, mut failed) = (0, FuturesUnordered::new(), None);
         let (as_of, was_dirty) = (shared.arrived_clock(), dirty.clone());
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
         let answer = self.ask(link.node, &request).await?;
@@ -173,13 +170,13 @@ impl ClusterHandle {
             watermarks::raise(header, link.node, as_of);
             if dirty.remove(slot) && header.copy.is_primary() {
                 let group = Group::of_primary(slot, header, ReplicationOp::Equal);
-                self.tell_one(link, Outgoing::untallied(slot, &group));
+                self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
             }
         };
         let mut theirs = theirs.into_iter().filter(|(slot, ..)| chunk.binary_search(slot).is_ok());
         loop {
             while failed.is_none()
-                && mends.len() < MENDS_AT_ONCE
+                && repairs.len() < REPAIRS_AT_ONCE
                 && let Some((slot, digest, term)) = theirs.next()
             {
                 // Otherwise the higher term would show only with the next write.
@@ -192,10 +189,12 @@ impl ClusterHandle {
                 divergent += 1;
                 let up_to =
                     if was_dirty.contains(slot) { u64::MAX } else { shared.arrived_clock() };
-                mends.push(async move { (slot, self.mend(link, slot, up_to, fetching).await) });
+                repairs.push(
+                    async move { (slot, self.repair_slot(link, slot, up_to, fetching).await) },
+                );
             }
             // After an error, the repairs in flight still run to completion.
-            match mends.next().await {
+            match repairs.next().await {
                 Some((slot, Ok(true))) => equal(slot),
                 Some((_, Ok(false))) => {}
                 Some((_, Err(error))) => failed = Some(error),
@@ -219,10 +218,10 @@ impl ClusterHandle {
         if theirs < own && is_tie && !acts_too {
             header.copy.go_above(own, self.shared.options.me);
             let group = Group::of_primary(slot, header, ReplicationOp::Primary);
-            self.tell_all(&shard, slot, &group);
+            self.replicate_to_all(&shard, slot, &group);
         } else if theirs < own {
             let group = Group::of_primary(slot, header, ReplicationOp::Primary);
-            self.tell_one(link, Outgoing::untallied(slot, &group));
+            self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
         }
         Some(shard.header(slot).digest())
     }
@@ -236,19 +235,17 @@ impl ClusterHandle {
     ///
     /// The slot counts as dirty meanwhile, so it is not handed over to the peer. Records are
     /// fetched for one slot at a time, because they may be large.
-    // RENAME mend repair_slot
-    async fn mend(
+    async fn repair_slot(
         &self,
         link: &Arc<Link>,
         slot: Slot,
         up_to: u64,
         fetching: &Semaphore,
     ) -> Result<bool, CallError> {
-        let begun = link.missed().begin_mend(slot);
-        // RENAME mended result
-        let mended = async {
+        let begun = link.dirty_slots().begin_slot_repair(slot);
+        let result = async {
             let (theirs, _) = self.list_at(link.node, slot).await?;
-            let (ours, watermark) = self.shared.list_whole(slot, link.node);
+            let (ours, watermark) = self.shared.list_all(slot, link.node);
             let mut difference = differ(&ours, &theirs, watermark, up_to);
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
@@ -262,18 +259,17 @@ impl ClusterHandle {
             let (ledger, mut large) =
                 (Difference { send: ledger, ..Difference::default() }, vec![]);
             let is_whole = self.send_to(link, slot, &difference, &mut large)
-                && self.send_large(link, slot, large, SentFor::Repair).await
+                && self.send_large(link, slot, large, TransferPurpose::Repair).await
                 && (ledger.send.is_empty() || self.send_to(link, slot, &ledger, &mut Vec::new()));
             Ok((has_sent, is_whole))
         };
-        // RENAME mended result
-        let mended = mended.await;
-        let mut missed = link.missed();
-        if !matches!(mended, Ok((_, true))) {
+        let result = result.await;
+        let mut missed = link.dirty_slots();
+        if !matches!(result, Ok((_, true))) {
             missed.set(slot);
         }
-        missed.end_mend(slot, begun, matches!(mended, Ok((true, _))));
-        mended.map(|(_, whole)| whole)
+        missed.end_slot_repair(slot, begun, matches!(result, Ok((true, _))));
+        result.map(|(_, whole)| whole)
     }
 
     /// Returns a member's entries of a slot, and its eviction watermark.
@@ -307,16 +303,15 @@ impl ClusterHandle {
             shard.clock_mut().observe(self.shared.clock.wall(), version.clock);
             if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
                 self.shared.events.note_all();
-                self.pass_on(&shard, slot, ReplicationOp::Floor { db, version });
+                self.forward_to_replicas(&shard, slot, ReplicationOp::Floor { db, version });
             }
         }
     }
 
     /// Sends all replicas an operation that this primary learned from one of them.
-    // RENAME pass_on forward_to_replicas
-    fn pass_on(&self, shard: &Shard, slot: Slot, happened: ReplicationOp<'_>) {
+    fn forward_to_replicas(&self, shard: &Shard, slot: Slot, happened: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
-        self.tell_all(shard, slot, &Group::of(&Item { slot, term, op: happened }));
+        self.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op: happened }));
     }
 
     /// Fetches records and merges them. A primary forwards the new ones to all replicas.
@@ -336,9 +331,8 @@ impl ClusterHandle {
             let last = self.merge_fetched(slot, records)?;
             // An answer ends early if its values are large. If it is empty, none of the hashes
             // exists any more.
-            // RENAME came last_index
-            let came = last.and_then(|last| chunk.iter().position(|hash| *hash == last));
-            left = &left[came.map_or(chunk.len(), |last| last + 1)..];
+            let last_index = last.and_then(|last| chunk.iter().position(|hash| *hash == last));
+            left = &left[last_index.map_or(chunk.len(), |last| last + 1)..];
         }
         Ok(())
     }
@@ -359,7 +353,7 @@ impl ClusterHandle {
                     if ledger_slot(record.key).is_none() {
                         shared.events.note(Event::Set, record.key);
                     }
-                    self.pass_on(&shard, slot, ReplicationOp::Record(record));
+                    self.forward_to_replicas(&shard, slot, ReplicationOp::Record(record));
                 }
                 shared.metrics.cluster.repaired_pulled.increment(1);
                 shared.metrics.store.writes_repair.increment(1);
@@ -384,20 +378,18 @@ impl ClusterHandle {
         large: &mut Vec<Vec<u8>>,
     ) -> bool {
         let shared = &self.shared;
-        // RENAME what build
-        let send = |what: &mut dyn FnMut(&Shard, Term) -> Group| {
+        let send = |build: &mut dyn FnMut(&Shard, Term) -> Group| {
             let shard = shared.store.lock(slot);
             let copy = &shard.header(slot).copy;
             if !copy.is_primary() {
                 return false;
             }
-            let mut group = what(&shard, copy.term());
+            let mut group = build(&shard, copy.term());
             // The slot stays dirty, and the next round continues in a second.
-            // RENAME room permit
-            let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else { return false };
-            group.travel_alone(room);
+            let Ok(permit) = shared.workspace.reserve_if_large(group.bytes()) else { return false };
+            group.make_standalone(permit);
             if !group.is_empty() {
-                self.tell_one(link, Outgoing::untallied(slot, &group));
+                self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
             }
             true
         };
@@ -497,8 +489,7 @@ impl ClusterState {
 
     /// Returns all of this node's entries of a slot, and the clock up to which an entry that only
     /// `replica` has counts as removed.
-    // RENAME list_whole list_all
-    pub(in crate::cluster) fn list_whole(
+    pub(in crate::cluster) fn list_all(
         &self,
         slot: Slot,
         replica: NodeId,
@@ -554,16 +545,14 @@ mod tests {
     }
 
     #[test]
-    // RENAME below_the_watermark_what_the_primary_lacks_is_dropped below_the_watermark_entries_missing_on_the_primary_are_dropped
-    fn below_the_watermark_what_the_primary_lacks_is_dropped() {
+    fn below_the_watermark_entries_missing_on_the_primary_are_dropped() {
         let theirs = [(4, at(40), false), (5, at(60), false), (6, at(30), true)];
         let found = differ(&[], &theirs, 50, 100);
         assert_eq!(found, Difference { send: vec![], fetch: vec![5], absent: vec![(4, at(40))] });
     }
 
     #[test]
-    // RENAME what_may_still_be_on_its_way_is_left_alone entries_that_may_be_in_flight_are_skipped
-    fn what_may_still_be_on_its_way_is_left_alone() {
+    fn entries_that_may_be_in_flight_are_skipped() {
         let found = differ(&[(1, at(200), false)], &[(2, at(200), false)], 0, 100);
         assert_eq!(found, Difference::default());
     }

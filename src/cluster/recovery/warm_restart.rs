@@ -22,8 +22,7 @@ use crate::runtime::tasks::lock;
 use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 
 /// Loading stops when the store exceeds its soft limit by the budget divided by this number.
-// RENAME SNAPSHOT_EXCESS_PART SNAPSHOT_EXCESS_DIVISOR
-const SNAPSHOT_EXCESS_PART: u64 = 25;
+const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
 
 /// The maximum age of a write that has not arrived when a snapshot is taken. It exceeds the time
 /// that a write can stay in a replication queue.
@@ -35,8 +34,7 @@ pub(crate) const UNKNOWN_CLOCK: u64 = 1;
 
 /// Whether the kept copies are from an outdated snapshot (see `outdated`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Outdated OutdatedState
-enum Outdated {
+enum OutdatedState {
     No,
     /// It is not decided yet whether they may be used.
     Pending,
@@ -45,12 +43,11 @@ enum Outdated {
 
 /// The age of this node's unconfirmed copies, and the members that may have newer ones.
 #[derive(Debug)]
-// RENAME Kept WarmRestart
-pub(in crate::cluster) struct Kept {
+pub(in crate::cluster) struct WarmRestart {
     until: AtomicU64,
     /// The clock of this node's last run, until every slot has a primary; then 0.
     last_run: AtomicU64,
-    outdated: Mutex<Outdated>,
+    outdated: Mutex<OutdatedState>,
     /// The members when this node stopped.
     former: BTreeSet<NodeId>,
     /// The former members that were not seen yet. Cleared when the wait for them ends.
@@ -61,13 +58,13 @@ pub(in crate::cluster) struct Kept {
     clock_was_ahead: AtomicBool,
 }
 
-impl Kept {
+impl WarmRestart {
     /// Creates the state of a starting node, before any snapshot is loaded.
     pub(in crate::cluster) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
         Self {
             until: AtomicU64::new(0),
             last_run: AtomicU64::new(0),
-            outdated: Mutex::new(Outdated::No),
+            outdated: Mutex::new(OutdatedState::No),
             unseen: Mutex::new(former.clone()),
             former,
             started,
@@ -111,22 +108,22 @@ impl Kept {
 
     /// Returns whether the copies are from an outdated snapshot that is not judged yet.
     pub(in crate::cluster) fn is_pending(&self) -> bool {
-        *lock(&self.outdated) == Outdated::Pending
+        *lock(&self.outdated) == OutdatedState::Pending
     }
 
     /// Returns whether the unconfirmed copies are from an outdated snapshot.
     pub(in crate::cluster) fn is_outdated(&self) -> bool {
-        *lock(&self.outdated) != Outdated::No
+        *lock(&self.outdated) != OutdatedState::No
     }
 
     pub(in crate::cluster) fn accept_outdated(&self) {
-        *lock(&self.outdated) = Outdated::Accepted;
+        *lock(&self.outdated) = OutdatedState::Accepted;
     }
 
     /// Records that the copies of the outdated snapshot were dropped.
     pub(in crate::cluster) fn reject_outdated(&self) {
         self.until.store(0, Ordering::SeqCst);
-        *lock(&self.outdated) = Outdated::No;
+        *lock(&self.outdated) = OutdatedState::No;
     }
 
     /// Returns the hybrid clock of the loaded snapshot; 0 for none.
@@ -136,8 +133,7 @@ impl Kept {
 
     /// Records that this node's clock was ahead, so that entries expired too early. Every other
     /// copy then counts as newer.
-    // RENAME prove_again note_clock_was_ahead
-    pub(in crate::cluster) fn prove_again(&self) {
+    pub(in crate::cluster) fn note_clock_was_ahead(&self) {
         self.clock_was_ahead.store(true, Ordering::SeqCst);
         let is_clock = |until| (until != 0 && until != LOADING).then_some(UNKNOWN_CLOCK);
         // An error means that there is no snapshot clock to replace.
@@ -174,8 +170,8 @@ impl ClusterState {
     /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded or
     /// judged.
     pub fn snapshot_clock(&self) -> Option<u64> {
-        match self.recovery.kept.until() {
-            _ if self.recovery.kept.is_pending() => None,
+        match self.recovery.warm_restart.until() {
+            _ if self.recovery.warm_restart.is_pending() => None,
             LOADING => None,
             // Unconfirmed copies are no newer than the snapshot that they came from.
             kept @ 1.. => Some(kept),
@@ -194,7 +190,7 @@ impl ClusterState {
         let header = shard.header(slot);
         let floors: Vec<_> = header.floors().collect();
         let is_empty = !header.has_entries() && floors.is_empty();
-        let is_kept = self.recovery.kept.until() != 0 && header.copy.as_of() != 0;
+        let is_kept = self.recovery.warm_restart.until() != 0 && header.copy.as_of() != 0;
         if is_empty || !(header.copy.is_in_sync() || is_kept) {
             return (0, None);
         }
@@ -225,24 +221,27 @@ impl ClusterState {
     /// Records that this node's copies are confirmed, unless an outdated snapshot is not judged
     /// yet.
     pub(in crate::cluster) fn confirm_kept(&self) {
-        if self.recovery.kept.is_pending() {
+        if self.recovery.warm_restart.is_pending() {
             return;
         }
-        *lock(&self.recovery.kept.outdated) = Outdated::No;
-        if self.recovery.kept.until.swap(0, Ordering::SeqCst) != 0 {
+        *lock(&self.recovery.warm_restart.outdated) = OutdatedState::No;
+        if self.recovery.warm_restart.until.swap(0, Ordering::SeqCst) != 0 {
             self.ownership.reports().changed();
         }
     }
 
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
-        self.recovery.kept.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
+        self.recovery
+            .warm_restart
+            .last_run
+            .store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
     }
 
     /// Stops reporting the clock of the last run once every slot has a primary.
     pub(in crate::cluster) fn forget_last_run(&self, own: &SlotSet) {
-        if self.recovery.kept.last_run.load(Ordering::SeqCst) == 0
-            || self.recovery.kept.is_loading()
+        if self.recovery.warm_restart.last_run.load(Ordering::SeqCst) == 0
+            || self.recovery.warm_restart.is_loading()
         {
             return;
         }
@@ -251,7 +250,7 @@ impl ClusterState {
             served.union_with(&peer.report.primary);
         }
         if served.len() == usize::from(SLOTS) {
-            self.recovery.kept.last_run.store(0, Ordering::SeqCst);
+            self.recovery.warm_restart.last_run.store(0, Ordering::SeqCst);
             self.ownership.reports().changed();
         }
     }
@@ -259,20 +258,24 @@ impl ClusterState {
     /// Returns the former members while this node has unconfirmed copies. The node file must keep
     /// them, because the node has to wait for them again after another restart.
     pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        if self.has_unproved_copies() { self.recovery.kept.former.clone() } else { BTreeSet::new() }
+        if self.has_unproved_copies() {
+            self.recovery.warm_restart.former.clone()
+        } else {
+            BTreeSet::new()
+        }
     }
 
     /// Returns whether this node has copies from a snapshot that are not in sync yet.
     pub fn has_unproved_copies(&self) -> bool {
-        self.recovery.kept.until() != 0 || self.recovery.kept.is_pending()
+        self.recovery.warm_restart.until() != 0 || self.recovery.warm_restart.is_pending()
     }
 
     /// Counts the former members for which the decision on an outdated snapshot waits.
     pub fn awaited_members(&self) -> usize {
         let view = self.view();
         let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
-        if self.recovery.kept.is_pending() {
-            self.recovery.kept.former.iter().filter(is_absent).count()
+        if self.recovery.warm_restart.is_pending() {
+            self.recovery.warm_restart.former.iter().filter(is_absent).count()
         } else {
             0
         }
@@ -281,27 +284,27 @@ impl ClusterState {
     /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
     /// before [`settle_outdated`](Self::settle_outdated).
     pub fn begin_loading_outdated(&self) {
-        *lock(&self.recovery.kept.outdated) = Outdated::Pending;
+        *lock(&self.recovery.warm_restart.outdated) = OutdatedState::Pending;
         // The clock was corrected before anything expired by it, and the others need the true time
         // of the snapshot.
-        self.recovery.kept.clock_was_ahead.store(false, Ordering::SeqCst);
+        self.recovery.warm_restart.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 
     /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
     /// [`loaded`](Self::loaded).
     pub fn begin_loading(&self) {
-        self.recovery.kept.until.store(LOADING, Ordering::SeqCst);
+        self.recovery.warm_restart.until.store(LOADING, Ordering::SeqCst);
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
     /// if there was none.
     pub fn loaded(&self, clock: u64) {
-        let was_ahead = self.recovery.kept.clock_was_ahead.load(Ordering::SeqCst);
+        let was_ahead = self.recovery.warm_restart.clock_was_ahead.load(Ordering::SeqCst);
         let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
         if clock > UNKNOWN_CLOCK {
-            self.recovery.kept.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
+            self.recovery.warm_restart.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
         }
-        self.recovery.kept.until.store(clock.min(furthest), Ordering::SeqCst);
+        self.recovery.warm_restart.until.store(clock.min(furthest), Ordering::SeqCst);
         self.ownership.reports().changed();
         self.ownership.request_round();
     }
@@ -348,6 +351,6 @@ impl ClusterState {
     /// Returns whether the store has capacity for more of a snapshot. The snapshot of a full node
     /// may need slightly more than the budget when it is loaded.
     pub fn has_room(&self) -> bool {
-        !self.store.evicts() || self.store.excess() <= self.store.limit() / SNAPSHOT_EXCESS_PART
+        !self.store.evicts() || self.store.excess() <= self.store.limit() / SNAPSHOT_EXCESS_DIVISOR
     }
 }

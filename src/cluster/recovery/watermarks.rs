@@ -34,14 +34,13 @@ pub(in crate::cluster) fn raise(header: &mut SlotHeader, replica: NodeId, clock:
 
 /// Merges the previous primary's watermarks. For each replica the lower one is kept, unless this
 /// node has no watermarks at all.
-// RENAME told inherited
-pub(in crate::cluster) fn inherit(header: &mut SlotHeader, told: &[(NodeId, u64)]) {
+pub(in crate::cluster) fn inherit(header: &mut SlotHeader, inherited: &[(NodeId, u64)]) {
     if header.watermarks.is_empty() {
-        header.watermarks.extend_from_slice(told);
+        header.watermarks.extend_from_slice(inherited);
         return;
     }
     header.watermarks.retain_mut(|(node, watermark)| {
-        *watermark = (*watermark).min(among(told, *node));
+        *watermark = (*watermark).min(among(inherited, *node));
         *watermark > 0
     });
 }

@@ -16,8 +16,7 @@ use super::group::is_large;
 
 impl ClusterState {
     /// Prefetches the memory that these items will access, in one pass.
-    // RENAME warm prefetch
-    fn warm<'i, 'b: 'i>(&self, items: impl Iterator<Item = &'i Item<'b>>) {
+    fn prefetch<'i, 'b: 'i>(&self, items: impl Iterator<Item = &'i Item<'b>>) {
         let keys = items.filter_map(|item| match item.op {
             ReplicationOp::Record(record) => Some((item.slot, record.key)),
             ReplicationOp::Changed(change) => Some((item.slot, change.key)),
@@ -38,7 +37,7 @@ impl ClusterState {
             if next.is_empty() {
                 break;
             }
-            self.warm(next.iter().flatten().flat_map(|group| &group.items));
+            self.prefetch(next.iter().flatten().flat_map(|group| &group.items));
             for group in &next {
                 let group = match group {
                     Ok(group) => group,
@@ -109,26 +108,25 @@ impl ClusterState {
             return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
         // These operations may end a sync or a repair, which has filled any gap.
-        // RENAME is_mended is_repaired
-        let is_mended = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
+        let is_repaired = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
         // A write carries its own number. Other operations carry the number of the last write.
-        let before = number.map(|number| number.wrapping_sub(u32::from(!is_mended)));
+        let before = number.map(|number| number.wrapping_sub(u32::from(!is_repaired)));
         let previous = header.copy.term();
         let lost = header.copy.follow(item.term, Some(from), before);
         debug_assert!(header.copy.term() >= previous, "terms only grow");
-        let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_mended;
+        let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_repaired;
         let applied = match (header.copy.is_in_sync(), has_gap) {
             (true, false) => ApplyOutcome::InSync,
             (true, true) => ApplyOutcome::Gap,
             (false, _) => ApplyOutcome::OutOfSync,
         };
-        if !Rule::Bases.is_broken() && lacks(&shard, slot, items) {
+        if !Rule::Bases.is_broken() && is_base_missing(&shard, slot, items) {
             // The primary resends the group as full values, except for large ones.
-            self.change_large(&mut shard, wall, items);
+            self.apply_large_changes(&mut shard, wall, items);
             all(ApplyOutcome::MissingBase);
         } else {
             for item in items {
-                let refused = self.apply_happened(&mut shard, wall, slot, item.op);
+                let refused = self.apply_op(&mut shard, wall, slot, item.op);
                 outcomes(refused.unwrap_or(applied));
             }
         }
@@ -141,8 +139,7 @@ impl ClusterState {
 
     /// Applies only a group's changes to large values. Otherwise two large values that always
     /// change together could never both finish their transfers.
-    // RENAME change_large apply_large_changes
-    fn change_large(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
+    fn apply_large_changes(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
         for Item { slot, op: happened, .. } in items {
             let is_of_large = match happened {
                 ReplicationOp::Record(record) => is_large(record.body),
@@ -153,7 +150,7 @@ impl ClusterState {
                 _ => false,
             };
             if is_of_large {
-                self.apply_happened(shard, wall, *slot, *happened);
+                self.apply_op(shard, wall, *slot, *happened);
             }
         }
     }
@@ -162,7 +159,8 @@ impl ClusterState {
     fn is_wanted(&self, slot: Slot) -> bool {
         let view = self.view.load();
         let is_declined = view.has_custody(slot) && self.declines_custody(&view, view.me);
-        view.target.holds(view.me, slot) && !is_declined || self.recovery.syncs().is_under_way(slot)
+        view.target.holds(view.me, slot) && !is_declined
+            || self.recovery.syncs().is_in_progress(slot)
     }
 
     fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> ApplyOutcome {
@@ -202,8 +200,7 @@ impl ClusterState {
 
     /// Applies one operation. Returns an outcome only if it was not fully applied: a newer version
     /// exists, or the base version or some parts are missing.
-    // RENAME apply_happened apply_op
-    fn apply_happened(
+    fn apply_op(
         &self,
         shard: &mut Shard,
         wall: WallMillis,
@@ -235,7 +232,7 @@ impl ClusterState {
                 shard.set_floor(slot, db, version);
             }
             ReplicationOp::Synced { as_of, forgotten, .. }
-                if self.recovery.syncs().is_under_way(slot) =>
+                if self.recovery.syncs().is_in_progress(slot) =>
             {
                 let header = shard.header_mut(slot);
                 header.forget(forgotten);
@@ -259,8 +256,7 @@ impl ClusterState {
 
 /// Returns whether a group has a change whose base version is neither stored nor produced earlier
 /// in the group.
-// RENAME lacks is_base_missing
-fn lacks(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
+fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
     let mut changes = group.iter().filter(|item| matches!(item.op, ReplicationOp::Changed(_)));
     let Some(last) = changes.next_back() else { return false };
     let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();

@@ -18,25 +18,22 @@ use crate::store::{EntryRef, Shard};
 use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
 
 use super::group::{Group, is_large};
-use super::link::{Link, Message, Outgoing, ToDrive};
-use super::quorum::Lacking;
+use super::link::{Link, Message, OutgoingGroup, ToDrive};
+use super::quorum::UnappliedGroup;
 
 /// The maximum delay before a message is resent.
-// RENAME PAUSE_MAX RETRY_DELAY_MAX
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
     /// Sends a group to one replica. Called under the slot's shard lock.
-    // RENAME tell_one replicate_to
-    pub(in crate::cluster) fn tell_one(&self, link: &Arc<Link>, outgoing: Outgoing<'_>) {
+    pub(in crate::cluster) fn replicate_to(&self, link: &Arc<Link>, outgoing: OutgoingGroup<'_>) {
         let mut to_drive = ToDrive::new();
         self.shared.queue_for(link, outgoing, &mut to_drive);
         self.drive(to_drive);
     }
 
     /// Sends a group to all replicas and followers of a slot. Called under the slot's shard lock.
-    // RENAME tell_all replicate_to_all
-    pub(in crate::cluster) fn tell_all(&self, shard: &Shard, slot: Slot, group: &Group) {
+    pub(in crate::cluster) fn replicate_to_all(&self, shard: &Shard, slot: Slot, group: &Group) {
         let mut to_drive = ToDrive::new();
         self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
         self.drive(to_drive);
@@ -56,12 +53,11 @@ impl ClusterHandle {
         };
         if is_first {
             let cache = self.clone();
-            tasks::spawn("replicate", async move { cache.send_gathered().await });
+            tasks::spawn("replicate", async move { cache.send_pending().await });
         }
     }
 
-    // RENAME send_gathered send_pending
-    async fn send_gathered(&self) {
+    async fn send_pending(&self) {
         let mut gathered = std::mem::take(&mut *lock(&self.pending_queues));
         while let Some((link, index)) = gathered.pop() {
             let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));
@@ -70,13 +66,12 @@ impl ClusterHandle {
             if gathered.is_empty() {
                 self.send(link, queues).await;
             } else {
-                self.send_beside(link, queues);
+                self.spawn_send(link, queues);
             }
         }
     }
 
-    // RENAME send_beside spawn_send
-    fn send_beside(&self, link: Arc<Link>, queues: Vec<usize>) {
+    fn spawn_send(&self, link: Arc<Link>, queues: Vec<usize>) {
         tasks::spawn("replicate", self.send(link, queues));
     }
 
@@ -87,7 +82,7 @@ impl ClusterHandle {
             let mut rest = Vec::new();
             while let Some(message) = link.take(&mut queues, &mut rest) {
                 if !rest.is_empty() {
-                    cache.send_beside(Arc::clone(&link), std::mem::take(&mut rest));
+                    cache.spawn_send(Arc::clone(&link), std::mem::take(&mut rest));
                 }
                 cache.deliver(&link, &message).await;
             }
@@ -102,7 +97,7 @@ impl ClusterHandle {
         let mut budget = if is_paused() { timeout / 4 } else { timeout };
         let started = shared.clock.now();
         let mut pause = Duration::from_millis(5);
-        let missed = link.missed().changes();
+        let missed = link.dirty_slots().changes();
         loop {
             let answer = self.peers.call(link.node, message.request.clone(), budget).await;
             shared.note_answer(link.node, &answer);
@@ -110,7 +105,7 @@ impl ClusterHandle {
                 Ok(Some(Response::Replicated(outcomes))) => {
                     shared.note_outcomes(link, missed, &message.items, &outcomes);
                     let (items, lacking) = link.end(message, Some(&outcomes));
-                    self.send_whole(link, &message.items, lacking);
+                    self.resend_full_values(link, &message.items, lacking);
                     if outcomes.is_empty() {
                         shared.metrics.cluster.replicated_applied.increment(items as u64);
                     }
@@ -126,14 +121,14 @@ impl ClusterHandle {
                 Err(_) => {}
             }
             let left = (started + REPLICATION_TIMEOUT).saturating_since(shared.clock.now());
-            if link.regard.is_gone() || left.is_zero() {
+            if link.health.is_gone() || left.is_zero() {
                 break;
             }
             // On a slow network each attempt queues behind the earlier ones. With a fixed budget,
             // none would finish in time.
             budget = (budget * 2).min(left).max(timeout);
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
         let (items, _) = link.end(message, None);
         shared.metrics.cluster.replicated_missed.increment(items as u64);
@@ -142,15 +137,14 @@ impl ClusterHandle {
 
     /// Resends full values to a replica that lacks the base version of a change. A write that
     /// waited for the change now waits for the full value.
-    // RENAME send_whole resend_full_values
-    fn send_whole(&self, link: &Arc<Link>, items: &[u8], lacking: Vec<Lacking>) {
+    fn resend_full_values(&self, link: &Arc<Link>, items: &[u8], lacking: Vec<UnappliedGroup>) {
         if lacking.is_empty() {
             return;
         }
         let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
         let shared = &self.shared;
         let mut sent = BTreeSet::new();
-        for Lacking { items: range, is_partial, tally } in lacking {
+        for UnappliedGroup { items: range, is_partial, acks: tally } in lacking {
             let changed = items.get(range).unwrap_or_default();
             if is_partial {
                 if let Some(tally) = tally {
@@ -162,26 +156,25 @@ impl ClusterHandle {
             let tally = tally.as_ref();
             let shard = shared.store.lock(slot);
             if !shard.header(slot).copy.is_primary() {
-                tally.inspect(|tally| tally.disowned());
+                tally.inspect(|tally| tally.disown());
                 continue;
             }
-            let mut group = whole(&shard, slot, changed, &mut sent);
+            let mut group = full_values(&shard, slot, changed, &mut sent);
             let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else {
                 // A repair will send the value.
                 link.set_dirty(slot);
-                tally.inspect(|tally| tally.given_up());
+                tally.inspect(|tally| tally.give_up_one());
                 continue;
             };
-            group.travel_alone(room);
-            self.tell_one(link, Outgoing { slot, group: &group, tally });
+            group.make_standalone(room);
+            self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: tally });
         }
     }
 }
 
 /// Returns the current values of the items' keys as one group. For a value already in `sent`, the
 /// group only names the version: a replica that did not get the value reports a missing base again.
-// RENAME whole full_values
-fn whole<'i>(
+fn full_values<'i>(
     shard: &Shard,
     slot: Slot,
     items: &[Item<'i>],
@@ -223,8 +216,7 @@ impl ClusterState {
     fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
         let (metrics, node) = (&self.metrics.cluster, link.node);
         // The `Equal` that ends a repair may follow the write with the gap in the same message.
-        // RENAME is_mended is_repaired
-        let is_mended = |slot: Slot, behind: usize| {
+        let is_repaired = |slot: Slot, behind: usize| {
             let mut rest = replication::items(items).flatten().skip(behind);
             rest.any(|item| item.slot == slot && item.op == ReplicationOp::Equal)
         };
@@ -237,10 +229,10 @@ impl ClusterState {
                 ApplyOutcome::Partial => link.set_dirty(item.slot),
                 ApplyOutcome::Unwanted => self.forget_follower(node, item.slot),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
-                ApplyOutcome::Gap if !link.missed().contains(item.slot) => {
+                ApplyOutcome::Gap if !link.dirty_slots().contains(item.slot) => {
                     // The gap is expected if the dirty slots changed meanwhile, or a repair ends
                     // here.
-                    if link.missed().changes() == missed && !is_mended(item.slot, at) {
+                    if link.dirty_slots().changes() == missed && !is_repaired(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica missed a write");
                         metrics.replicated_gaps.increment(1);
                         self.replication.gaps.fetch_add(1, Ordering::Relaxed);
@@ -297,8 +289,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME who_lacks_what_was_changed_is_sent_the_whole_group a_replica_without_the_base_is_sent_full_values
-    fn who_lacks_what_was_changed_is_sent_the_whole_group() {
+    fn a_replica_without_the_base_is_sent_full_values() {
         let [replica, primary] = [0, 1].map(|_| {
             let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
             let slot = Slot::from_hash(0);
@@ -333,8 +324,8 @@ mod tests {
         let ReplicationOp::Record(now) = record(b"\0b", 10, b"b++") else { unreachable!() };
         shard.merge(slot, now);
         let mut done = BTreeSet::new();
-        let sent = whole(&shard, slot, &items[..2], &mut done);
-        let again = whole(&shard, slot, &items[1..], &mut done);
+        let sent = full_values(&shard, slot, &items[..2], &mut done);
+        let again = full_values(&shard, slot, &items[1..], &mut done);
         let evicted = ReplicationOp::Evicted { key: b"\0c", version: version(8) };
         assert_eq!(sent.items(), group(slot, &[evicted, record(b"\0b", 10, b"b++")]));
         drop(shard);
@@ -348,8 +339,7 @@ mod tests {
     }
 
     #[test]
-    // RENAME a_replica_notices_that_it_has_not_got_a_write a_replica_detects_a_missed_write
-    fn a_replica_notices_that_it_has_not_got_a_write() {
+    fn a_replica_detects_a_missed_write() {
         let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
         let [replica, primary] = [0, 1].map(|_| node(Arc::clone(&members)));
         let slot = Slot::from_hash(0);
@@ -375,16 +365,16 @@ mod tests {
         let link = primary.replication.link(NodeId(1)).expect("a member has a link");
         let items = group(slot, &[write(8)]);
         let note = |missed| primary.note_outcomes(&link, missed, &items, &[ApplyOutcome::Gap]);
-        let changes = || link.missed().changes();
+        let changes = || link.dirty_slots().changes();
         note(changes());
-        assert!(link.missed().contains(slot), "it is to be repaired");
+        assert!(link.dirty_slots().contains(slot), "it is to be repaired");
         note(changes());
-        link.missed().clear(slot);
+        link.dirty_slots().clear(slot);
         note(0);
         assert_eq!(primary.gaps(), 1, "that something was missing is known");
         let repaired = [items, group(slot, &[ReplicationOp::Equal])].concat();
         let outcomes = [ApplyOutcome::Gap, ApplyOutcome::InSync];
-        link.missed().clear(slot);
+        link.dirty_slots().clear(slot);
         primary.note_outcomes(&link, changes(), &repaired, &outcomes);
         assert_eq!(primary.gaps(), 1, "a repair has come behind it");
     }

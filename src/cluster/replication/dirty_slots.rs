@@ -9,41 +9,38 @@ use crate::types::{Slot, SlotSet};
 
 /// The dirty slots of one peer.
 #[derive(Debug, Default)]
-// RENAME Missed DirtySlots
-pub(in crate::cluster) struct Missed {
+pub(in crate::cluster) struct DirtySlots {
     dirty: SlotSet,
     repairing: SlotSet,
     /// The dirty or repairing slots whose missing data, as far as is known, is all in flight.
-    // RENAME on_its_way in_flight
-    on_its_way: SlotSet,
+    in_flight: SlotSet,
     changes: u64,
 }
 
-impl Missed {
+impl DirtySlots {
     /// Marks a slot as dirty.
     pub(in crate::cluster) fn set(&mut self, slot: Slot) {
         if !Rule::DirtyBits.is_broken() {
             self.dirty.insert(slot);
-            self.on_its_way.remove(slot);
+            self.in_flight.remove(slot);
             self.changes += 1;
         }
     }
 
     /// Marks a slot as dirty because the peer lacked a base version. The full value is being
     /// resent.
-    // RENAME set_sent_again set_resending
-    pub(in crate::cluster) fn set_sent_again(&mut self, slot: Slot) {
-        let lacks_more = self.contains(slot) && !self.on_its_way.contains(slot);
+    pub(in crate::cluster) fn set_resending(&mut self, slot: Slot) {
+        let lacks_more = self.contains(slot) && !self.in_flight.contains(slot);
         self.set(slot);
         if !lacks_more {
-            self.on_its_way.insert(slot);
+            self.in_flight.insert(slot);
         }
     }
 
     /// Clears the dirty bit of a slot whose sync is starting.
     pub(in crate::cluster) fn clear(&mut self, slot: Slot) {
         self.dirty.remove(slot);
-        self.on_its_way.remove(slot);
+        self.in_flight.remove(slot);
     }
 
     /// Returns the slots that wait for a repair.
@@ -61,7 +58,7 @@ impl Missed {
     /// Returns the slots with missing data that is not in flight.
     pub(in crate::cluster) fn lacking(&self) -> SlotSet {
         let mut lacking = self.all();
-        lacking.subtract(&self.on_its_way);
+        lacking.subtract(&self.in_flight);
         lacking
     }
 
@@ -83,23 +80,21 @@ impl Missed {
 
     /// Starts repairing a slot whose digests differ. The slot does not count as clean until the
     /// repair ends. Returns `false` if it was already being repaired as a dirty slot.
-    // RENAME begin_mend begin_slot_repair
-    pub(in crate::cluster) fn begin_mend(&mut self, slot: Slot) -> bool {
+    pub(in crate::cluster) fn begin_slot_repair(&mut self, slot: Slot) -> bool {
         let begun = self.repairing.insert(slot);
         if begun && !self.dirty.contains(slot) {
-            self.on_its_way.insert(slot);
+            self.in_flight.insert(slot);
         }
         begun
     }
 
     /// Ends the repair of one slot, after any records were queued. `begun` is the result of
     /// `begin_slot_repair`.
-    // RENAME end_mend end_slot_repair
-    pub(in crate::cluster) fn end_mend(&mut self, slot: Slot, begun: bool, has_sent: bool) {
+    pub(in crate::cluster) fn end_slot_repair(&mut self, slot: Slot, begun: bool, has_sent: bool) {
         self.changes += u64::from(has_sent);
         if begun {
             self.repairing.remove(slot);
-            self.on_its_way.remove(slot);
+            self.in_flight.remove(slot);
         }
     }
 
@@ -117,7 +112,7 @@ impl Missed {
     pub(in crate::cluster) fn end_repair(&mut self, begun: &SlotSet, left: &SlotSet) {
         self.changes += u64::from(!begun.is_empty());
         self.repairing.subtract(begun);
-        self.on_its_way.subtract(begun);
+        self.in_flight.subtract(begun);
         self.dirty.union_with(left);
     }
 }
@@ -130,7 +125,7 @@ mod tests {
     #[test]
     fn a_slot_is_clean_only_after_its_repair() {
         let slots: Vec<Slot> = Slot::all().take(3).collect();
-        let mut missed = Missed::default();
+        let mut missed = DirtySlots::default();
         missed.set(slots[0]);
         missed.set(slots[1]);
         let begun = missed.begin_repair(&slots);
@@ -144,19 +139,18 @@ mod tests {
     }
 
     #[test]
-    // RENAME what_is_on_its_way_is_not_lacking data_in_flight_is_not_lacking
-    fn what_is_on_its_way_is_not_lacking() {
+    fn data_in_flight_is_not_lacking() {
         let slots: Vec<Slot> = Slot::all().take(2).collect();
-        let mut missed = Missed::default();
-        let begun = missed.begin_mend(slots[0]);
-        missed.set_sent_again(slots[1]);
-        missed.set_sent_again(slots[1]);
+        let mut missed = DirtySlots::default();
+        let begun = missed.begin_slot_repair(slots[0]);
+        missed.set_resending(slots[1]);
+        missed.set_resending(slots[1]);
         assert!(missed.lacking().is_empty() && missed.all().len() == 2);
         missed.set(slots[0]);
         missed.set(slots[1]);
-        missed.set_sent_again(slots[1]);
+        missed.set_resending(slots[1]);
         assert_eq!(missed.lacking().len(), 2, "something was dropped too");
-        missed.end_mend(slots[0], begun, false);
+        missed.end_slot_repair(slots[0], begun, false);
         assert_eq!(missed.lacking().len(), 2);
         let begun = missed.begin_repair(&slots);
         missed.end_repair(&begun, &SlotSet::new());

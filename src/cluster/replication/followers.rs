@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::ownership::reports::PeerReport;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::peer::wire::replication::ReplicationOp;
 use crate::types::{NodeId, Slot, SlotSet};
 
 use super::group::Group;
-use super::link::{Outgoing, ToDrive};
+use super::link::{OutgoingGroup, ToDrive};
 
 impl ClusterState {
     /// Makes the replicas in the `last` placement followers of the slots that they lose in the
@@ -23,7 +23,7 @@ impl ClusterState {
     pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
         self.store.each_header(|slot, header| {
             for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
-                if header.copy.is_primary() && !link.regard.is_gone() {
+                if header.copy.is_primary() && !link.health.is_gone() {
                     header.add_follower(link.node);
                 }
             }
@@ -32,8 +32,7 @@ impl ClusterState {
 
     /// Makes former replicas followers of this primary's slots, and dismisses those that are no
     /// longer needed. Returns whether further dismissals only wait for queued writes or repairs.
-    // RENAME mind_former_replicas update_former_replicas
-    pub(in crate::cluster) fn mind_former_replicas(
+    pub(in crate::cluster) fn update_former_replicas(
         &self,
         view: &View,
         peers: &BTreeMap<NodeId, PeerReport>,
@@ -41,7 +40,7 @@ impl ClusterState {
     ) -> bool {
         let primary = self.own_report().primary;
         let mut is_waiting = false;
-        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_sure()) {
+        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
             let held = peer.report.in_sync.intersection(&primary);
             let is_outside = |slot: &Slot| !view.placement.holds(*node, *slot);
             let held: SlotSet = held.iter().filter(is_outside).collect();
@@ -79,7 +78,7 @@ impl ClusterState {
         let shard = self.store.lock(slot);
         if shard.header(slot).copy.is_primary() {
             let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Dismissed);
-            self.queue_for(&link, Outgoing::untallied(slot, &group), to_drive);
+            self.queue_for(&link, OutgoingGroup::unawaited(slot, &group), to_drive);
         }
     }
 
@@ -103,7 +102,7 @@ impl ClusterState {
             let Some(link) = links.get(&node) else { return false };
             let (arrived, missed) = known.entry(node).or_insert_with(|| {
                 let arrived = indexes.clone().map(|index| link.has_arrived(index, view.changes));
-                (arrived.collect(), link.missed().all())
+                (arrived.collect(), link.dirty_slots().all())
             });
             arrived[self.store.shard_index(slot)] && !missed.contains(slot)
         };
@@ -128,14 +127,18 @@ impl ClusterState {
         let _view_stays = self.ownership.lock_view();
         let view = self.view();
         self.forget_followers(|node, slot| {
-            view.placement.holds(node, slot) || view.standing(node) == Standing::Gone
+            view.placement.holds(node, slot) || view.standing(node) == Liveness::Gone
         });
     }
 
     /// Removes the followers that match `should_remove`, from all slots.
-    // RENAME goes should_remove
-    pub(in crate::cluster) fn forget_followers(&self, goes: impl Fn(NodeId, Slot) -> bool) {
-        self.store.each_header(|slot, header| header.followers.retain(|node| !goes(*node, slot)));
+    pub(in crate::cluster) fn forget_followers(
+        &self,
+        should_remove: impl Fn(NodeId, Slot) -> bool,
+    ) {
+        self.store.each_header(|slot, header| {
+            header.followers.retain(|node| !should_remove(*node, slot));
+        });
     }
 }
 
@@ -143,7 +146,7 @@ impl ClusterState {
 /// round. While one is dead, the former replica may have the only copy besides the primary's.
 fn is_held_by_set(view: &View, peers: &BTreeMap<NodeId, PeerReport>, slot: Slot) -> bool {
     view.replica_set(slot).map(|it| it.node).filter(|node| *node != view.me).all(|node| {
-        let peer = peers.get(&node).filter(|peer| peer.fresh && peer.is_sure());
+        let peer = peers.get(&node).filter(|peer| peer.fresh && peer.is_reliable());
         peer.is_some_and(|peer| peer.report.in_sync.contains(slot))
     })
 }

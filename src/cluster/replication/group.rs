@@ -23,8 +23,7 @@ pub(in crate::cluster) struct Group {
     last: usize,
     pub(in crate::cluster) count: usize,
     /// The total size of the changed values, which a replica may need in full.
-    // RENAME lacking changed_bytes
-    lacking: usize,
+    changed_bytes: usize,
     pub(in crate::cluster) alone: Option<Box<Batch>>,
 }
 
@@ -49,8 +48,7 @@ impl Group {
     }
 
     /// Creates an empty group with capacity for `bytes` bytes.
-    // RENAME with_room with_capacity
-    pub(in crate::cluster) fn with_room(bytes: usize) -> Self {
+    pub(in crate::cluster) fn with_capacity(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
     }
 
@@ -76,15 +74,13 @@ impl Group {
     }
 
     /// Records that the group changes a value of `value` bytes, which a replica may need in full.
-    // RENAME changes add_changed_bytes
-    pub(in crate::cluster) const fn changes(&mut self, value: usize) {
-        self.lacking = self.lacking.saturating_add(value);
+    pub(in crate::cluster) const fn add_changed_bytes(&mut self, value: usize) {
+        self.changed_bytes = self.changed_bytes.saturating_add(value);
     }
 
     /// Returns the maximum number of bytes that a replica may be sent for this group.
-    // RENAME most_bytes max_bytes
-    pub(in crate::cluster) fn most_bytes(&self) -> usize {
-        self.bytes().saturating_add(self.lacking)
+    pub(in crate::cluster) fn max_bytes(&self) -> usize {
+        self.bytes().saturating_add(self.changed_bytes)
     }
 
     /// Returns the encoded size in bytes.
@@ -99,10 +95,8 @@ impl Group {
 
     /// Turns a large group into a message of its own. All peers share its bytes, which hold the
     /// memory permit until the last peer has received them.
-    // RENAME travel_alone make_standalone
-    // RENAME room permit
-    pub(in crate::cluster) fn travel_alone(&mut self, room: Option<MemoryPermit>) {
-        if let Some(room) = room.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
+    pub(in crate::cluster) fn make_standalone(&mut self, permit: Option<MemoryPermit>) {
+        if let Some(room) = permit.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut self.bytes);
             let start = Request::replicate_in_place(&mut bytes);
             let bytes = room.hold(bytes);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::cluster::ClusterState;
 use crate::cluster::ownership::reports::PeerReport;
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
 
 use super::link::Link;
@@ -15,11 +15,11 @@ impl ClusterState {
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let mut lagging = SlotSet::new();
         let primary = self.own_report().primary;
-        for link in self.replication.links.load().values().filter(|link| !link.regard.is_gone()) {
-            let lacking = link.missed().lacking().intersection(&primary);
+        for link in self.replication.links.load().values().filter(|link| !link.health.is_gone()) {
+            let lacking = link.dirty_slots().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
                 let mut replicas = view.replica_set(*slot);
-                replicas.any(|it| it.node == link.node && it.standing != Standing::Gone)
+                replicas.any(|it| it.node == link.node && it.standing != Liveness::Gone)
             };
             lagging.union_with(&lacking.iter().filter(is_replica).collect());
         }
@@ -28,13 +28,12 @@ impl ClusterState {
 
     /// Marks the copies that replicas report as doubtful for repair. A replica that was fenced may
     /// have missed writes, or follow an older term.
-    // RENAME mind_doubts mark_doubtful_dirty
-    pub(in crate::cluster) fn mind_doubts(&self, peers: &BTreeMap<NodeId, PeerReport>) {
+    pub(in crate::cluster) fn mark_doubtful_dirty(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.own_report().primary;
-        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_sure()) {
+        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
             let mut doubtful = peer.report.doubtful.intersection(&primary);
             if let Some(link) = self.replication.link(*node).filter(|_| !doubtful.is_empty()) {
-                let mut missed = link.missed();
+                let mut missed = link.dirty_slots();
                 doubtful.subtract(&missed.all());
                 doubtful.iter().for_each(|slot| missed.set(slot));
             }
@@ -44,8 +43,7 @@ impl ClusterState {
     /// Returns whether every member is alive, active and up to date, and no sync is running here. A
     /// dead member counts even after its removal from the ring, because it may return with old
     /// data.
-    // RENAME is_whole is_fully_replicated
-    pub(in crate::cluster) fn is_whole(&self) -> bool {
+    pub(in crate::cluster) fn is_fully_replicated(&self) -> bool {
         let view = self.view.load();
         let links = self.replication.links.load();
         view.table.members.iter().all(|member| match member.state {
@@ -53,8 +51,8 @@ impl ClusterState {
             MemberState::Alive => member.identity.phase == Phase::Active,
             MemberState::Left => true,
             MemberState::Suspect | MemberState::Dead => false,
-        }) && links.values().all(|link| !self.is_owed(&view, link))
-            && self.recovery.syncs().under_way().is_empty()
+        }) && links.values().all(|link| !self.is_behind(&view, link))
+            && self.recovery.syncs().in_progress().is_empty()
             && self.are_all_in_sync(&view)
     }
 
@@ -65,8 +63,8 @@ impl ClusterState {
         for link in self.replication.links.load_full().values() {
             let losses = link.losses();
             let drops = link.drops();
-            if link.regard.is_unresponsive() && !link.regard.is_gone()
-                || self.is_owed(&self.view(), link)
+            if link.health.is_unresponsive() && !link.health.is_gone()
+                || self.is_behind(&self.view(), link)
                 || !link.drain(&link.ends(&queues), drops).await
                 || link.losses() != losses
             {
@@ -81,7 +79,7 @@ impl ClusterState {
     fn are_all_in_sync(&self, view: &View) -> bool {
         let peers = self.ownership.reports().peers();
         view.peers().all(|node| {
-            let peer = peers.get(&node).filter(|peer| peer.is_sure()).map(|peer| &peer.report);
+            let peer = peers.get(&node).filter(|peer| peer.is_reliable()).map(|peer| &peer.report);
             peer.is_some_and(|peer| {
                 let has = |slot| !view.placement.holds(node, slot) || peer.in_sync.contains(slot);
                 peer.doubtful.is_empty() && Slot::all().all(has)
@@ -91,9 +89,8 @@ impl ClusterState {
 
     /// Returns whether a peer missed a write to a slot of this primary that the peer holds or
     /// should hold.
-    // RENAME is_owed is_behind
-    fn is_owed(&self, view: &View, link: &Link) -> bool {
-        let mut missed = link.missed().all();
+    fn is_behind(&self, view: &View, link: &Link) -> bool {
+        let mut missed = link.dirty_slots().all();
         missed.intersect_with(&self.own_report().primary);
         missed.iter().any(|slot| {
             view.placement.holds(link.node, slot)
@@ -111,8 +108,7 @@ mod tests {
     use crate::store::SlotCopy;
 
     #[test]
-    // RENAME a_slot_lags_until_its_replica_has_what_it_missed a_slot_lags_until_its_replica_is_repaired
-    fn a_slot_lags_until_its_replica_has_what_it_missed() {
+    fn a_slot_lags_until_its_replica_is_repaired() {
         let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
         let shared = node(Arc::clone(&members));
         shared.publish(members);
@@ -124,9 +120,9 @@ mod tests {
         }
         let lagging = || shared.lagging(&shared.view()).iter().collect::<Vec<_>>();
         assert_eq!(lagging(), slots[..1]);
-        let begun = link.missed().begin_repair(&slots);
+        let begun = link.dirty_slots().begin_repair(&slots);
         assert_eq!(lagging(), slots[..1]);
-        link.missed().end_repair(&begun, &SlotSet::new());
+        link.dirty_slots().end_repair(&begun, &SlotSet::new());
         assert_eq!(lagging(), []);
     }
 }

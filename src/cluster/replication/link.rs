@@ -19,18 +19,17 @@ use crate::peer::wire::replication;
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
-use super::dirty_slots::Missed;
+use super::dirty_slots::DirtySlots;
 use super::group::{Batch, Group};
-use super::peer_health::{Regard, Standing};
-use super::quorum::{Lacking, Tally, outcome};
+use super::peer_health::{Liveness, PeerHealth};
+use super::quorum::{AckCounter, UnappliedGroup, outcome};
 
 /// The message size above which no further queue is added. A replica answers only after applying a
 /// whole message, and meanwhile the next message can be in flight.
 const JOINED_MAX: usize = 8 * 1024;
 
 /// The capacity in bytes that an empty queue retains.
-// RENAME QUEUE_KEPT QUEUE_RETAINED_BYTES
-const QUEUE_KEPT: usize = 4 * 1024;
+const QUEUE_RETAINED_BYTES: usize = 4 * 1024;
 
 /// The queues that the caller must start sending, because [`Link::push`] returned `true`.
 pub(in crate::cluster) type ToDrive = smallvec::SmallVec<[(Arc<Link>, usize); 2]>;
@@ -42,17 +41,14 @@ pub(in crate::cluster) struct Link {
     pub(in crate::cluster) node: NodeId,
     queues: Box<[Mutex<Queue>]>,
     /// The slots in which the peer missed writes.
-    // RENAME missed dirty_slots
-    missed: Mutex<Missed>,
+    dirty_slots: Mutex<DirtySlots>,
     /// The peer's health, which decides whether writes are sent to it and wait for it.
-    // RENAME regard health
-    pub(in crate::cluster) regard: Regard,
+    pub(in crate::cluster) health: PeerHealth,
     queued_bytes: AtomicUsize,
     /// The number of drops, so that a task waiting for a queue can detect one.
     drops: AtomicU64,
     /// The number of messages for which the peer lacked a base version.
-    // RENAME lacks missing_bases
-    lacks: AtomicU64,
+    missing_bases: AtomicU64,
     /// Limits repairs to one transfer of a large value at a time.
     pub(in crate::cluster) transfers: Semaphore,
     drained: Notify,
@@ -62,22 +58,20 @@ pub(in crate::cluster) struct Link {
 struct Queue {
     waiting: Vec<u8>,
     /// The groups in `waiting`, in order.
-    groups: VecDeque<Queued>,
+    groups: VecDeque<QueuedGroup>,
     /// The groups of the message in flight.
-    sent: VecDeque<Queued>,
+    sent: VecDeque<QueuedGroup>,
     sending: bool,
     /// The number of groups ever queued, and of those that were answered or dropped.
     queued: u64,
     ended: u64,
     /// The value of `queued` at the first call of `has_arrived` in this epoch.
-    // RENAME first_asked checkpoint
-    first_asked: Option<(Affairs, u64)>,
+    checkpoint: Option<(LinkEpoch, u64)>,
 }
 
 /// The counters whose change invalidates a queue's checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Affairs LinkEpoch
-struct Affairs {
+struct LinkEpoch {
     /// The number of placement changes.
     placements: u64,
     /// The number of drops.
@@ -88,8 +82,7 @@ struct Affairs {
 
 /// A group in a replication queue.
 #[derive(Debug)]
-// RENAME Queued QueuedGroup
-struct Queued {
+struct QueuedGroup {
     /// The offset of the group's end in `waiting`.
     end: usize,
     /// The group itself, if it is sent as a message of its own.
@@ -97,8 +90,7 @@ struct Queued {
     /// The number of its items.
     count: usize,
     /// The counter that waits for its outcome.
-    // RENAME tally acks
-    tally: Option<Arc<Tally>>,
+    acks: Option<Arc<AckCounter>>,
 }
 
 /// The payload of one call to a replica: groups from one or more queues.
@@ -127,22 +119,19 @@ impl Message {
 
 /// A group to be queued for the replicas.
 #[derive(Clone, Copy, Debug)]
-// RENAME Outgoing OutgoingGroup
-pub(in crate::cluster) struct Outgoing<'a> {
+pub(in crate::cluster) struct OutgoingGroup<'a> {
     /// The group's slot.
     pub(in crate::cluster) slot: Slot,
     /// The encoded operations.
     pub(in crate::cluster) group: &'a Group,
     /// The counter that waits for the replicas' answers.
-    // RENAME tally acks
-    pub(in crate::cluster) tally: Option<&'a Arc<Tally>>,
+    pub(in crate::cluster) acks: Option<&'a Arc<AckCounter>>,
 }
 
-impl<'a> Outgoing<'a> {
+impl<'a> OutgoingGroup<'a> {
     /// Creates an outgoing group whose outcome is not awaited.
-    // RENAME untallied unawaited
-    pub(in crate::cluster) const fn untallied(slot: Slot, group: &'a Group) -> Self {
-        Self { slot, group, tally: None }
+    pub(in crate::cluster) const fn unawaited(slot: Slot, group: &'a Group) -> Self {
+        Self { slot, group, acks: None }
     }
 }
 
@@ -152,11 +141,11 @@ impl Link {
         Self {
             node,
             queues: (0..shards).map(|_| Mutex::default()).collect(),
-            missed: Mutex::default(),
-            regard: Regard::default(),
+            dirty_slots: Mutex::default(),
+            health: PeerHealth::default(),
             queued_bytes: AtomicUsize::new(0),
             drops: AtomicU64::new(0),
-            lacks: AtomicU64::new(0),
+            missing_bases: AtomicU64::new(0),
             transfers: Semaphore::new(1),
             drained: Notify::new(),
         }
@@ -169,7 +158,7 @@ impl Link {
 
     /// Marks the peer as unreachable, and stops waiting for its acknowledgements.
     pub(in crate::cluster) fn set_unreachable(&self) {
-        self.regard.set_unreachable();
+        self.health.set_unreachable();
         self.give_up_waiting();
     }
 
@@ -186,30 +175,27 @@ impl Link {
 
     /// Returns a counter of drops and missing bases. A sync fails if it changes meanwhile.
     pub(in crate::cluster) fn losses(&self) -> u64 {
-        self.drops() + self.lacks.load(Ordering::SeqCst)
+        self.drops() + self.missing_bases.load(Ordering::SeqCst)
     }
 
     /// Locks and returns the slots in which the peer missed writes.
-    // RENAME missed dirty_slots
-    pub(in crate::cluster) fn missed(&self) -> MutexGuard<'_, Missed> {
-        lock(&self.missed)
+    pub(in crate::cluster) fn dirty_slots(&self) -> MutexGuard<'_, DirtySlots> {
+        lock(&self.dirty_slots)
     }
 
     /// Marks a slot as dirty for the peer.
     pub(in crate::cluster) fn set_dirty(&self, slot: Slot) {
-        self.missed().set(slot);
+        self.dirty_slots().set(slot);
     }
 
     /// Records the peer's liveness. Writes do not wait for a peer that is not alive, and the queues
     /// of a peer that is gone are dropped.
-    // RENAME set_standing set_liveness
-    // RENAME standing liveness
-    pub(in crate::cluster) fn set_standing(&self, standing: Standing) {
-        self.regard.set_standing(standing);
-        if standing != Standing::Alive {
+    pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
+        self.health.set_liveness(liveness);
+        if liveness != Liveness::Alive {
             self.give_up_waiting();
         }
-        if standing == Standing::Gone {
+        if liveness == Liveness::Gone {
             for index in 0..self.queues.len() {
                 self.drop_queue(index);
             }
@@ -218,16 +204,16 @@ impl Link {
 
     /// Queues a group. Called under the slot's shard lock. Returns whether the caller must start
     /// sending the queue.
-    pub(in crate::cluster) fn push(&self, index: usize, outgoing: Outgoing<'_>) -> bool {
-        let Outgoing { slot, group, tally } = outgoing;
+    pub(in crate::cluster) fn push(&self, index: usize, outgoing: OutgoingGroup<'_>) -> bool {
+        let OutgoingGroup { slot, group, acks: tally } = outgoing;
         let tally = tally.filter(|tally| {
-            let waited_for = self.regard.is_waited_for();
+            let waited_for = self.health.is_waited_for();
             if !waited_for {
-                tally.given_up();
+                tally.give_up_one();
             }
             waited_for
         });
-        let gone = self.regard.is_gone();
+        let gone = self.health.is_gone();
         let mut queue = lock(&self.queues[index]);
         let full = queue.waiting.len() >= REPLICATION_QUEUE_MAX;
         if gone || full {
@@ -235,7 +221,7 @@ impl Link {
             self.set_dirty(slot);
             self.drops.fetch_add(1, Ordering::SeqCst);
             if let Some(tally) = tally {
-                tally.given_up();
+                tally.give_up_one();
             }
             if full {
                 self.drop_queue(index);
@@ -246,7 +232,12 @@ impl Link {
         let end = queue.waiting.len();
         let alone = group.alone.clone();
         queue.queued += 1;
-        queue.groups.push_back(Queued { end, alone, count: group.count, tally: tally.cloned() });
+        queue.groups.push_back(QueuedGroup {
+            end,
+            alone,
+            count: group.count,
+            acks: tally.cloned(),
+        });
         self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
         !std::mem::replace(&mut queue.sending, true)
     }
@@ -257,20 +248,19 @@ impl Link {
     /// first call after a drop, a repair, or a change of `placements`, the number of placement
     /// changes.
     pub(in crate::cluster) fn has_arrived(&self, index: usize, placements: u64) -> bool {
-        let missed = self.missed().changes();
-        // RENAME affairs epoch
-        let affairs = Affairs { placements, drops: self.drops(), missed };
+        let missed = self.dirty_slots().changes();
+        let epoch = LinkEpoch { placements, drops: self.drops(), missed };
         let has_arrived = {
             let mut queue = lock(&self.queues[index]);
-            let known = queue.first_asked.filter(|(known, _)| *known == affairs);
+            let known = queue.checkpoint.filter(|(known, _)| *known == epoch);
             if known.is_none() {
                 // A write that started under another placement may be entering the queue right now.
-                queue.first_asked = Some((affairs, queue.queued));
+                queue.checkpoint = Some((epoch, queue.queued));
             }
             known.is_some_and(|(_, end)| queue.ended >= end)
         };
         // Check the drops last: a dropped group counts as dropped before it counts as ended.
-        has_arrived && self.drops() == affairs.drops
+        has_arrived && self.drops() == epoch.drops
     }
 
     /// Returns the current end positions of these store shards' queues.
@@ -331,22 +321,22 @@ impl Link {
             self.queued_bytes.fetch_sub(items.len(), Ordering::Relaxed);
             self.mark_dirty(items);
         }
-        for tally in groups.into_iter().filter_map(|group| group.tally) {
-            tally.given_up();
+        for tally in groups.into_iter().filter_map(|group| group.acks) {
+            tally.give_up_one();
         }
     }
 
     /// Marks the outcome of all queued writes as unknown, because this node is fenced.
     pub(in crate::cluster) fn disown(&self) {
         for queue in &self.queues {
-            lock(queue).tallies().for_each(|tally| tally.disowned());
+            lock(queue).take_counters().for_each(|tally| tally.disown());
         }
     }
 
     fn mark_dirty(&self, batch: &[u8]) {
         self.drops.fetch_add(1, Ordering::SeqCst);
         {
-            let mut missed = self.missed();
+            let mut missed = self.dirty_slots();
             for item in replication::items(batch).flatten() {
                 missed.set(item.slot);
             }
@@ -360,16 +350,16 @@ impl Link {
         &self,
         message: &Message,
         outcomes: Option<&[ApplyOutcome]>,
-    ) -> (usize, Vec<Lacking>) {
+    ) -> (usize, Vec<UnappliedGroup>) {
         let items = replication::items(&message.items).flatten();
         // Before the groups count as ended: a task that waits for them must see the drop.
         match outcomes {
             None => self.mark_dirty(&message.items),
             Some(all) if all.contains(&ApplyOutcome::MissingBase) => {
-                self.lacks.fetch_add(1, Ordering::SeqCst);
+                self.missing_bases.fetch_add(1, Ordering::SeqCst);
                 let lacking =
                     items.zip(all).filter(|(_, outcome)| **outcome == ApplyOutcome::MissingBase);
-                lacking.for_each(|(item, _)| self.missed().set_sent_again(item.slot));
+                lacking.for_each(|(item, _)| self.dirty_slots().set_resending(item.slot));
             }
             Some(_) => {}
         }
@@ -383,16 +373,20 @@ impl Link {
         self.queued_bytes.fetch_sub(message.items.len(), Ordering::Relaxed);
         let mut items = 0;
         let mut lacking = Vec::new();
-        for Queued { count, tally, .. } in ended {
+        for QueuedGroup { count, acks: tally, .. } in ended {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
             match (outcome, tally) {
                 (Some(outcome @ (ApplyOutcome::MissingBase | ApplyOutcome::Partial)), tally) => {
                     let is_partial = outcome == ApplyOutcome::Partial;
-                    lacking.push(Lacking { items: items - count..items, is_partial, tally });
+                    lacking.push(UnappliedGroup {
+                        items: items - count..items,
+                        is_partial,
+                        acks: tally,
+                    });
                 }
-                (Some(outcome), Some(tally)) => tally.answered(outcome),
-                (None, Some(tally)) => tally.given_up(),
+                (Some(outcome), Some(tally)) => tally.record_answer(outcome),
+                (None, Some(tally)) => tally.give_up_one(),
                 (_, None) => {}
             }
         }
@@ -429,14 +423,13 @@ impl Queue {
             self.sent.extend(self.groups.pop_front());
             return true;
         }
-        // RENAME room capacity
-        let room = if is_first { REPLICATION_BATCH_MAX } else { JOINED_MAX }
+        let capacity = if is_first { REPLICATION_BATCH_MAX } else { JOINED_MAX }
             .saturating_sub(message.bytes.len());
         let mut cut = 0;
         while let Some(group) = self.groups.front()
             && group.alone.is_none()
-            && (group.end <= room || is_first && cut == 0)
-            && (cut == 0 || group.tally.is_none() || !Rule::Groups.is_broken())
+            && (group.end <= capacity || is_first && cut == 0)
+            && (cut == 0 || group.acks.is_none() || !Rule::Groups.is_broken())
         {
             cut = group.end;
             self.sent.extend(self.groups.pop_front());
@@ -450,7 +443,7 @@ impl Queue {
         message.bytes.extend_from_slice(self.waiting.get(..cut).unwrap_or_default());
         self.waiting.drain(..cut);
         if self.waiting.is_empty() {
-            self.waiting.shrink_to(QUEUE_KEPT);
+            self.waiting.shrink_to(QUEUE_RETAINED_BYTES);
         }
         for group in &mut self.groups {
             group.end -= cut;
@@ -458,21 +451,20 @@ impl Queue {
         true
     }
 
-    fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<Queued>) {
+    fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<QueuedGroup>) {
         let groups = std::mem::take(&mut self.groups);
         self.ended += groups.len() as u64;
         (std::mem::take(&mut self.waiting), groups)
     }
 
     /// Removes and returns the counters of all groups. The caller must give them an outcome.
-    // RENAME tallies take_counters
-    fn tallies(&mut self) -> impl Iterator<Item = Arc<Tally>> {
+    fn take_counters(&mut self) -> impl Iterator<Item = Arc<AckCounter>> {
         let groups = self.groups.iter_mut().chain(&mut self.sent);
-        groups.filter_map(|group| group.tally.take())
+        groups.filter_map(|group| group.acks.take())
     }
 
     fn give_up_waiting(&mut self) {
-        self.tallies().for_each(|tally| tally.given_up());
+        self.take_counters().for_each(|tally| tally.give_up_one());
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 
-use crate::cluster::view::{Standing, View};
+use crate::cluster::view::{Liveness, View};
 use crate::types::NodeId;
 
 use super::link::Link;
@@ -29,7 +29,7 @@ impl Replication {
 
     /// Returns how many answers a member has given so far.
     pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
-        self.links.load().get(&node).map_or(0, |link| link.regard.answers())
+        self.links.load().get(&node).map_or(0, |link| link.health.answers())
     }
 
     /// Marks the outcome of all queued writes as unknown: this node has dropped its roles.
@@ -41,13 +41,13 @@ impl Replication {
 
     /// Returns whether a node can be expected to answer.
     pub(in crate::cluster) fn is_answering(&self, view: &View, node: NodeId) -> bool {
-        view.standing(node) == Standing::Alive
-            && self.links.load().get(&node).is_none_or(|link| !link.regard.is_unresponsive())
+        view.standing(node) == Liveness::Alive
+            && self.links.load().get(&node).is_none_or(|link| !link.health.is_unresponsive())
     }
 
     /// Returns the links to the members that are unresponsive.
     pub(in crate::cluster) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
         let links = view.peers().filter_map(|node| self.link(node));
-        links.filter(|link| link.regard.is_unresponsive()).collect()
+        links.filter(|link| link.health.is_unresponsive()).collect()
     }
 }

@@ -14,8 +14,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
 /// The liveness of a member, as routing and replication see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Standing Liveness
-pub enum Standing {
+pub enum Liveness {
     /// Alive, or this node itself.
     Alive,
     /// Suspect: receives writes, but is not waited for, and is not the first choice for reads.
@@ -25,8 +24,7 @@ pub enum Standing {
 }
 
 /// The reachability of a peer, from best to worst.
-// RENAME Reach Reachability
-enum Reach {
+enum Reachability {
     Answering,
     Unresponsive,
     Unreachable,
@@ -34,29 +32,27 @@ enum Reach {
 
 /// The health of one peer. Initially the peer is alive and answering.
 #[derive(Debug, Default)]
-// RENAME Regard PeerHealth
-pub(in crate::cluster) struct Regard {
-    // RENAME standing liveness
-    standing: AtomicU8,
+pub(in crate::cluster) struct PeerHealth {
+    liveness: AtomicU8,
     reach: AtomicU8,
     answers: AtomicU64,
 }
 
-impl Regard {
+impl PeerHealth {
     /// Returns whether the peer is gone, so that nothing is sent to it.
     pub(in crate::cluster) fn is_gone(&self) -> bool {
-        self.standing.load(Relaxed) == Standing::Gone as u8
+        self.liveness.load(Relaxed) == Liveness::Gone as u8
     }
 
     /// Returns whether writes wait for the peer's acknowledgements.
     pub(in crate::cluster) fn is_waited_for(&self) -> bool {
-        self.standing.load(Relaxed) == Standing::Alive as u8
-            && self.reach.load(Relaxed) != Reach::Unreachable as u8
+        self.liveness.load(Relaxed) == Liveness::Alive as u8
+            && self.reach.load(Relaxed) != Reachability::Unreachable as u8
     }
 
     /// Returns whether the peer failed to answer a call, and has not answered since.
     pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
-        self.reach.load(Relaxed) != Reach::Answering as u8
+        self.reach.load(Relaxed) != Reachability::Answering as u8
     }
 
     /// Returns the number of the peer's answers, so that a caller can detect any answer during its
@@ -66,28 +62,26 @@ impl Regard {
     }
 
     /// Records an answer from the peer.
-    // RENAME answered record_answer
-    pub(in crate::cluster) fn answered(&self) {
+    pub(in crate::cluster) fn record_answer(&self) {
         self.answers.fetch_add(1, Relaxed);
-        self.reach.store(Reach::Answering as u8, Relaxed);
+        self.reach.store(Reachability::Answering as u8, Relaxed);
     }
 
     /// Records an unanswered call. Returns whether the peer was answering until now.
     pub(in crate::cluster) fn set_unresponsive(&self) -> bool {
-        self.reach.fetch_max(Reach::Unresponsive as u8, Relaxed) == Reach::Answering as u8
+        self.reach.fetch_max(Reachability::Unresponsive as u8, Relaxed)
+            == Reachability::Answering as u8
     }
 
     /// Records that pings failed too. Only the peer's link may call this, because it must also
     /// release the waiting writes.
     pub(in crate::cluster) fn set_unreachable(&self) {
-        self.reach.store(Reach::Unreachable as u8, Relaxed);
+        self.reach.store(Reachability::Unreachable as u8, Relaxed);
     }
 
     /// Records the peer's liveness. Only the peer's link may call this, for the same reason.
-    // RENAME set_standing set_liveness
-    // RENAME standing liveness
-    pub(in crate::cluster) fn set_standing(&self, standing: Standing) {
-        self.standing.store(standing as u8, Relaxed);
+    pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
+        self.liveness.store(liveness as u8, Relaxed);
     }
 }
 
@@ -97,26 +91,26 @@ mod tests {
 
     #[test]
     fn a_peer_is_waited_for_while_it_is_alive_and_can_be_reached() {
-        let health = Regard::default();
+        let health = PeerHealth::default();
         assert!(health.is_waited_for() && !health.is_unresponsive());
         assert!(health.set_unresponsive() && !health.set_unresponsive());
         assert!(health.is_waited_for(), "one call may have been lost");
         health.set_unreachable();
         assert!(!health.set_unresponsive() && !health.is_waited_for());
-        health.answered();
+        health.record_answer();
         assert!(health.is_waited_for() && !health.is_unresponsive());
-        health.set_standing(Standing::Suspect);
+        health.set_liveness(Liveness::Suspect);
         assert!(!health.is_waited_for() && !health.is_gone());
-        health.set_standing(Standing::Gone);
+        health.set_liveness(Liveness::Gone);
         assert!(!health.is_waited_for() && health.is_gone());
     }
 
     /// Only unresponsive peers are pinged, and nothing else might ever call this one again.
     #[test]
     fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
-        let health = Regard::default();
+        let health = PeerHealth::default();
         health.set_unresponsive();
-        health.answered();
+        health.record_answer();
         health.set_unreachable();
         assert!(health.is_unresponsive());
     }

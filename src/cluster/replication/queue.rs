@@ -13,8 +13,8 @@ use crate::types::Slot;
 
 use super::Replication;
 use super::group::Group;
-use super::link::{Link, Outgoing, ToDrive};
-use super::quorum::{Awaited, Tally};
+use super::link::{Link, OutgoingGroup, ToDrive};
+use super::quorum::{AckCounter, PendingWrite};
 
 impl ClusterState {
     /// Returns the error that refuses a write before execution, if too few copies are available and
@@ -28,7 +28,7 @@ impl ClusterState {
         let replicas = view
             .links(slot)
             .filter(|link| {
-                link.regard.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
+                link.health.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
             })
             .count();
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
@@ -43,7 +43,7 @@ impl ClusterState {
         slot: Slot,
         items: &Group,
         to_drive: &mut ToDrive,
-    ) -> Option<Awaited> {
+    ) -> Option<PendingWrite> {
         if Rule::Groups.is_broken() {
             for item in
                 replication::items(items.items()).take(items.count.saturating_sub(1)).flatten()
@@ -65,16 +65,16 @@ impl ClusterState {
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
         let followers: Vec<Arc<Link>> = self.replication.followers(view, shard, slot).collect();
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
-        let tally = Tally::new(needed, count(waiting));
-        let outgoing = Outgoing { slot, group: items, tally: Some(&tally) };
+        let tally = AckCounter::new(needed, count(waiting));
+        let outgoing = OutgoingGroup { slot, group: items, acks: Some(&tally) };
         view.links(slot).for_each(|link| self.queue_for(link, outgoing, to_drive));
         if !followers.is_empty() {
             let tally = Some(&tally.for_followers(count(followers.len())));
             for link in &followers {
-                self.queue_for(link, Outgoing { tally, ..outgoing }, to_drive);
+                self.queue_for(link, OutgoingGroup { acks: tally, ..outgoing }, to_drive);
             }
         }
-        Some(Awaited::new(tally, self.op_timeout_for(items.most_bytes())))
+        Some(PendingWrite::new(tally, self.op_timeout_for(items.max_bytes())))
     }
 
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.
@@ -87,7 +87,7 @@ impl ClusterState {
         group: &Group,
         to_drive: &mut ToDrive,
     ) {
-        let outgoing = Outgoing::untallied(slot, group);
+        let outgoing = OutgoingGroup::unawaited(slot, group);
         for link in view.links(slot) {
             self.queue_for(link, outgoing, to_drive);
         }
@@ -100,12 +100,11 @@ impl ClusterState {
     pub(in crate::cluster) fn queue_for(
         &self,
         link: &Arc<Link>,
-        // RENAME what outgoing
-        what: Outgoing<'_>,
+        outgoing: OutgoingGroup<'_>,
         to_drive: &mut ToDrive,
     ) {
-        let index = self.store.shard_index(what.slot);
-        if link.push(index, what) {
+        let index = self.store.shard_index(outgoing.slot);
+        if link.push(index, outgoing) {
             to_drive.push((Arc::clone(link), index));
         }
     }
@@ -131,8 +130,7 @@ mod tests {
     use crate::types::{NodeId, Phase};
 
     /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`.
-    // RENAME write_beside write_with_replica_in
-    fn write_beside(phase: Phase) -> (Arc<ClusterState>, Awaited) {
+    fn write_with_replica_in(phase: Phase) -> (Arc<ClusterState>, PendingWrite) {
         let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
         let shared = node(members(Active));
         shared.publish(members(Active));
@@ -154,13 +152,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_waits_for_a_former_replica_until_the_new_one_is_in_sync() {
-        let (shared, awaited) = write_beside(Leaving);
+        let (shared, awaited) = write_with_replica_in(Leaving);
         answer(&shared, 2, ApplyOutcome::OutOfSync);
         assert_eq!(awaited.verdict(), None);
         answer(&shared, 1, ApplyOutcome::InSync);
         assert_eq!(awaited.verdict(), Some(Verdict::Short));
 
-        let (shared, awaited) = write_beside(Leaving);
+        let (shared, awaited) = write_with_replica_in(Leaving);
         answer(&shared, 2, ApplyOutcome::InSync);
         assert_eq!(awaited.verdict(), Some(Verdict::Enough));
     }
@@ -168,10 +166,10 @@ mod tests {
     /// Once the replica has exited, the primary must stop waiting before the coordinator times out.
     #[tokio::test(start_paused = true)]
     async fn a_paused_replica_is_waited_for_until_it_has_ended() {
-        let (shared, awaited) = write_beside(Paused);
+        let (shared, awaited) = write_with_replica_in(Paused);
         assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
         let queue = (shared.replication.link(NodeId(1)).unwrap(), 0);
-        let awaited = [awaited.within(shared.options.call_timeout / 2)];
+        let awaited = [awaited.with_timeout(shared.options.call_timeout / 2)];
         cache_beside(shared, &MemoryNetwork::new()).drive([queue].into_iter().collect());
         acknowledgements(&awaited).await;
         assert_eq!(awaited[0].verdict(), Some(Verdict::Short));

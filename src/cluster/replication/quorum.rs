@@ -23,61 +23,49 @@ pub(in crate::cluster) enum Verdict {
 
 /// The acknowledgement counter of one write, shared by the queues to its replicas.
 #[derive(Debug)]
-// RENAME Tally AckCounter
-pub(in crate::cluster) struct Tally(Mutex<State>);
+pub(in crate::cluster) struct AckCounter(Mutex<AckState>);
 
 #[derive(Debug, Default)]
-// RENAME State AckState
-struct State {
+struct AckState {
     /// Acknowledgements still needed.
     needed: u8,
     /// Replicas that may still acknowledge.
     waiting: u8,
     /// Whether a copy that is out of sync counts too.
-    // RENAME is_of_any accepts_any_copy
-    is_of_any: bool,
+    accepts_any_copy: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
     /// The replicas' counter, if this one counts the followers.
-    // RENAME of_replicas parent
-    of_replicas: Option<Arc<Tally>>,
+    parent: Option<Arc<AckCounter>>,
 }
 
 /// A write that was executed on this node. Its reply is valid once enough copies have acknowledged
 /// it.
 #[derive(Debug)]
-// RENAME Awaited PendingWrite
-pub struct Awaited {
-    // RENAME tally acks
-    tally: Arc<Tally>,
+pub struct PendingWrite {
+    acks: Arc<AckCounter>,
     /// The time to wait for acknowledgements, which is longer for a large value.
-    // RENAME patience timeout
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Awaited {
-    // RENAME tally acks
-    // RENAME patience timeout
-    pub(in crate::cluster) const fn new(tally: Arc<Tally>, patience: Duration) -> Self {
-        Self { tally, patience }
+impl PendingWrite {
+    pub(in crate::cluster) const fn new(acks: Arc<AckCounter>, timeout: Duration) -> Self {
+        Self { acks, timeout }
     }
 
     /// Replaces the timeout.
-    // RENAME within with_timeout
-    // RENAME patience timeout
-    pub(in crate::cluster) fn within(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(in crate::cluster) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Returns the verdict, or `None` if there is none yet.
     pub(in crate::cluster) fn verdict(&self) -> Option<Verdict> {
-        lock(&self.tally.0).verdict
+        lock(&self.acks.0).verdict
     }
 
     /// Returns the time to wait for acknowledgements.
-    // RENAME patience timeout
-    pub(in crate::cluster) const fn patience(&self) -> Duration {
-        self.patience
+    pub(in crate::cluster) const fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Waits until there is a verdict or `is_late` returns `true`. The future has no timer: the
@@ -91,7 +79,7 @@ impl Awaited {
     }
 
     fn poll(&self, context: &Context<'_>) -> Poll<()> {
-        let mut state = lock(&self.tally.0);
+        let mut state = lock(&self.acks.0);
         if state.verdict.is_some() {
             return Poll::Ready(());
         }
@@ -101,9 +89,8 @@ impl Awaited {
 }
 
 /// Waits until all these writes have a verdict, or the longest of their timeouts has passed.
-pub(crate) async fn acknowledgements(of: &[Awaited]) {
-    // RENAME patience timeout
-    let Some(patience) = of.iter().map(|awaited| awaited.patience).max() else { return };
+pub(crate) async fn acknowledgements(of: &[PendingWrite]) {
+    let Some(timeout) = of.iter().map(|awaited| awaited.timeout).max() else { return };
     let mut known = 0;
     let all = poll_fn(|context| {
         while let Some(next) = of.get(known) {
@@ -112,20 +99,17 @@ pub(crate) async fn acknowledgements(of: &[Awaited]) {
         }
         Poll::Ready(())
     });
-    // RENAME _who_has_no_verdict_is_late _timed_out
-    let _who_has_no_verdict_is_late = within(patience, all).await;
+    let _timed_out = within(timeout, all).await;
 }
 
 /// A group that a replica could not apply, because it lacks the changed values.
-// RENAME Lacking UnappliedGroup
-pub(in crate::cluster) struct Lacking {
+pub(in crate::cluster) struct UnappliedGroup {
     /// The group's items, as indexes into the message.
     pub(in crate::cluster) items: Range<usize>,
     /// Whether the replica lacks only parts of large values, and has applied the rest.
     pub(in crate::cluster) is_partial: bool,
     /// The counter that waits for the group's outcome.
-    // RENAME tally acks
-    pub(in crate::cluster) tally: Option<Arc<Tally>>,
+    pub(in crate::cluster) acks: Option<Arc<AckCounter>>,
 }
 
 /// Derives a group's outcome from those of its items. No list means that an in-sync replica applied
@@ -141,26 +125,24 @@ pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcom
         .unwrap_or(*last)
 }
 
-impl Tally {
+impl AckCounter {
     /// Creates a counter that needs `needed` acknowledgements from `waiting` replicas.
     pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
-        let mut state = State { needed, waiting, ..State::default() };
+        let mut state = AckState { needed, waiting, ..AckState::default() };
         state.conclude();
         Arc::new(Self(Mutex::new(state)))
     }
 
     /// Creates a counter that needs the answer of one copy, in sync or not.
-    // RENAME of_any_copy for_any_copy
-    pub(in crate::cluster) fn of_any_copy() -> Arc<Self> {
+    pub(in crate::cluster) fn for_any_copy() -> Arc<Self> {
         let tally = Self::new(1, 1);
-        lock(&tally.0).is_of_any = true;
+        lock(&tally.0).accepts_any_copy = true;
         tally
     }
 
     /// Returns whether the answer of an out-of-sync copy counts.
-    // RENAME is_of_any accepts_any_copy
-    pub(in crate::cluster) fn is_of_any(&self) -> bool {
-        lock(&self.0).is_of_any
+    pub(in crate::cluster) fn accepts_any_copy(&self) -> bool {
+        lock(&self.0).accepts_any_copy
     }
 
     /// Creates a counter for the followers, which this counter waits for like one replica.
@@ -169,13 +151,12 @@ impl Tally {
     /// waits for them, because a former replica may have the only other in-sync copy.
     pub(in crate::cluster) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
         let tally = Self::new(followers, followers);
-        lock(&tally.0).of_replicas = Some(Arc::clone(self));
+        lock(&tally.0).parent = Some(Arc::clone(self));
         tally
     }
 
     /// Counts a replica's answer.
-    // RENAME answered record_answer
-    pub(in crate::cluster) fn answered(&self, applied: ApplyOutcome) {
+    pub(in crate::cluster) fn record_answer(&self, applied: ApplyOutcome) {
         let mut state = lock(&self.0);
         state.waiting = state.waiting.saturating_sub(1);
         match applied {
@@ -184,7 +165,7 @@ impl Tally {
             | ApplyOutcome::Superseded { same_origin: true } => {
                 state.needed = state.needed.saturating_sub(1);
             }
-            ApplyOutcome::OutOfSync if state.is_of_any => state.needed = 0,
+            ApplyOutcome::OutOfSync if state.accepts_any_copy => state.needed = 0,
             ApplyOutcome::OutOfSync
             | ApplyOutcome::Partial
             | ApplyOutcome::Unwanted
@@ -196,21 +177,19 @@ impl Tally {
     }
 
     /// Marks the write's outcome as unknown, because this node may have lost its role.
-    // RENAME disowned disown
-    pub(in crate::cluster) fn disowned(&self) {
+    pub(in crate::cluster) fn disown(&self) {
         lock(&self.0).decide(Verdict::Deposed);
     }
 
     /// Stops waiting for one replica.
-    // RENAME given_up give_up_one
-    pub(in crate::cluster) fn given_up(&self) {
+    pub(in crate::cluster) fn give_up_one(&self) {
         let mut state = lock(&self.0);
         state.waiting = state.waiting.saturating_sub(1);
         state.conclude();
     }
 }
 
-impl State {
+impl AckState {
     fn conclude(&mut self) {
         if self.needed == 0 {
             self.decide(Verdict::Enough);
@@ -227,9 +206,9 @@ impl State {
             if let Some(waker) = self.waker.take() {
                 waker.wake();
             }
-            match self.of_replicas.take() {
-                Some(tally) if verdict == Verdict::Deposed => tally.disowned(),
-                Some(tally) => tally.given_up(),
+            match self.parent.take() {
+                Some(tally) if verdict == Verdict::Deposed => tally.disown(),
+                Some(tally) => tally.give_up_one(),
                 None => {}
             }
         }
@@ -243,14 +222,14 @@ mod tests {
     use crate::types::{Instant, Term};
 
     fn verdict(needed: u8, waiting: u8, steps: &[Option<ApplyOutcome>]) -> Option<Verdict> {
-        let tally = Tally::new(needed, waiting);
+        let tally = AckCounter::new(needed, waiting);
         for step in steps {
             match step {
-                Some(applied) => tally.answered(*applied),
-                None => tally.given_up(),
+                Some(applied) => tally.record_answer(*applied),
+                None => tally.give_up_one(),
             }
         }
-        Awaited::new(tally, Duration::ZERO).verdict()
+        PendingWrite::new(tally, Duration::ZERO).verdict()
     }
 
     #[test]
@@ -262,19 +241,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_writes_are_waited_for_at_once() {
-        let tallies = [1, 2, 1].map(|needed| Tally::new(needed, 2));
-        let all = tallies.clone().map(|tally| Awaited::new(tally, Duration::from_secs(2)));
+        let tallies = [1, 2, 1].map(|needed| AckCounter::new(needed, 2));
+        let all = tallies.clone().map(|tally| PendingWrite::new(tally, Duration::from_secs(2)));
         let answers = async {
             for tally in [2, 0, 1, 1].map(|number: usize| &tallies[number]) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                tally.answered(ApplyOutcome::InSync);
+                tally.record_answer(ApplyOutcome::InSync);
             }
         };
         let clock = SystemClock::new();
         tokio::join!(acknowledgements(&all), answers);
         assert_eq!(clock.now(), Instant::from_origin(Duration::from_millis(400)));
         assert!(all.iter().all(|awaited| awaited.verdict() == Some(Verdict::Enough)));
-        let silent = [Awaited::new(Tally::new(1, 1), Duration::from_secs(2))];
+        let silent = [PendingWrite::new(AckCounter::new(1, 1), Duration::from_secs(2))];
         acknowledgements(&silent).await;
         assert_eq!(silent[0].verdict(), None);
     }

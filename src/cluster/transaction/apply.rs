@@ -4,7 +4,7 @@ use crate::cluster::field_expiry::index::is_visible;
 use crate::cluster::primary::execute::ExecutionResult;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::replication::link::ToDrive;
-use crate::cluster::replication::quorum::Awaited;
+use crate::cluster::replication::quorum::PendingWrite;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::command::{CommandError, CommandSpec, Keyspace, WatchedState, table};
 use crate::peer::wire::message::SlotOperation;
@@ -136,7 +136,7 @@ impl ClusterState {
         ledger: LedgerUpdate<'_>,
         writes: Option<(&Writes<'_>, &[bool])>,
         to_drive: &mut ToDrive,
-    ) -> Option<Awaited> {
+    ) -> Option<PendingWrite> {
         let view = self.view.load();
         let wall = self.clock.wall();
         let mut bytes = writes.map_or(0, |(writes, _)| room_for(writes));

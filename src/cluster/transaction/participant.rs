@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::link::ToDrive;
-use crate::cluster::replication::quorum::{Awaited, Verdict, acknowledgements};
+use crate::cluster::replication::quorum::{PendingWrite, Verdict, acknowledgements};
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::Response;
@@ -29,7 +29,7 @@ use super::ledger;
 #[derive(Default)]
 pub(super) struct PendingRound {
     responses: Vec<SlotResponse>,
-    awaited: Vec<Awaited>,
+    awaited: Vec<PendingWrite>,
     /// For each of `awaited` its position among the responses, and its slot.
     positions: Vec<(usize, Slot)>,
 }
@@ -40,7 +40,7 @@ struct Participant<'p> {
     id: TransactionId,
     slot: Slot,
     to_drive: &'p mut ToDrive,
-    awaited: Option<Awaited>,
+    awaited: Option<PendingWrite>,
     /// Whether locks or intents have ended while others wait.
     wakes_waiters: bool,
 }

@@ -237,7 +237,7 @@ impl<'c> Messenger<'c> {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 shared.ownership.hints().set(slot, hint.node, hint.term);
                 // A node that is known to be silent is not tried again before the failover.
-                if shared.view().standing(hint.node) != crate::cluster::Standing::Gone {
+                if shared.view().standing(hint.node) != crate::cluster::Liveness::Gone {
                     self.redirects.insert(slot, hint.node);
                 }
             }

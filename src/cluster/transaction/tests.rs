@@ -124,7 +124,7 @@ impl Cluster {
             shared.publish(table);
             for (other, _) in &members {
                 let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-                shared.ownership.reports().heard(NodeId(*other), Some(report), false);
+                shared.ownership.reports().record(NodeId(*other), Some(report), false);
             }
             let wire =
                 Arc::new(Wire { to, service: Mutex::default(), filter: Arc::clone(&filter) });
@@ -194,7 +194,7 @@ impl Cluster {
     fn heal(&self) {
         self.filter(|_, _, _| Fate::Delivered);
         for cache in &self.nodes {
-            cache.shared.replication.links().values().for_each(|link| link.regard.answered());
+            cache.shared.replication.links().values().for_each(|link| link.health.record_answer());
         }
     }
 

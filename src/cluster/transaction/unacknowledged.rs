@@ -21,7 +21,7 @@ impl UnacknowledgedSlots {
 
     /// Removes the slots whose replicas have all been repaired.
     pub(super) fn remove_repaired(&self, view: &View) {
-        lock(&self.0).retain(|slot| view.links(*slot).any(|it| it.missed().contains(*slot)));
+        lock(&self.0).retain(|slot| view.links(*slot).any(|it| it.dirty_slots().contains(*slot)));
     }
 }
 
@@ -30,7 +30,8 @@ impl ClusterState {
     /// has not been repaired since.
     pub(super) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
         let view = self.view.load();
-        let mut lagging = view.links(slot).filter(|link| link.missed().contains(slot)).peekable();
+        let mut lagging =
+            view.links(slot).filter(|link| link.dirty_slots().contains(slot)).peekable();
         if lagging.peek().is_none() {
             return false;
         }
@@ -40,7 +41,7 @@ impl ClusterState {
             || lock(&self.transactions.unacknowledged.0).contains(&slot);
         may_have_missed
             && lagging.any(|link| {
-                link.regard.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
+                link.health.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
             })
     }
 }

@@ -318,7 +318,7 @@ impl Membership {
                     self.decide_suspicion(now, late, suspect, incarnation);
                 }
                 TimerAction::Remove(node, generation) => {
-                    self.remove_if_due(now, late, node, generation)
+                    self.remove_if_due(now, late, node, generation);
                 }
                 TimerAction::Renew => self.renew_if_wanted(now),
                 TimerAction::Leave => self.announce_leave(now),

@@ -425,7 +425,7 @@ impl Vm<'_> {
                 self.put(register(to), Value::Table(table));
             }
             Op::List(table, count, start) => {
-                self.set_list(register(table), count, start as usize)?
+                self.set_list(register(table), count, start as usize)?;
             }
             Op::Function(to, number) => {
                 let closure = self.make_closure(function, base, number as usize);

@@ -472,10 +472,10 @@ impl<'h> Vm<'h> {
             match born {
                 TrackedObject::Table(it) => it.upgrade().iter().for_each(|it| it.break_cycles()),
                 TrackedObject::Captured(it) => {
-                    it.upgrade().iter().for_each(|it| it.set(Value::Nil))
+                    it.upgrade().iter().for_each(|it| it.set(Value::Nil));
                 }
                 TrackedObject::Coroutine(it) => {
-                    it.upgrade().iter().for_each(|it| it.break_cycles())
+                    it.upgrade().iter().for_each(|it| it.break_cycles());
                 }
             }
         }

@@ -146,7 +146,7 @@ pub(in crate::server) fn switch(
     match before {
         Some(before) => options.join(before)?,
         None => {
-            options.join(&TrackingOptions { mode: options.mode, ..TrackingOptions::default() })?
+            options.join(&TrackingOptions { mode: options.mode, ..TrackingOptions::default() })?;
         }
     }
     let client = context.client.id();

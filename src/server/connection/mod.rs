@@ -61,7 +61,7 @@ use crate::server::connection::requests::{
 use crate::server::connection::signals::{messages_arrived, unblock_requested};
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, Route};
-use crate::server::{Awaited, Backend, Bundles, CommandOrder, Port, Server};
+use crate::server::{Backend, Bundles, CommandOrder, PendingWrite, Port, Server};
 use crate::types::Instant;
 
 /// The next step after a batch.
@@ -493,7 +493,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let backend = self.backend;
             let stats = &self.server.stats;
             let proto = self.session.proto;
-            let unknown = |awaited: &Awaited| {
+            let unknown = |awaited: &PendingWrite| {
                 backend.unknown_outcome(awaited, proto).inspect(|text| stats.count_error(text))
             };
             self.replies.await_acks(unknown).await;

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use crate::limits;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::connection::outbox::Outbox;
-use crate::server::{Awaited, BundlePosition, BundleReply, SentBundle, acknowledgements};
+use crate::server::{BundlePosition, BundleReply, PendingWrite, SentBundle, acknowledgements};
 use bytes::Bytes;
 
 /// The error that a client has more unsent replies or messages than its limit allows.
@@ -30,7 +30,7 @@ pub(super) struct Replies {
     bundles: Vec<PendingBundle>,
     /// Writes whose replies are in `ready`, but are valid only once replicas have acknowledged
     /// them.
-    writes: Vec<Awaited>,
+    writes: Vec<PendingWrite>,
     /// The ranges of those replies in `ready`.
     write_ranges: Vec<Range<usize>>,
     parent: Arc<TaskWaker>,
@@ -118,7 +118,7 @@ impl Replies {
 
     /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
     /// write.
-    pub(super) fn require_acks(&mut self, awaited: Awaited, from: usize) {
+    pub(super) fn require_acks(&mut self, awaited: PendingWrite, from: usize) {
         self.writes.push(awaited);
         self.write_ranges.push(from..self.ready.len());
     }
@@ -133,7 +133,7 @@ impl Replies {
 
     /// Waits for the acknowledgements of all writes. If `of` returns an error reply for a write,
     /// because its outcome is unknown, that error replaces the write's reply.
-    pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&Awaited) -> Option<Bytes>) {
+    pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&PendingWrite) -> Option<Bytes>) {
         acknowledgements(&self.writes).await;
         // Go backwards, so that a replacement does not shift the remaining ranges.
         for (awaited, range) in self.writes.drain(..).zip(self.write_ranges.drain(..)).rev() {

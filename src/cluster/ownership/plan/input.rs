@@ -9,7 +9,7 @@ use crate::peer::wire::message::SlotReport;
 use crate::store::SlotHeader;
 use crate::types::{NodeId, SlotSet};
 
-use super::{Known, Plan, plan};
+use super::{Plan, PlanInput, plan};
 
 impl ClusterState {
     /// Plans this node's next moves from these slot reports.
@@ -25,17 +25,18 @@ impl ClusterState {
     ) -> Plan {
         let mut synced = self.store.slots_where(SlotHeader::has_entries);
         synced.union_with(&own.kept_slots);
-        let mut plan = plan(&Known {
+        let mut plan = plan(&PlanInput {
             view,
             own,
             peers,
             unreachable,
-            asking: &self.ownership.asked.slots(),
-            syncing: &self.recovery.syncs().under_way(),
+            asking: &self.ownership.pending_handovers.slots(),
+            syncing: &self.recovery.syncs().in_progress(),
             synced: &synced,
             lagging: &self.lagging(view),
         });
-        let is_undecided = self.recovery.kept().is_loading() || self.recovery.kept().is_pending();
+        let is_undecided =
+            self.recovery.warm_restart().is_loading() || self.recovery.warm_restart().is_pending();
         if is_undecided {
             plan.syncs.clear();
         }
@@ -45,7 +46,7 @@ impl ClusterState {
             }
             plan.syncs.retain(|_, slots| !slots.is_empty());
         }
-        if is_undecided || self.recovery.kept().awaits_others(view, self.clock.now()) {
+        if is_undecided || self.recovery.warm_restart().awaits_others(view, self.clock.now()) {
             plan.promotes = SlotSet::new();
         }
         plan

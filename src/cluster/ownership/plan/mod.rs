@@ -9,16 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::recovery::warm_restart::LOADING;
-use crate::cluster::view::{Placed, Standing, View};
+use crate::cluster::view::{Liveness, Placed, View};
 use crate::peer::wire::message::SlotReport;
 use crate::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
 
 use super::progress::Progress;
-use super::reports::{PeerReport, hear_others};
+use super::reports::{PeerReport, any_sees_more_members};
 
 /// The input of a plan.
-// RENAME Known PlanInput
-pub(in crate::cluster) struct Known<'a> {
+pub(in crate::cluster) struct PlanInput<'a> {
     /// Members and placement.
     pub(in crate::cluster) view: &'a View,
     /// This node's own slot report.
@@ -66,15 +65,13 @@ impl Plan {
 }
 
 /// The combined slot reports of all members.
-// RENAME Reported ReportSummary
-struct Reported<'a> {
+struct ReportSummary<'a> {
     /// For each slot, the peer that reports being its primary.
     by_slot: Vec<Option<NodeId>>,
-    known: &'a Known<'a>,
+    known: &'a PlanInput<'a>,
     /// Whether every member that is not gone, paused or unreachable has reported in this round
     /// without being fenced, and none of them sees a live member that is dead or unknown here.
-    // RENAME all_heard all_reported
-    all_heard: bool,
+    all_reported: bool,
     /// Whether a paused member may return with newer copies.
     awaits_paused: bool,
     /// Whether a dead member is still on the ring. It may have been a custodian.
@@ -82,8 +79,8 @@ struct Reported<'a> {
 }
 
 /// Plans this node's next moves.
-pub(in crate::cluster) fn plan(known: &Known<'_>) -> Plan {
-    let summary = Reported::new(known);
+pub(in crate::cluster) fn plan(known: &PlanInput<'_>) -> Plan {
+    let summary = ReportSummary::new(known);
     let mut plan = Plan::default();
     for slot in Slot::all() {
         plan_slot(&summary, slot, &mut plan);
@@ -91,20 +88,19 @@ pub(in crate::cluster) fn plan(known: &Known<'_>) -> Plan {
     plan
 }
 
-impl Known<'_> {
+impl PlanInput<'_> {
     /// Returns whether a member can be a primary now: it is not gone, and it is reachable.
-    // RENAME is_heard_of is_available
-    fn is_heard_of(&self, node: NodeId) -> bool {
-        self.view.standing(node) != Standing::Gone && !self.unreachable.contains(&node)
+    fn is_available(&self, node: NodeId) -> bool {
+        self.view.standing(node) != Liveness::Gone && !self.unreachable.contains(&node)
     }
 }
 
-impl<'a> Reported<'a> {
-    fn new(known: &'a Known<'a>) -> Self {
+impl<'a> ReportSummary<'a> {
+    fn new(known: &'a PlanInput<'a>) -> Self {
         let mut by_slot = vec![None; usize::from(SLOTS)];
         for (node, peer) in known.peers {
             let stopped = known.view.phase_of(*node) == Some(Phase::Paused) && !peer.fresh;
-            if stopped || !known.is_heard_of(*node) {
+            if stopped || !known.is_available(*node) {
                 continue;
             }
             for slot in peer.report.primary.iter() {
@@ -114,21 +110,20 @@ impl<'a> Reported<'a> {
         // The generation in the view is irrelevant: a report of this round comes from a running
         // process, and a node that was declared dead raises its generation without a restart. A
         // paused node that does not answer has stopped, after handing over its slots.
-        // RENAME is_heard has_reported
-        let is_heard = |node: NodeId| {
+        let has_reported = |node: NodeId| {
             known.view.phase_of(node) == Some(Phase::Paused)
                 || known.unreachable.contains(&node)
-                || known.peers.get(&node).is_some_and(|peer| peer.fresh && peer.is_sure())
+                || known.peers.get(&node).is_some_and(|peer| peer.fresh && peer.is_reliable())
         };
-        let all_heard = !hear_others(known.peers) && known.view.peers().all(is_heard);
+        let all_heard = !any_sees_more_members(known.peers) && known.view.peers().all(has_reported);
         let awaits_paused = known.view.awaits_paused() && !Rule::PausedIsAwaited.is_broken();
         let awaits_dead = known.view.has_dead_ring_member();
-        Self { by_slot, known, all_heard, awaits_paused, awaits_dead }
+        Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
     }
 
     /// Returns whether all members have reported, and none as the slot's primary.
     fn is_free(&self, slot: Slot) -> bool {
-        self.all_heard && self.primary_peer(slot).is_none()
+        self.all_reported && self.primary_peer(slot).is_none()
     }
 
     fn primary_peer(&self, slot: Slot) -> Option<NodeId> {
@@ -142,17 +137,16 @@ impl<'a> Reported<'a> {
             return Some(self.known.own.in_sync.contains(slot));
         }
         let peer = self.known.peers.get(&node)?;
-        peer.is_sure().then(|| peer.report.in_sync.contains(slot))
+        peer.is_reliable().then(|| peer.report.in_sync.contains(slot))
     }
 
     /// Returns the member of the replica set that should be the primary: the first that is active,
     /// reachable and in sync. Returns `None` if there is none, or if the result depends on a member
     /// that has not reported.
-    // RENAME rightful next_primary
-    fn rightful(&self, slot: Slot) -> Option<NodeId> {
+    fn next_primary(&self, slot: Slot) -> Option<NodeId> {
         for &Placed { node, .. } in self.known.view.replica_set(slot) {
             let active = self.known.view.phase_of(node) == Some(Phase::Active);
-            if self.known.is_heard_of(node) && active && self.is_in_sync(node, slot)? {
+            if self.known.is_available(node) && active && self.is_in_sync(node, slot)? {
                 return Some(node);
             }
         }
@@ -170,23 +164,22 @@ impl<'a> Reported<'a> {
     fn is_last_copy(&self, slot: Slot) -> bool {
         let view = self.known.view;
         let mut set = view.replica_set(slot);
-        let first = || match self.last_kept(slot) {
+        let first = || match self.newest_kept(slot) {
             Some(node) => Some(node),
             None if view.phase == Phase::Joining => None,
             None => view.replica_set(slot).next().map(|first| first.node),
         };
         self.is_free(slot)
             && !self.awaits_paused
-            && set.all(|placed| placed.standing != Standing::Gone)
+            && set.all(|placed| placed.standing != Liveness::Gone)
             && first() == Some(view.me)
-            && !(self.awaits_dead && self.last_kept(slot).is_some())
+            && !(self.awaits_dead && self.newest_kept(slot).is_some())
             && !self.known.peers.values().any(|peer| peer.report.in_sync.contains(slot))
     }
 
     /// Returns the node with the newest of the slot's copies that were kept over a restart. A node
     /// that is still loading its snapshot counts as the newest.
-    // RENAME last_kept newest_kept
-    fn last_kept(&self, slot: Slot) -> Option<NodeId> {
+    fn newest_kept(&self, slot: Slot) -> Option<NodeId> {
         let peers = self.known.peers.iter().map(|(node, peer)| (*node, &peer.report));
         let reports = peers.chain(std::iter::once((self.known.view.me, self.known.own)));
         let kept =
@@ -198,10 +191,10 @@ impl<'a> Reported<'a> {
     /// so if the slot has no primary, no member of the set is in sync, and this node has the lowest
     /// id among those with an in-sync copy. The set then syncs from this node.
     fn is_only_stray_copy(&self, slot: Slot) -> bool {
-        let Known { view, peers, .. } = *self.known;
+        let PlanInput { view, peers, .. } = *self.known;
         self.is_free(slot)
             && view.replica_set(slot).all(|placed| {
-                placed.standing == Standing::Gone
+                placed.standing == Liveness::Gone
                     || self.is_in_sync(placed.node, slot) == Some(false)
             })
             && !peers.range(..view.me).any(|(_, peer)| peer.report.in_sync.contains(slot))
@@ -209,8 +202,8 @@ impl<'a> Reported<'a> {
 }
 
 /// Decides for one slot whether this node syncs it, asks for it, takes it or drops it.
-fn plan_slot(summary: &Reported<'_>, slot: Slot, plan: &mut Plan) {
-    let Known { view, own, asking, syncing, synced, .. } = *summary.known;
+fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
+    let PlanInput { view, own, asking, syncing, synced, .. } = *summary.known;
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
@@ -234,7 +227,8 @@ fn plan_slot(summary: &Reported<'_>, slot: Slot, plan: &mut Plan) {
             }
             _ => {}
         }
-    } else if assigned && view.phase == Phase::Active && summary.rightful(slot) == Some(view.me) {
+    } else if assigned && view.phase == Phase::Active && summary.next_primary(slot) == Some(view.me)
+    {
         match summary.primary_peer(slot) {
             Some(_) if Rule::Handover.is_broken() && !is_primary => {
                 plan.takes.insert(slot);
@@ -253,14 +247,14 @@ fn plan_slot(summary: &Reported<'_>, slot: Slot, plan: &mut Plan) {
     }
 }
 
-fn is_under_replicated(summary: &Reported<'_>, slot: Slot) -> bool {
-    let Known { view, lagging, .. } = *summary.known;
+fn is_under_replicated(summary: &ReportSummary<'_>, slot: Slot) -> bool {
+    let PlanInput { view, lagging, .. } = *summary.known;
     if lagging.contains(slot) {
         return true;
     }
     let copies = view
         .replica_set(slot)
-        .filter(|placed| placed.standing != Standing::Gone)
+        .filter(|placed| placed.standing != Liveness::Gone)
         .filter(|placed| summary.is_in_sync(placed.node, slot) == Some(true))
         .count();
     copies < usize::from(view.table.facts.replicas)

@@ -11,8 +11,7 @@ use super::*;
 const GENERATION: Generation = Generation(1);
 
 /// A cluster of up to five nodes as node `me` sees it, with two copies of each slot.
-// RENAME Scene Fixture
-struct Scene {
+struct Fixture {
     table: MemberTable,
     words: BTreeMap<NodeId, PeerReport>,
     own: SlotReport,
@@ -23,19 +22,18 @@ struct Scene {
     lagging: SlotSet,
 }
 
-// RENAME nothing empty_report
-fn nothing() -> SlotReport {
+fn empty_report() -> SlotReport {
     SlotReport { generation: GENERATION, revision: 1, ..SlotReport::default() }
 }
 
-impl Scene {
+impl Fixture {
     fn new(me: u128, phases: &[Phase]) -> Self {
         let members: Vec<(u128, Phase)> = (0..).zip(phases.iter().copied()).collect();
         let table = table_of(NodeId(me), &members);
         let mut scene = Self {
             table,
             words: BTreeMap::new(),
-            own: nothing(),
+            own: empty_report(),
             unreachable: BTreeSet::new(),
             asking: SlotSet::new(),
             syncing: SlotSet::new(),
@@ -45,7 +43,7 @@ impl Scene {
         for number in (0..phases.len() as u128).filter(|number| *number != me) {
             scene.words.insert(
                 NodeId(number),
-                PeerReport { report: nothing(), fresh: true, hears_more: false },
+                PeerReport { report: empty_report(), fresh: true, sees_more_members: false },
             );
         }
         scene
@@ -68,8 +66,7 @@ impl Scene {
     }
 
     /// Puts every slot in sync on its replica set, with the first member as the primary.
-    // RENAME in_order settled
-    fn in_order(mut self) -> Self {
+    fn settled(mut self) -> Self {
         let placement = Arc::clone(&self.view().placement);
         for slot in Slot::all() {
             for (place, node) in placement.replica_set(slot).enumerate() {
@@ -83,7 +80,7 @@ impl Scene {
     }
 
     fn plan(&self) -> Plan {
-        plan(&Known {
+        plan(&PlanInput {
             view: &self.view(),
             own: &self.own,
             peers: &self.words,
@@ -99,17 +96,15 @@ impl Scene {
 const ACTIVE: [Phase; 3] = [Phase::Active; 3];
 
 #[test]
-// RENAME nothing_moves_where_everything_is_in_order nothing_moves_in_a_settled_cluster
-fn nothing_moves_where_everything_is_in_order() {
-    let plan = Scene::new(0, &ACTIVE).in_order().plan();
+fn nothing_moves_in_a_settled_cluster() {
+    let plan = Fixture::new(0, &ACTIVE).settled().plan();
     assert!(plan.is_idle() && plan.progress.is_in_sync());
     assert_eq!(plan.progress.under_replicated, 0);
 }
 
 #[test]
-// RENAME a_slot_of_which_a_copy_misses_writes_lacks_a_copy a_lagging_slot_is_under_replicated
-fn a_slot_of_which_a_copy_misses_writes_lacks_a_copy() {
-    let mut scene = Scene::new(0, &ACTIVE).in_order();
+fn a_lagging_slot_is_under_replicated() {
+    let mut scene = Fixture::new(0, &ACTIVE).settled();
     scene.lagging = scene.own.primary.iter().take(3).collect();
     let plan = scene.plan();
     assert!(
@@ -120,8 +115,8 @@ fn a_slot_of_which_a_copy_misses_writes_lacks_a_copy() {
 
 #[test]
 fn a_joining_node_syncs_its_future_slots_from_their_primaries() {
-    let mut scene = Scene::new(3, &[Phase::Active, Phase::Active, Phase::Active, Phase::Joining]);
-    scene = scene.in_order();
+    let mut scene = Fixture::new(3, &[Phase::Active, Phase::Active, Phase::Active, Phase::Joining]);
+    scene = scene.settled();
     let first = scene.plan();
     assert_eq!(first.syncs.values().map(SlotSet::len).sum::<usize>(), first.progress.assigned);
     assert!(first.progress.assigned > 0 && first.handovers.is_empty() && first.takes.is_empty());
@@ -132,14 +127,14 @@ fn a_joining_node_syncs_its_future_slots_from_their_primaries() {
 
 #[test]
 fn a_dead_primarys_slots_are_taken_by_the_next_in_sync_member_once_all_were_heard() {
-    let scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
+    let scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     let view = scene.view();
     let second = |slot: &Slot| view.placement.replica_set(*slot).eq([NodeId(0), NodeId(1)]);
     let expected: SlotSet = Slot::all().filter(second).collect();
     assert!(!expected.is_empty());
     assert_eq!(scene.plan().takes, expected);
 
-    let mut unheard = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
+    let mut unheard = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     unheard.words.get_mut(&NodeId(2)).expect("a peer").fresh = false;
     assert!(unheard.plan().takes.is_empty(), "a member did not report");
 }
@@ -147,11 +142,11 @@ fn a_dead_primarys_slots_are_taken_by_the_next_in_sync_member_once_all_were_hear
 /// An isolated node may declare a member dead that the others still see alive.
 #[test]
 fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
-    let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
+    let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
-    word.hears_more = view.lacks_any_of(&[NodeId(0)]);
+    word.sees_more_members = view.lacks_any_of(&[NodeId(0)]);
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -159,20 +154,21 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
 /// that it acknowledged.
 #[test]
 fn a_slot_is_free_only_where_every_member_is_known() {
-    let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
+    let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
-    word.hears_more = view.lacks_any_of(&[NodeId(9)]);
+    word.sees_more_members = view.lacks_any_of(&[NodeId(9)]);
     assert!(scene.plan().takes.is_empty());
 }
 
 #[test]
 fn a_suspect_member_is_heard_and_a_dead_one_is_not() {
     let states = [MemberState::Suspect, MemberState::Dead, MemberState::Left];
-    let scene = (0..)
-        .zip(states)
-        .fold(Scene::new(3, &[Phase::Active; 4]), |scene, (node, state)| scene.state(node, state));
+    let scene =
+        (0..).zip(states).fold(Fixture::new(3, &[Phase::Active; 4]), |scene, (node, state)| {
+            scene.state(node, state)
+        });
     let view = scene.view();
     assert_eq!(view.live_members(), [NodeId(0), NodeId(3)]);
     let lacks = |node| view.lacks_any_of(&[NodeId(0), NodeId(node), NodeId(3)]);
@@ -182,7 +178,7 @@ fn a_suspect_member_is_heard_and_a_dead_one_is_not() {
 
 #[test]
 fn the_report_of_a_node_that_was_taken_for_dead_and_came_back_counts() {
-    let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Dead);
+    let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     let free = scene.plan().takes;
     scene.table.members[2].identity.generation = Generation(2);
     assert_eq!(scene.plan().takes, free, "it did not restart, so its report has the old number");
@@ -190,13 +186,13 @@ fn the_report_of_a_node_that_was_taken_for_dead_and_came_back_counts() {
 
 #[test]
 fn a_suspect_primary_keeps_its_slots() {
-    let scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Suspect);
+    let scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Suspect);
     assert!(scene.plan().is_idle());
 }
 
 #[test]
 fn the_next_in_sync_member_takes_over_from_an_unreachable_primary() {
-    let mut scene = Scene::new(1, &ACTIVE).in_order().state(0, MemberState::Suspect);
+    let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Suspect);
     let its_slots = scene.words[&NodeId(0)].report.primary.clone();
     scene.words.get_mut(&NodeId(0)).expect("a peer").fresh = false;
     assert!(scene.plan().takes.is_empty(), "it may be healthy");
@@ -210,9 +206,8 @@ fn the_next_in_sync_member_takes_over_from_an_unreachable_primary() {
 }
 
 #[test]
-// RENAME an_unreachable_copy_is_a_copy an_unreachable_copy_prevents_promotion
-fn an_unreachable_copy_is_a_copy() {
-    let mut scene = Scene::new(0, &[Phase::Returning; 3]);
+fn an_unreachable_copy_prevents_promotion() {
+    let mut scene = Fixture::new(0, &[Phase::Returning; 3]);
     let free = scene.plan().promotes.len();
     scene.unreachable.insert(NodeId(1));
     assert_eq!(scene.plan().promotes.len(), free);
@@ -222,7 +217,7 @@ fn an_unreachable_copy_is_a_copy() {
 
 #[test]
 fn only_the_first_member_promotes_and_only_when_no_copy_can_be_left() {
-    let scene = |me| Scene::new(me, &[Phase::Returning; 3]);
+    let scene = |me| Fixture::new(me, &[Phase::Returning; 3]);
     let mut promoted: Vec<SlotSet> = (0..3).map(|me| scene(me).plan().promotes).collect();
     assert_eq!(promoted.iter().map(SlotSet::len).sum::<usize>(), usize::from(SLOTS));
     let first = promoted.remove(0);
@@ -239,7 +234,7 @@ fn only_the_first_member_promotes_and_only_when_no_copy_can_be_left() {
 
 #[test]
 fn a_returning_preferred_primary_asks_for_its_slots_only_when_it_is_active_again() {
-    let mut scene = Scene::new(0, &[Phase::Returning, Phase::Active, Phase::Active]).in_order();
+    let mut scene = Fixture::new(0, &[Phase::Returning, Phase::Active, Phase::Active]).settled();
     let own = std::mem::take(&mut scene.own.primary);
     let placement = Arc::clone(&scene.view().placement);
     for slot in own.iter() {
@@ -257,7 +252,7 @@ fn the_newest_kept_copy_is_declared_in_sync_whether_its_node_is_of_the_set_or_no
     let slot = Slot::new(7).expect("a slot");
     let returning = [Phase::Active, Phase::Returning, Phase::Returning];
     for me in 0..3 {
-        let mut scene = Scene::new(me, &returning);
+        let mut scene = Fixture::new(me, &returning);
         for (node, kept) in [(0, 50), (1, 90), (2, 70)] {
             let word = scene.word(node);
             word.kept = kept;

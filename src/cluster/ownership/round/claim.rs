@@ -11,7 +11,7 @@ use crate::limits::PULLS_PER_ROUND_MAX;
 use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::types::{NodeId, Slot, SlotSet};
 
-use super::Act;
+use super::Action;
 use super::effect::{ClaimedRoles, CopyComparison, PeerCopy};
 
 /// The slots that this node claims in a round.
@@ -101,9 +101,9 @@ impl Claim {
     }
 
     /// Begins to pull slots from a node.
-    pub(super) fn pull(&mut self, from: NodeId, slots: Vec<Slot>) -> Act {
+    pub(super) fn pull(&mut self, from: NodeId, slots: Vec<Slot>) -> Action {
         self.pulling = slots.iter().copied().collect();
-        Act::Pull { from, slots, lone: self.lone.clone() }
+        Action::Pull { from, slots, lone: self.lone.clone() }
     }
 
     /// Ends the claim, and returns the slots that are left of it.

@@ -36,27 +36,24 @@ use crate::peer::Answer;
 use crate::peer::wire::message::{Request, Response, Terms};
 use crate::types::{Generation, NodeId, Phase, Slot, SlotSet, WallMillis};
 
-use super::reports::{PeerReport, hear_others};
+use super::reports::{PeerReport, any_sees_more_members};
 use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
-use ping::Pinged;
+use ping::PingState;
 
 /// An action for the driver of a round.
 #[derive(Debug)]
-// RENAME Act Action
-pub(in crate::cluster) enum Act {
+pub(in crate::cluster) enum Action {
     /// Send a request to a node. The answer goes to [`Round::handle_answer`].
     Ask {
         /// The node to ask.
-        // RENAME of node
-        of: NodeId,
+        node: NodeId,
         /// The subject of the request.
-        about: About,
+        about: Subject,
         /// The encoded request.
         request: Bytes,
         /// The timeout of the call.
-        // RENAME patience timeout
-        patience: Duration,
+        timeout: Duration,
     },
     /// Merge a node's copies of slots into this node's. The result goes to
     /// [`Round::handle_pulled`].
@@ -87,8 +84,7 @@ pub(in crate::cluster) enum Act {
 
 /// The subject of a request, which routes its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME About Subject
-pub(in crate::cluster) enum About {
+pub(in crate::cluster) enum Subject {
     /// A direct ping.
     Presence,
     /// An indirect ping of this member.
@@ -103,7 +99,7 @@ pub(in crate::cluster) enum About {
 #[derive(Debug)]
 enum Step {
     /// Waiting for the pings of these members.
-    Pings(BTreeMap<NodeId, Pinged>),
+    Pings(BTreeMap<NodeId, PingState>),
     /// Waiting for the slot reports requested at this time.
     Reports(WallMillis),
     /// Waiting for the terms of the slots that were in sync here at the fence with this number.
@@ -120,11 +116,9 @@ pub(in crate::cluster) struct Round {
     fences: u64,
     step: Step,
     effects: VecDeque<Effect>,
-    // RENAME acts actions
-    acts: VecDeque<Act>,
+    actions: VecDeque<Action>,
     /// The number of outstanding answers in this step, not counting pings.
-    // RENAME awaited outstanding
-    awaited: usize,
+    outstanding: usize,
     terms: BTreeMap<NodeId, Terms>,
     /// The members' answer counts at the time of their pings.
     answers: BTreeMap<NodeId, u64>,
@@ -141,8 +135,8 @@ impl Round {
             fences,
             step: Step::Over,
             effects: VecDeque::new(),
-            acts: VecDeque::new(),
-            awaited: 0,
+            actions: VecDeque::new(),
+            outstanding: 0,
             terms: BTreeMap::new(),
             answers: BTreeMap::new(),
             unreachable: BTreeSet::new(),
@@ -158,14 +152,14 @@ impl Round {
     }
 
     /// Returns the next action. All effects must have been carried out.
-    pub(in crate::cluster) fn poll(&mut self) -> Option<Act> {
+    pub(in crate::cluster) fn poll(&mut self) -> Option<Action> {
         debug_assert!(self.effects.is_empty(), "effects come before actions");
-        self.acts.pop_front()
+        self.actions.pop_front()
     }
 
     /// Returns whether the round has finished.
     pub(in crate::cluster) fn is_over(&self) -> bool {
-        self.acts.is_empty() && matches!(self.step, Step::Over)
+        self.actions.is_empty() && matches!(self.step, Step::Over)
     }
 
     /// Returns whether nothing was left to do.
@@ -184,9 +178,9 @@ impl Round {
     }
 
     /// Handles a node's answer, or the lack of one. An answer to an earlier step is ignored.
-    pub(super) fn handle_answer(&mut self, node: NodeId, about: About, answer: Answer) {
+    pub(super) fn handle_answer(&mut self, node: NodeId, about: Subject, answer: Answer) {
         match (&mut self.step, about) {
-            (Step::Pings(pinged), About::Presence) => {
+            (Step::Pings(pinged), Subject::Presence) => {
                 if let Some(pinged) = pinged.get_mut(&node) {
                     pinged.handle_own(answer.is_ok());
                 }
@@ -195,7 +189,7 @@ impl Round {
                 }
                 self.end_pings();
             }
-            (Step::Pings(pinged), About::PresenceOf(other)) => {
+            (Step::Pings(pinged), Subject::PresenceOf(other)) => {
                 let heard = match answer.as_deref().map(Response::decode) {
                     Ok(Some(Response::Present(heard))) => Some(heard),
                     _ => None,
@@ -205,13 +199,13 @@ impl Round {
                 }
                 self.end_pings();
             }
-            (Step::Reports(began), About::Report) => {
+            (Step::Reports(began), Subject::Report) => {
                 self.effects.push_back(Effect::StoreReport { node, answer, asked_at: *began });
-                self.awaited -= 1;
+                self.outstanding -= 1;
                 self.end_step();
             }
-            (Step::Fence(..) | Step::Claim(_), About::Terms) => {
-                self.hear_terms(node, &answer);
+            (Step::Fence(..) | Step::Claim(_), Subject::Terms) => {
+                self.handle_terms(node, &answer);
                 self.end_step();
             }
             _ => {}
@@ -231,14 +225,13 @@ impl Round {
         }
     }
 
-    // RENAME patience timeout
-    fn ask(&mut self, of: NodeId, about: About, request: &Request<'_>, patience: Duration) {
-        self.acts.push_back(Act::Ask { of, about, request: request.encode(), patience });
+    fn ask(&mut self, of: NodeId, about: Subject, request: &Request<'_>, timeout: Duration) {
+        self.actions.push_back(Action::Ask { node: of, about, request: request.encode(), timeout });
     }
 
     /// Advances to the next step once all requested reports or terms have arrived.
     fn end_step(&mut self) {
-        if self.awaited > 0 {
+        if self.outstanding > 0 {
             return;
         }
         let terms = std::mem::take(&mut self.terms);
@@ -278,17 +271,16 @@ impl Round {
         for SilentMember { node, answers, witnesses } in silent {
             self.answers.insert(node, answers);
             if Rule::FailoverPings.is_broken() {
-                pinged.insert(node, Pinged::UNREACHABLE);
+                pinged.insert(node, PingState::UNREACHABLE);
             } else if let Some(witnesses) = witnesses {
                 // With two nodes left and others dead, this node may be the isolated one. It must
                 // not fail over.
-                // RENAME is_sure is_conclusive
-                let is_sure = witnesses.is_empty() && !self.view.has_dead_ring_member();
-                pinged.insert(node, Pinged::new(witnesses.len(), is_sure));
-                self.ask(node, About::Presence, &Request::Present, PROBE_TIMEOUT);
+                let is_conclusive = witnesses.is_empty() && !self.view.has_dead_ring_member();
+                pinged.insert(node, PingState::new(witnesses.len(), is_conclusive));
+                self.ask(node, Subject::Presence, &Request::Present, PROBE_TIMEOUT);
                 for witness in witnesses {
                     let probe = Request::Probe { node };
-                    self.ask(witness, About::PresenceOf(node), &probe, PROBE_TIMEOUT);
+                    self.ask(witness, Subject::PresenceOf(node), &probe, PROBE_TIMEOUT);
                 }
             }
             // A member whose address is unknown cannot be pinged, so it is not unreachable.
@@ -299,7 +291,7 @@ impl Round {
 
     fn end_pings(&mut self) {
         let Step::Pings(pinged) = &self.step else { return };
-        if pinged.values().all(Pinged::is_known) {
+        if pinged.values().all(PingState::is_final) {
             let failed = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
             self.effects.push_back(Effect::CountAnswers(failed.map(|(node, _)| *node).collect()));
         }
@@ -324,10 +316,10 @@ impl Round {
         known: Vec<(NodeId, Option<(Generation, u64)>)>,
     ) {
         self.step = Step::Reports(now);
-        self.awaited = known.len();
+        self.outstanding = known.len();
         for (node, known) in known {
             let request = Request::SlotReport { known, heard: self.view.live_fingerprint() };
-            self.ask(node, About::Report, &request, REPORT_TIMEOUT);
+            self.ask(node, Subject::Report, &request, REPORT_TIMEOUT);
         }
         self.end_step();
     }
@@ -336,7 +328,7 @@ impl Round {
     pub(super) fn handle_reports(&mut self, peers: BTreeMap<NodeId, PeerReport>, is_fenced: bool) {
         if !is_fenced {
             self.effects.push_back(Effect::MakePlan(peers));
-        } else if hear_others(&peers) {
+        } else if any_sees_more_members(&peers) {
             // A member that only others see alive may be the primary of this node's former slots,
             // so the fence stays.
             self.end();
@@ -356,17 +348,17 @@ impl Round {
     /// Begins the syncs and handovers of a plan, and claims its slots without a primary.
     pub(super) fn handle_plan_started(&mut self, plan: RoundPlan, start: PlanStart) {
         let RoundPlan { plan, primary, .. } = plan;
-        self.acts.push_back(Act::Send(start.to_drive));
+        self.actions.push_back(Action::Send(start.to_drive));
         self.is_idle = plan.is_idle() && !start.is_settling;
         for (source, slots) in plan.syncs {
-            self.acts.push_back(Act::Sync(source, slots));
+            self.actions.push_back(Action::Sync(source, slots));
         }
         for (of, slots) in start.handovers {
             let both = slots.intersection(&primary);
-            self.acts.push_back(Act::AskHandover { of, slots, both });
+            self.actions.push_back(Action::AskHandover { of, slots, both });
         }
         if start.turns_active {
-            self.acts.push_back(Act::Activate);
+            self.actions.push_back(Action::Activate);
         }
         let claim = Claim::new(start.attempt, plan.takes, plan.promotes);
         let slots = claim.slots();
@@ -382,19 +374,18 @@ impl Round {
 impl Round {
     fn ask_terms(&mut self, slots: SlotSet, claims: bool) {
         let reachable = self.reachable();
-        self.awaited = reachable.len();
+        self.outstanding = reachable.len();
         let claims = claims.then(|| reachable.iter().map(|node| node.tag()).collect());
         let request = Request::Terms { slots, claims };
         for node in reachable {
-            self.ask(node, About::Terms, &request, REPORT_TIMEOUT);
+            self.ask(node, Subject::Terms, &request, REPORT_TIMEOUT);
         }
     }
 
     /// Handles an answer to `Terms`. Every member must answer, except a paused one: it has stopped,
     /// after handing over its slots.
-    // RENAME hear_terms handle_terms
-    fn hear_terms(&mut self, node: NodeId, answer: &Answer) {
-        self.awaited -= 1;
+    fn handle_terms(&mut self, node: NodeId, answer: &Answer) {
+        self.outstanding -= 1;
         match answer.as_deref().map(Response::decode) {
             Ok(Some(Response::Terms(terms))) => {
                 self.terms.insert(node, terms);
@@ -429,7 +420,7 @@ impl Round {
         if differing.is_empty() {
             self.next_source();
         } else {
-            self.acts.push_back(claim.pull(node, differing));
+            self.actions.push_back(claim.pull(node, differing));
         }
     }
 
@@ -453,7 +444,7 @@ impl Round {
     /// Sends the new terms to the replicas. A member that has become unresponsive meanwhile needs
     /// another round soon.
     pub(super) fn handle_roles_taken(&mut self, to_drive: ToDrive, unresponsive: &[NodeId]) {
-        self.acts.push_back(Act::Send(to_drive));
+        self.actions.push_back(Action::Send(to_drive));
         self.is_idle &= unresponsive.iter().all(|node| self.unreachable.contains(node));
     }
 }

@@ -18,18 +18,17 @@ use super::*;
 const NODES: u128 = 3;
 
 /// A message in flight between two nodes.
-// RENAME Letter Message
-enum Letter {
+enum Message {
     Question {
         of: NodeId,
         from: NodeId,
-        about: About,
+        about: Subject,
         request: Bytes,
     },
     Answer {
         to: NodeId,
         from: NodeId,
-        about: About,
+        about: Subject,
         answer: Answer,
     },
     AskHandover {
@@ -47,15 +46,13 @@ enum Letter {
     },
 }
 
-// RENAME Play Simulation
-struct Play {
+struct Simulation {
     nodes: BTreeMap<NodeId, (Arc<ClusterState>, Option<Round>)>,
-    // RENAME mail in_flight
-    mail: Vec<Letter>,
+    in_flight: Vec<Message>,
     rng: Randomness,
 }
 
-impl Play {
+impl Simulation {
     /// Creates three nodes with two in-sync copies of each slot, and no primaries.
     fn new(seed: u64) -> Self {
         let clock = clock();
@@ -67,7 +64,7 @@ impl Play {
         };
         let sim = Self {
             nodes: (0..NODES).map(node).collect(),
-            mail: Vec::new(),
+            in_flight: Vec::new(),
             rng: Randomness::from_seed(seed),
         };
         for (node, (shared, _)) in &sim.nodes {
@@ -100,11 +97,11 @@ impl Play {
         };
         let from = node;
         match act {
-            None | Some(Act::Send(_) | Act::Activate) => {}
-            Some(Act::Ask { of, about, request, .. }) => {
-                self.mail.push(Letter::Question { of, from, about, request });
+            None | Some(Action::Send(_) | Action::Activate) => {}
+            Some(Action::Ask { node: of, about, request, .. }) => {
+                self.in_flight.push(Message::Question { of, from, about, request });
             }
-            Some(Act::Pull { slots, .. }) => {
+            Some(Action::Pull { slots, .. }) => {
                 // There is no data.
                 let shared = Arc::clone(shared);
                 let slots = slots.into_iter().collect();
@@ -112,47 +109,53 @@ impl Play {
                 round.handle_pulled(&slots);
                 run_effects(&shared, round);
             }
-            Some(Act::Sync(_, slots)) => {
+            Some(Action::Sync(_, slots)) => {
                 for slot in slots.iter() {
                     shared.store.lock(slot).header_mut(slot).copy.synced(1);
                 }
                 shared.ownership.reports.changed();
             }
-            Some(Act::AskHandover { of, slots, .. }) => {
+            Some(Action::AskHandover { of, slots, .. }) => {
                 let attempt = shared.ownership.attempt();
-                self.mail.push(Letter::AskHandover { of, from, slots, attempt });
+                self.in_flight.push(Message::AskHandover { of, from, slots, attempt });
             }
         }
     }
 
     /// Delivers a message. A request to a dead node gets no answer.
-    fn deliver(&mut self, message: Letter) {
+    fn deliver(&mut self, message: Message) {
         match message {
-            Letter::Question { of, from, about, request } => {
+            Message::Question { of, from, about, request } => {
                 let answer = self.nodes.get(&of).map(|(shared, _)| answer(shared, &request));
                 let answer = answer.ok_or(CallError::TimedOut);
-                self.mail.push(Letter::Answer { to: from, from: of, about, answer });
+                self.in_flight.push(Message::Answer { to: from, from: of, about, answer });
             }
-            Letter::Answer { to, from, about, answer } => {
+            Message::Answer { to, from, about, answer } => {
                 if let Some((shared, Some(round))) = self.nodes.get_mut(&to) {
                     round.handle_answer(from, about, answer);
                     run_effects(shared, round);
                 }
             }
-            Letter::AskHandover { of, from, slots, attempt } => {
+            Message::AskHandover { of, from, slots, attempt } => {
                 let Some((shared, _)) = self.nodes.get(&of) else { return };
                 // This test runs no repair.
                 let link = shared.replication.link(from).expect("it is known");
-                slots.iter().for_each(|slot| link.missed().clear(slot));
+                slots.iter().for_each(|slot| link.dirty_slots().clear(slot));
                 let given = shared.hand_over(&shared.view(), from, &slots);
-                self.mail.push(Letter::HandedOver { to: from, from: of, slots, attempt, given });
+                self.in_flight.push(Message::HandedOver {
+                    to: from,
+                    from: of,
+                    slots,
+                    attempt,
+                    given,
+                });
             }
-            Letter::HandedOver { to, from, slots, mut attempt, given } => {
+            Message::HandedOver { to, from, slots, mut attempt, given } => {
                 let Some((shared, _)) = self.nodes.get(&to) else { return };
-                if shared.ownership.asked.contains(&slots) {
+                if shared.ownership.pending_handovers.contains(&slots) {
                     shared.accept(from, &given, &mut attempt);
                 }
-                shared.ownership.asked.end(&slots);
+                shared.ownership.pending_handovers.end(&slots);
             }
         }
     }
@@ -161,11 +164,11 @@ impl Play {
     fn step(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let drawn =
-            usize::try_from(self.rng.below((nodes.len() + self.mail.len()) as u64)).unwrap();
+            usize::try_from(self.rng.below((nodes.len() + self.in_flight.len()) as u64)).unwrap();
         if let Some(node) = nodes.get(drawn) {
             self.advance(*node);
         } else {
-            let message = self.mail.swap_remove(drawn - nodes.len());
+            let message = self.in_flight.swap_remove(drawn - nodes.len());
             self.deliver(message);
         }
     }
@@ -195,7 +198,7 @@ fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
 }
 
 /// Returns some slots with this replica set.
-fn slots_of(sim: &Play, set: [u128; 2]) -> Vec<Slot> {
+fn slots_of(sim: &Simulation, set: [u128; 2]) -> Vec<Slot> {
     let view = sim.of(NodeId(0)).view();
     let is_its = |slot: &Slot| view.placement.replica_set(*slot).eq(set.map(NodeId));
     Slot::all().filter(is_its).take(20).collect()
@@ -206,9 +209,9 @@ fn slots_of(sim: &Play, set: [u128; 2]) -> Vec<Slot> {
 #[test]
 fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     for seed in 0..20 {
-        let mut sim = Play::new(seed);
+        let mut sim = Simulation::new(seed);
         let slots = slots_of(&sim, [0, 1]);
-        let set = |sim: &Play, copy: SlotCopy| {
+        let set = |sim: &Simulation, copy: SlotCopy| {
             let shared = sim.of(NodeId(0));
             for slot in &slots {
                 shared.store.lock(*slot).header_mut(*slot).copy = copy.clone();
@@ -232,16 +235,16 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
 #[test]
 fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     for seed in 0..10 {
-        let mut sim = Play::new(seed);
+        let mut sim = Simulation::new(seed);
         let slots = slots_of(&sim, [0, 1]);
         // The second of the set has the role, and the first one asks for it.
         for slot in &slots {
             sim.of(NodeId(1)).store.lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
         }
         sim.of(NodeId(1)).ownership.reports.changed();
-        let is_given = |sim: &Play| {
-            sim.mail.iter().any(
-                |message| matches!(message, Letter::HandedOver { given, .. } if !given.is_empty()),
+        let is_given = |sim: &Simulation| {
+            sim.in_flight.iter().any(
+                |message| matches!(message, Message::HandedOver { given, .. } if !given.is_empty()),
             )
         };
         while !is_given(&sim) {
@@ -260,17 +263,17 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
 #[test]
 fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     for has_answered in [false, true] {
-        let sim = Play::new(0);
+        let sim = Simulation::new(0);
         let other = NodeId(1);
         let shared = sim.of(NodeId(0));
         let (link, mut round) =
             (shared.replication.link(other).expect("it is known"), begin_round(shared));
-        round.answers.insert(other, link.regard.answers());
-        round.step = Step::Pings([(other, Pinged::new(0, true))].into());
+        round.answers.insert(other, link.health.answers());
+        round.step = Step::Pings([(other, PingState::new(0, true))].into());
         if has_answered {
-            link.regard.answered();
+            link.health.record_answer();
         }
-        round.handle_answer(other, About::Presence, Err(CallError::TimedOut));
+        round.handle_answer(other, Subject::Presence, Err(CallError::TimedOut));
         run_effects(shared, &mut round);
         assert_eq!(round.reachable().contains(&other), has_answered);
     }
@@ -279,7 +282,7 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
 /// Otherwise an eviction on an isolated node would remove writes that two others acknowledged.
 #[test]
 fn a_copy_is_lone_only_if_no_other_equals_it() {
-    let sim = Play::new(0);
+    let sim = Simulation::new(0);
     let shared = sim.of(NodeId(0));
     let slots = slots_of(&sim, [0, 1]);
     let claimed: SlotSet = slots[..2].iter().copied().collect();
@@ -295,6 +298,6 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
     let (node, digests) = claim.next_source().expect("copies differ");
     let differing = differing_slots(shared, &digests);
     assert_eq!(differing, slots[..2]);
-    let Act::Pull { lone, .. } = claim.pull(node, differing) else { panic!("it is a pull") };
+    let Action::Pull { lone, .. } = claim.pull(node, differing) else { panic!("it is a pull") };
     assert!(!lone.contains(slots[0]) && lone.contains(slots[1]));
 }

@@ -91,7 +91,7 @@ impl SlotKeyspace<'_> {
                     let (key, part) = (place.stored(), &splices[..]);
                     let change = ChangeRef { key, base, version, expires_at, at: 0, part };
                     self.record_write(ReplicationOp::Changed(change), part.len());
-                    self.items.changes(length);
+                    self.items.add_changed_bytes(length);
                 } else {
                     self.record_full_value(place);
                 }

@@ -149,7 +149,7 @@ impl<'a> SlotKeyspace<'a> {
             || view.table.members.len() > 1
                 && view.replica_set(self.slot).any(|placed| placed.link.is_some());
         if self.is_replicated {
-            self.items = Group::with_room(bytes);
+            self.items = Group::with_capacity(bytes);
         }
     }
 
@@ -177,7 +177,7 @@ impl<'a> SlotKeyspace<'a> {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
         }
-        self.items.travel_alone(self.permit);
+        self.items.make_standalone(self.permit);
         self.wrote.then_some(self.items)
     }
 
@@ -340,7 +340,7 @@ impl<'a> SlotKeyspace<'a> {
                 let (Edit { at, part, expires_at }, key) = (*edit, place.stored());
                 let change = ChangeRef { key, base, version, expires_at, at, part };
                 self.record_write(ReplicationOp::Changed(change), part.len());
-                self.items.changes(length);
+                self.items.add_changed_bytes(length);
             }
             EditOutcome::Done(..) => self.record_full_value(&place),
             EditOutcome::Absent => {}

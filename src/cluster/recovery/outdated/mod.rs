@@ -107,10 +107,10 @@ impl ClusterState {
             taken_at: hlc::wall_of(snapshot.clock),
             now: self.clock.wall(),
             tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
-            former: self.recovery.kept.former_members(),
+            former: self.recovery.warm_restart.former_members(),
             present: &view.peers().collect(),
             peers: &self.ownership.reports().peers(),
-            is_overdue: self.recovery.kept.has_run_for(wait, self.clock.now()),
+            is_overdue: self.recovery.warm_restart.has_run_for(wait, self.clock.now()),
         };
         evidence.fate()
     }
@@ -129,7 +129,7 @@ impl ClusterState {
     /// Carries out the decision on the outdated snapshot that was loaded.
     pub fn settle_outdated(&self, fate: SnapshotFate) {
         if fate == SnapshotFate::Usable {
-            self.recovery.kept.accept_outdated();
+            self.recovery.warm_restart.accept_outdated();
         } else {
             for slot in Slot::all() {
                 let mut shard = self.store.lock(slot);
@@ -137,7 +137,7 @@ impl ClusterState {
                     self.ownership.drop_copy(&mut shard, slot);
                 }
             }
-            self.recovery.kept.reject_outdated();
+            self.recovery.warm_restart.reject_outdated();
         }
         self.ownership.reports().changed();
         self.ownership.request_round();

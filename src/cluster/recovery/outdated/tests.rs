@@ -27,8 +27,11 @@ fn serving(report: SlotReport) -> SlotReport {
 
 /// Decides on a node with two former members, given the reports that have arrived.
 fn fate_at(now: WallMillis, reports: &[SlotReport], is_overdue: bool) -> Option<SnapshotFate> {
-    let peer =
-        |report: &SlotReport| PeerReport { report: report.clone(), fresh: true, hears_more: false };
+    let peer = |report: &SlotReport| PeerReport {
+        report: report.clone(),
+        fresh: true,
+        sees_more_members: false,
+    };
     let peers: BTreeMap<_, _> = (1..).map(NodeId).zip(reports.iter().map(peer)).collect();
     let evidence = Evidence {
         taken_at: at(0),

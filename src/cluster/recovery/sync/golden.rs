@@ -9,10 +9,13 @@ use super::*;
 fn the_messages_of_a_sync_keep_their_bytes() {
     let mut golden = Golden::open("sync");
     let [one, other] = [300, 16_383].map(|slot| Slot::new(slot).unwrap());
-    let had = [Had::Nearly { digest: u64::MAX - 1, as_of: 301 }, Had::Something { as_of: 302 }];
+    let had = [
+        ExistingCopy::Nearly { digest: u64::MAX - 1, as_of: 301 },
+        ExistingCopy::Something { as_of: 302 },
+    ];
     golden.check_enum("Had", &had);
     let slots = [one, other].into_iter().collect();
-    let request = SyncRequest { slots, had: [one, other].into_iter().zip(had).collect() };
+    let request = SyncRequest { slots, existing: [one, other].into_iter().zip(had).collect() };
     golden.check_postcard("SyncRequest", &request);
     let term = Term { counter: 303, node: 304 };
     let peer = Some("10.1.2.3:7401".parse().unwrap());

@@ -43,7 +43,7 @@ use crate::runtime::tasks::{self, BoxFuture};
 use crate::store::SlotHeader;
 use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 
-use super::chunked::SentFor;
+use super::chunked::TransferPurpose;
 use super::watermarks;
 
 /// The age of a message's oldest data at which the message is sent, even if it is not full. The
@@ -59,8 +59,7 @@ struct SyncRequest {
     slots: SlotSet,
     /// The slots of which the target already has entries, because it was the primary under a lower
     /// term, or has returned.
-    // RENAME had existing
-    had: BTreeMap<Slot, Had>,
+    existing: BTreeMap<Slot, ExistingCopy>,
 }
 
 /// The slots for which the target knows a higher term. It sends them at the end, if there are any.
@@ -68,8 +67,7 @@ type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
 /// The target's existing copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// RENAME Had ExistingCopy
-enum Had {
+enum ExistingCopy {
     /// A copy that may equal the source's, apart from recent writes.
     Nearly {
         /// The digest of the copy.
@@ -88,14 +86,12 @@ enum Had {
 
 /// The entries of a slot that a sync sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME Part SyncScope
-enum Part {
+enum SyncScope {
     /// All entries.
     All,
     /// All entries, followed by a repair. The target's entries up to this clock that the source
     /// lacks were deleted or evicted meanwhile.
-    // RENAME Repaired AllThenRepair
-    Repaired(u64),
+    AllThenRepair(u64),
     /// The entries written since this clock. The target then asks again.
     Since(u64),
     /// No entries: the target has them all.
@@ -109,8 +105,7 @@ impl ClusterHandle {
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
         let mut left = self.shared.recovery.syncs.begin(&slots);
         let metrics = &self.shared.metrics.cluster;
-        // RENAME under_way in_flight
-        let under_way = GaugeGuard::new(&metrics.sync_receiving);
+        let in_flight = GaugeGuard::new(&metrics.sync_receiving);
         match self.receive(source, &mut left).await {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
@@ -118,7 +113,7 @@ impl ClusterHandle {
                 tracing::warn!(node = %self.shared.name(source), slots = left.len(), %error, "sync was interrupted");
             }
         }
-        drop(under_way);
+        drop(in_flight);
         left.iter().for_each(|slot| self.shared.recovery.syncs.end(slot, false));
         self.shared.ownership.request_round();
     }
@@ -128,8 +123,11 @@ impl ClusterHandle {
         let shared = &self.shared;
         let mut refusals = Refusals::new();
         let mut stream = self.peers.open_bulk(source, shared.options.op_timeout).await?;
-        self.tell_source(&stream, &SyncRequest { slots: left.clone(), had: shared.had(left) })
-            .await?;
+        self.send_to_source(
+            &stream,
+            &SyncRequest { slots: left.clone(), existing: shared.existing_copies(left) },
+        )
+        .await?;
         while let Some(message) = stream.incoming.recv().await {
             let message = message?;
             let had_slots = !left.is_empty();
@@ -141,15 +139,17 @@ impl ClusterHandle {
             self.evict_after_replication();
         }
         if !refusals.is_empty() {
-            self.tell_source(&stream, &refusals).await?;
+            self.send_to_source(&stream, &refusals).await?;
         }
         if left.is_empty() { Ok(()) } else { Err(CallError::Lost) }
     }
 
-    // RENAME tell_source send_to_source
-    // RENAME what payload
-    async fn tell_source(&self, on: &BulkStream, what: &impl Serialize) -> Result<(), CallError> {
-        let bytes = postcard::to_stdvec(what).map_err(|_| CallError::not_understood())?.into();
+    async fn send_to_source(
+        &self,
+        on: &BulkStream,
+        payload: &impl Serialize,
+    ) -> Result<(), CallError> {
+        let bytes = postcard::to_stdvec(payload).map_err(|_| CallError::not_understood())?.into();
         let message = BulkMessage { read_at: self.shared.clock.now(), bytes };
         on.outgoing.send(message).await.map_err(|_| CallError::Lost)
     }
@@ -159,8 +159,7 @@ impl ClusterHandle {
         let cache = self.clone();
         tasks::spawn("sync source", async move {
             let metrics = &cache.shared.metrics.cluster;
-            // RENAME _under_way _in_flight
-            let _under_way = GaugeGuard::new(&metrics.sync_sending);
+            let _in_flight = GaugeGuard::new(&metrics.sync_sending);
             match cache.send_slots(from.node, stream).await {
                 Ok(()) => metrics.sync_sent.increment(1),
                 Err(error) => {
@@ -175,9 +174,9 @@ impl ClusterHandle {
         let BulkStream { outgoing, mut incoming } = stream;
         let Some(first) = incoming.recv().await else { return Ok(()) };
         let request: SyncRequest = decode(&first?)?;
-        let mut sender = Sender::new(self, outgoing);
+        let mut sender = SyncSender::new(self, outgoing);
         for slot in request.slots.iter() {
-            self.send_slot(target, slot, request.had.get(&slot), &mut sender).await?;
+            self.send_slot(target, slot, request.existing.get(&slot), &mut sender).await?;
             sender.end_step().await?;
         }
         sender.send_all_ends().await?;
@@ -194,11 +193,11 @@ impl ClusterHandle {
         &self,
         target: NodeId,
         slot: Slot,
-        had: Option<&Had>,
-        sender: &mut Sender<'_>,
+        had: Option<&ExistingCopy>,
+        sender: &mut SyncSender<'_>,
     ) -> Result<(), CallError> {
         let shared = &self.shared;
-        sender.is_about_to_read();
+        sender.mark_read_time();
         let (part, term, losses, link) = {
             let mut shard = shared.store.lock(slot);
             let header = shard.header_mut(slot);
@@ -210,26 +209,26 @@ impl ClusterHandle {
             };
             header.add_follower(target);
             let losses = link.losses();
-            link.missed().clear(slot);
+            link.dirty_slots().clear(slot);
             for (db, version) in header.floors() {
                 let happened = ReplicationOp::Floor { db, version };
                 put_item(&mut sender.buffer, &Item { slot, term, op: happened });
             }
             let part = match had {
-                None => Part::All,
-                Some(Had::Something { as_of }) => Part::Repaired(*as_of),
-                Some(Had::Nearly { digest, as_of })
+                None => SyncScope::All,
+                Some(ExistingCopy::Something { as_of }) => SyncScope::AllThenRepair(*as_of),
+                Some(ExistingCopy::Nearly { digest, as_of })
                     if *digest == header.digest() || Rule::RestoredIsVerified.is_broken() =>
                 {
                     let has_tombstones = header.tombstones() > 0;
-                    if has_tombstones { Part::Tombstones(*as_of) } else { Part::Nothing }
+                    if has_tombstones { SyncScope::Tombstones(*as_of) } else { SyncScope::Nothing }
                 }
-                Some(Had::Nearly { as_of, .. }) => Part::Since(*as_of),
+                Some(ExistingCopy::Nearly { as_of, .. }) => SyncScope::Since(*as_of),
             };
             (part, term, losses, link)
         };
         let has_arrived = sender.walk(&link, slot, part, term).await?;
-        let asks_again = !has_arrived || matches!(part, Part::Since(_));
+        let asks_again = !has_arrived || matches!(part, SyncScope::Since(_));
         if !asks_again && let Some(end) = self.close_slot(link, slot, part, term, losses) {
             sender.ends.push(end);
         } else {
@@ -245,7 +244,7 @@ impl ClusterHandle {
         &self,
         link: Arc<Link>,
         slot: Slot,
-        part: Part,
+        part: SyncScope,
         term: Term,
         losses: u64,
     ) -> Option<BoxFuture<'static, Group>> {
@@ -259,7 +258,7 @@ impl ClusterHandle {
         if !shared.is_source(header, slot, term, target) || link.losses() != losses {
             return None;
         }
-        if let Part::Repaired(until) = part {
+        if let SyncScope::AllThenRepair(until) = part {
             link.set_dirty(slot);
             if !term.is_hollow() {
                 // A target whose clock was wrong must not push the slot's future versions ahead.
@@ -291,8 +290,7 @@ fn declined(slot: Slot, term: Term) -> Group {
 }
 
 /// Collects items into messages and sends them at the configured pace.
-// RENAME Sender SyncSender
-struct Sender<'a> {
+struct SyncSender<'a> {
     cache: &'a ClusterHandle,
     outgoing: mpsc::Sender<BulkMessage>,
     /// The time at which the oldest data in the buffer was read.
@@ -304,7 +302,7 @@ struct Sender<'a> {
     ends: FuturesUnordered<BoxFuture<'static, Group>>,
 }
 
-impl<'a> Sender<'a> {
+impl<'a> SyncSender<'a> {
     fn new(cache: &'a ClusterHandle, outgoing: mpsc::Sender<BulkMessage>) -> Self {
         let read_at = cache.shared.clock.now();
         Self {
@@ -318,7 +316,7 @@ impl<'a> Sender<'a> {
     }
 
     fn put(&mut self, end: &Group) {
-        self.is_about_to_read();
+        self.mark_read_time();
         self.buffer.extend_from_slice(end.items());
     }
 
@@ -345,13 +343,13 @@ impl<'a> Sender<'a> {
         &mut self,
         link: &Arc<Link>,
         slot: Slot,
-        part: Part,
+        part: SyncScope,
         term: Term,
     ) -> Result<bool, CallError> {
-        let mut from = (part != Part::Nothing).then_some(0);
+        let mut from = (part != SyncScope::Nothing).then_some(0);
         let mut large = Vec::new();
         while let Some(hash) = from {
-            self.is_about_to_read();
+            self.mark_read_time();
             from = self.cache.shared.walk_step(
                 WalkPosition { slot, from: hash, part },
                 term,
@@ -363,13 +361,12 @@ impl<'a> Sender<'a> {
         if !large.is_empty() {
             self.send_all_ends().await?;
         }
-        let has_arrived = self.cache.send_large(link, slot, large, SentFor::Sync).await;
-        self.is_about_to_read();
+        let has_arrived = self.cache.send_large(link, slot, large, TransferPurpose::Sync).await;
+        self.mark_read_time();
         Ok(has_arrived)
     }
 
-    // RENAME is_about_to_read mark_read_time
-    fn is_about_to_read(&mut self) {
+    fn mark_read_time(&mut self) {
         if self.buffer.is_empty() {
             self.read_at = self.cache.shared.clock.now();
         }
@@ -411,7 +408,7 @@ struct WalkPosition {
     slot: Slot,
     /// The first key hash to visit.
     from: u64,
-    part: Part,
+    part: SyncScope,
 }
 
 impl ClusterState {
@@ -425,8 +422,7 @@ impl ClusterState {
     }
 
     /// Describes this node's existing copies of the slots that it requests.
-    // RENAME had existing_copies
-    fn had(&self, slots: &SlotSet) -> BTreeMap<Slot, Had> {
+    fn existing_copies(&self, slots: &SlotSet) -> BTreeMap<Slot, ExistingCopy> {
         let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
         let had = synced.iter().filter_map(|slot| {
             let may_try = self.recovery.syncs.may_try(slot);
@@ -435,19 +431,19 @@ impl ClusterState {
             let digest = header.digest();
             let as_of = header.copy.as_of();
             if may_try {
-                return Some((slot, Had::Nearly { digest, as_of }));
+                return Some((slot, ExistingCopy::Nearly { digest, as_of }));
             }
             if header.copy.is_stale() {
-                return Some((slot, Had::Something { as_of }));
+                return Some((slot, ExistingCopy::Something { as_of }));
             }
             // Until the repair an outdated copy would be in sync with keys that were deleted.
-            if self.recovery.kept.is_outdated() && !header.copy.is_in_sync() {
+            if self.recovery.warm_restart.is_outdated() && !header.copy.is_in_sync() {
                 self.ownership.drop_copy(&mut shard, slot);
                 return None;
             }
             // Only a stale copy can have writes that the source never saw. A copy from before a
             // restart got all its writes from a primary.
-            Some((slot, Had::Something { as_of: u64::MAX }))
+            Some((slot, ExistingCopy::Something { as_of: u64::MAX }))
         });
         had.collect()
     }
@@ -462,10 +458,10 @@ impl ClusterState {
         large: &mut Vec<Vec<u8>>,
     ) -> Option<u64> {
         let since = match part {
-            Part::Since(clock) | Part::Tombstones(clock) => clock,
-            Part::All | Part::Repaired(_) | Part::Nothing => 0,
+            SyncScope::Since(clock) | SyncScope::Tombstones(clock) => clock,
+            SyncScope::All | SyncScope::AllThenRepair(_) | SyncScope::Nothing => 0,
         };
-        let only_tombstones = matches!(part, Part::Tombstones(_));
+        let only_tombstones = matches!(part, SyncScope::Tombstones(_));
         let mut keys = 0;
         let next = self.store.lock(slot).scan_while(slot, from, WALK_STEP, &mut |_, entry| {
             if entry.record().version.clock < since || only_tombstones && !entry.is_tombstone() {

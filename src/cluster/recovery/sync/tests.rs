@@ -1,7 +1,7 @@
 //! Tests of a sync between two nodes, and of its steps.
 
 use crate::cluster::recovery::active_syncs::TRIES_MAX;
-use crate::cluster::replication::link::Outgoing;
+use crate::cluster::replication::link::OutgoingGroup;
 use crate::cluster::tests::{cache_beside, clock, node, node_by, put, table, table_of};
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{Serve, ServerAnswer};
@@ -55,7 +55,7 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
         let link = source.replication.link(TARGET).unwrap();
         let group = Group::of(&Item { slot: SLOT, term: TERM, op: ReplicationOp::Primary });
         let queue = source.store.shard_index(SLOT);
-        link.push(queue, Outgoing::untallied(SLOT, &group));
+        link.push(queue, OutgoingGroup::unawaited(SLOT, &group));
         let mut sync = Box::pin(target.sync_from(SOURCE, [SLOT].into_iter().collect()));
         assert!(within(Duration::from_mins(1), &mut sync).await.is_none());
         assert!(target.shared.store.lock(SLOT).find(SLOT, b"\0key").is_some());
@@ -68,7 +68,7 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
         link.end(&message, has_arrived.then_some(&[]));
         sync.await;
         assert_eq!(copy(&target.shared).is_in_sync(), has_arrived && !is_fenced);
-        assert!(target.shared.recovery.syncs.under_way().is_empty());
+        assert!(target.shared.recovery.syncs.in_progress().is_empty());
     }
 }
 
@@ -88,8 +88,7 @@ async fn a_target_that_knows_a_higher_term_deposes_the_source() {
 /// Otherwise a node that restarts from an old snapshot could restore an earlier value of a key that
 /// has expired everywhere.
 #[test]
-// RENAME a_copy_from_before_a_restart_brings_no_news a_copy_from_before_a_restart_has_no_unseen_writes
-fn a_copy_from_before_a_restart_brings_no_news() {
+fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     let shared = node(table(&[(0, Phase::Active)]));
     let slots: Vec<Slot> = Slot::all().take(2).collect();
     for slot in &slots {
@@ -103,25 +102,27 @@ fn a_copy_from_before_a_restart_brings_no_news() {
     copy.follow(Term { counter: 2, node: 2 }, None, None);
     shared.store.lock(stale).header_mut(stale).copy = copy;
     let slots = slots.into_iter().collect();
-    let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.had(&slots)).collect();
+    let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.existing_copies(&slots)).collect();
     let had = tries.last().expect("there are some");
-    assert!(matches!(had[&kept], Had::Something { as_of: u64::MAX }));
-    assert!(matches!(had[&stale], Had::Something { as_of: 5 }), "its clock when it became stale");
+    assert!(matches!(had[&kept], ExistingCopy::Something { as_of: u64::MAX }));
+    assert!(
+        matches!(had[&stale], ExistingCopy::Something { as_of: 5 }),
+        "its clock when it became stale"
+    );
 }
 
 /// Otherwise a slow source would fill a message for seconds, and the target would abandon the sync.
 #[tokio::test(start_paused = true)]
-// RENAME a_message_leaves_before_its_target_takes_it_for_old a_message_is_sent_before_it_is_too_old
-async fn a_message_leaves_before_its_target_takes_it_for_old() {
+async fn a_message_is_sent_before_it_is_too_old() {
     let clock = clock();
     let shared = node_by(Arc::clone(&clock), table(&[(0, Phase::Active)]));
     let cache = cache_beside(shared, &MemoryNetwork::new());
     let (outgoing, mut sent) = mpsc::channel(1);
-    let mut sender = Sender::new(&cache, outgoing);
+    let mut sender = SyncSender::new(&cache, outgoing);
     clock.skip(MESSAGE_AGE_MAX);
     sender.end_step().await.unwrap();
     assert!(sent.try_recv().is_err(), "there is nothing to send");
-    sender.is_about_to_read();
+    sender.mark_read_time();
     sender.buffer.push(0);
     sender.end_step().await.unwrap();
     assert!(sent.try_recv().is_err(), "it is young");

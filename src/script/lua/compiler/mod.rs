@@ -210,7 +210,7 @@ impl Compiler<'_> {
             StatementKind::Repeat(body, condition) => self.repeat(body, condition)?,
             StatementKind::If(parts, otherwise) => self.if_statement(parts, otherwise)?,
             StatementKind::NumericFor(variable, bounds, body) => {
-                self.numeric_for(*variable, bounds, body)?
+                self.numeric_for(*variable, bounds, body)?;
             }
             StatementKind::GenericFor(first, count, values, body) => {
                 self.generic_for(*first, *count, values, body)?;
