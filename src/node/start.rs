@@ -90,8 +90,7 @@ async fn start(
     let shared = cluster::ClusterState::new(bootstrap.cluster_options(), parts);
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
-    let control_cache =
-        cluster::ClusterHandle::new(Arc::clone(&shared), Arc::clone(&control_peers));
+    let handle = cluster::ClusterHandle::new(Arc::clone(&shared), Arc::clone(&control_peers));
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
     let gossip = members_parts(&bootstrap.seams, ports.gossip, control_peers, &metrics, &tasks);
     let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
@@ -110,7 +109,7 @@ async fn start(
         addresses,
         members,
         transport,
-        control: control_cache,
+        control: handle,
         control_thread: control.clone(),
         descriptors,
         shards: handles.into(),

@@ -71,7 +71,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Creates an encoder that appends at most `room` bytes to `out`, not counting errors. A reply
-    /// of up to [`REPLY_ROOM_MIN`] bytes always fits.
+    /// of up to [`REPLY_LIMIT_MIN`] bytes always fits.
     pub const fn within(out: &'a mut Vec<u8>, proto: Proto, room: usize) -> Self {
         let start = out.len();
         let room = if room > REPLY_LIMIT_MIN { room } else { REPLY_LIMIT_MIN };

@@ -22,7 +22,8 @@ pub use crate::cluster::{CommandCall, Port, Queued, StartResult, Transaction, Wa
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {
     /// Starts a command on one slot, on several, or on the whole keyspace. The reply is appended to
-    /// `out` or delivered as [`Started`] describes. Requests to other nodes are sent in call order.
+    /// `out` or delivered as [`StartResult`] describes. Requests to other nodes are sent in call
+    /// order.
     fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult;
 
     /// Sends the commands that a connection has bundled, and returns the bundles in flight.

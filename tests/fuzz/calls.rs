@@ -10,16 +10,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee::clock::{SharedClock, SimulatedClock, SteadyClock};
-use chickadee::cluster::{Cache, ClusterOptions, ClusterParts, MemberPort, PeerService, Shared};
+use chickadee::cluster::{
+    ClusterHandle, ClusterOptions, ClusterParts, ClusterState, MemberPort, PeerService,
+};
 use chickadee::command::table::lookup;
 use chickadee::config::{Acks, AcksShortfall};
 use chickadee::internals::limits::REPLICATION_QUEUE_MAX;
 use chickadee::internals::membership::service::{MemberInfo, MemberTable};
 use chickadee::internals::peer::memory::MemoryNetwork;
 use chickadee::internals::peer::wire::member::{MemberAnswer, MemberRequest};
-use chickadee::internals::peer::wire::message::{KeysAsked, NamesAsked, Request, Response, Run};
+use chickadee::internals::peer::wire::message::{
+    KeyNameFilter, KeysRequest, Request, Response, SlotOperation,
+};
 use chickadee::internals::peer::wire::raw::{Args, Raw};
-use chickadee::internals::peer::{BulkStream, Caller, Serve, Served};
+use chickadee::internals::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee::internals::runtime::tasks::{BoxFuture, Executor};
 use chickadee::metrics::Metrics;
 use chickadee::resp::Reply;
@@ -42,7 +46,7 @@ const RUNS_OF_A_NODE: u32 = 1000;
 /// The node under test. Its clock is simulated, so timeouts take no real time.
 pub(crate) struct Node {
     runtime: Runtime,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ClusterState>,
     service: PeerService,
     runs: u32,
 }
@@ -95,7 +99,7 @@ impl Node {
         // measurements.
         shared.store().lock(slot_of(b"k")).merge(slot_of(b"k"), record());
         let peers = MemoryNetwork::new().join(ME, Arc::new(Nobody));
-        let cache = Cache::new(Arc::clone(&shared), peers);
+        let cache = ClusterHandle::new(Arc::clone(&shared), peers);
         let service = PeerService::new(cache, Arc::new(Nobody));
         drop(context);
         Self { runtime, shared, service, runs: 0 }
@@ -105,8 +109,8 @@ impl Node {
     fn call(&self, request: &[u8]) -> Option<Bytes> {
         self.runtime.block_on(async {
             match self.service.serve(INSIDER, request, Duration::from_secs(2)) {
-                Served::Now(answer) => Some(answer),
-                Served::Later(answer) => {
+                ServerAnswer::Now(answer) => Some(answer),
+                ServerAnswer::Later(answer) => {
                     tokio::time::timeout(Duration::from_mins(1), answer).await.ok()
                 }
             }
@@ -114,7 +118,7 @@ impl Node {
     }
 }
 
-fn shared(clock: SharedClock) -> Arc<Shared> {
+fn shared(clock: SharedClock) -> Arc<ClusterState> {
     let store = Store::new(StoreOptions {
         shards: 2,
         limit: ByteSize(STORE_LIMIT),
@@ -145,7 +149,7 @@ fn shared(clock: SharedClock) -> Arc<Shared> {
         table: Arc::new(table()),
         scripts: Executor::Caller,
     };
-    let shared = Shared::new(options, parts);
+    let shared = ClusterState::new(options, parts);
     shared.publish(Arc::new(table()));
     shared
 }
@@ -209,8 +213,8 @@ impl MemberPort for Nobody {
 }
 
 impl Serve for Nobody {
-    fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> Served {
-        Served::Now(Response::Unsupported.encode())
+    fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
+        ServerAnswer::Now(Response::Unsupported.encode())
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -241,22 +245,22 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let row = lookup(args[0]).expect("a command");
         let row = row.subcommands.iter().find(|sub| sub.last_name() == "encoding").unwrap_or(row);
-        Request::Run(Run {
+        Request::Run(SlotOperation {
             command: row.id.wire(),
             db: Db::default(),
             resp3: false,
             failover: false,
             term: 0,
             slot: slot_of(b"k"),
-            room: 1 << 20,
+            reply_limit: 1 << 20,
             args: Args::Own(args.into_iter().collect()),
         })
     };
     let (slot, slots) = (slot_of(b"k"), SlotSet::full);
-    let keys = |names| KeysAsked {
+    let keys = |names| KeysRequest {
         db: Db::default(),
         slots: slots(),
-        begun: [(slot, 7)].into(),
+        resume_at: [(slot, 7)].into(),
         failover: false,
         names,
     };
@@ -266,7 +270,11 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         Request::Replicate(Raw(&batch)),
         Request::SlotReport { known: None, heard: u64::from(term.node) },
         Request::Handover { slots: slots() },
-        Request::Keys(keys(Some(NamesAsked { look_at: 100, pattern: Raw(b"k*"), kind: Some(2) }))),
+        Request::Keys(keys(Some(KeyNameFilter {
+            visit_limit: 100,
+            pattern: Raw(b"k*"),
+            kind: Some(2),
+        }))),
         Request::Keys(keys(None)),
         Request::Flush { db: None, slots: std::iter::once(slot).collect() },
         Request::Explain { slot, key: Raw(b"\0k") },

@@ -1,7 +1,9 @@
 //! Fuzzes the client protocol: requests, replies and glob patterns.
 
 use chickadee::command::glob;
-use chickadee::resp::{Encoder, Parsed, Proto, ProtocolError, Reply, RequestLimits, RequestParser};
+use chickadee::resp::{
+    Encoder, ParseOutcome, Proto, ProtocolError, Reply, RequestLimits, RequestParser,
+};
 
 use crate::{KIB, within};
 
@@ -28,14 +30,14 @@ fn parsed(bytes: &[u8], step: usize, limits: RequestLimits) -> (Requests, Option
         buffer.extend_from_slice(piece);
         loop {
             let taken = match parser.next(&buffer) {
-                Ok(Parsed::Request(request)) => {
+                Ok(ParseOutcome::Request(request)) => {
                     assert!(!request.is_empty(), "a request has a name");
                     let args = request.args(&buffer);
                     found.push(args.iter().map(|arg| arg.to_vec()).collect());
                     request.consumed()
                 }
-                Ok(Parsed::Skip(taken)) => taken,
-                Ok(Parsed::Incomplete(needed)) => {
+                Ok(ParseOutcome::Skip(taken)) => taken,
+                Ok(ParseOutcome::Incomplete(needed)) => {
                     assert!(needed > buffer.len(), "{needed} of {} bytes", buffer.len());
                     break;
                 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use chickadee::internals::peer::wire::frame::{FrameHeader, HEADER_LEN};
 use chickadee::internals::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use chickadee::internals::peer::wire::message::{Applied, Request, Response};
+use chickadee::internals::peer::wire::message::{ApplyOutcome, Request, Response};
 use chickadee::internals::peer::wire::raw::Raw;
 use chickadee::internals::peer::wire::replication::{
-    Group, Happened, Item, groups, join, put_item, put_number,
+    Group, Item, ReplicationOp, groups, join, put_item, put_number,
 };
 use chickadee::types::{
     BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
@@ -71,7 +71,7 @@ fn batch(mut bytes: &[u8]) {
         assert_eq!((&*again.items, again.number), (&*group.items, group.number));
         // The end of a sync has several encodings: its numbers have variable length, and one of
         // them may stand for the number of its group.
-        if group.items.iter().any(|item| matches!(item.happened, Happened::Synced { .. })) {
+        if group.items.iter().any(|item| matches!(item.op, ReplicationOp::Synced { .. })) {
             let is_whole = |end: &usize| matches!(groups(&bytes[..*end]).next(), Some(Ok(_)));
             bytes = &bytes[(1..=bytes.len()).find(is_whole).expect("it was read")..];
         } else {
@@ -120,14 +120,15 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
 pub(crate) fn replicated() -> Vec<u8> {
     let (slot, term) = (Slot::from_hash(77), Term { counter: 3, node: 9 });
     let version = Version { term: 3, clock: 1000, origin: 9 };
-    let record =
-        |expires_at, body| Happened::Record(RecordRef { key: b"\0key", version, expires_at, body });
+    let record = |expires_at, body| {
+        ReplicationOp::Record(RecordRef { key: b"\0key", version, expires_at, body })
+    };
     let mut batch = Vec::new();
-    for happened in [
+    for op in [
         record(None, BodyRef::String(b"value")),
         record(Some(WallMillis(u64::MAX)), BodyRef::String(b"value")),
         record(None, BodyRef::Tombstone),
-        Happened::Changed(ChangeRef {
+        ReplicationOp::Changed(ChangeRef {
             key: b"\0key",
             base: version,
             version: Version { clock: 1001, ..version },
@@ -135,17 +136,17 @@ pub(crate) fn replicated() -> Vec<u8> {
             at: 5,
             part: b"tail",
         }),
-        Happened::Evicted { key: b"\0other", version },
-        Happened::Absent { hash: 12, version },
-        Happened::Floor { db: None, version },
-        Happened::Floor { db: Db::new(4), version },
-        Happened::Synced { as_of: 6, forgotten: 7, writes: 8 },
-        Happened::Declined,
-        Happened::Primary,
-        Happened::Equal,
-        Happened::Dismissed,
+        ReplicationOp::Evicted { key: b"\0other", version },
+        ReplicationOp::Absent { hash: 12, version },
+        ReplicationOp::Floor { db: None, version },
+        ReplicationOp::Floor { db: Db::new(4), version },
+        ReplicationOp::Synced { as_of: 6, forgotten: 7, writes: 8 },
+        ReplicationOp::Declined,
+        ReplicationOp::Primary,
+        ReplicationOp::Equal,
+        ReplicationOp::Dismissed,
     ] {
-        put_item(&mut batch, &Item { slot, term, happened });
+        put_item(&mut batch, &Item { slot, term, op });
     }
     batch
 }
@@ -172,9 +173,12 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
     let responses = [
         Response::Reply(Raw(b"+OK\r\n")),
         Response::NotPrimary(None),
-        Response::Crowded,
+        Response::MemoryBusy,
         Response::Flushed(SlotSet::full()),
-        Response::Replicated(vec![Applied::InSync, Applied::Superseded { same_origin: true }]),
+        Response::Replicated(vec![
+            ApplyOutcome::InSync,
+            ApplyOutcome::Superseded { same_origin: true },
+        ]),
         Response::Listed(
             vec![(7, Version::MAX, true)],
             Some(9),

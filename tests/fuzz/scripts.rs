@@ -1,6 +1,6 @@
 //! Fuzzes the Lua interpreter with scripts that any client could send.
 
-use chickadee::command::Row;
+use chickadee::command::CommandSpec;
 use chickadee::internals::script::{Call, Commands, Stop, run};
 use chickadee::resp::{Encoder, Proto, Reply};
 
@@ -15,7 +15,12 @@ impl Commands for Work {
         Ok(())
     }
 
-    fn run(&mut self, _: &'static Row, args: &[&[u8]], to: &mut Encoder<'_>) -> Result<(), Stop> {
+    fn run(
+        &mut self,
+        _: &'static CommandSpec,
+        args: &[&[u8]],
+        to: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
         to.array(args.len());
         args.iter().for_each(|arg| to.bulk(arg));
         Ok(())

@@ -410,7 +410,8 @@ impl Execution {
     }
 }
 
-/// Returns the keys of a transaction, if it only reads, and at most [`MOMENT_KEYS_MAX`] keys.
+/// Returns the keys of a transaction, if it only reads, and at most [`CONSISTENT_READ_KEYS_MAX`]
+/// keys.
 fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
     if commands.iter().filter_map(Queued::row).any(|row| row.is_write() || row.is_wide()) {
         return None;

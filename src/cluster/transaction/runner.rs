@@ -132,7 +132,7 @@ pub(super) struct Runner<'r> {
     scripts: u64,
     messages: Vec<Message>,
     records: Vec<Record>,
-    /// The reason for [`Stop::Again`].
+    /// The reason for [`Stop::Restart`].
     interruption: Option<Interruption>,
 }
 

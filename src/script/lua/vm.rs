@@ -80,7 +80,8 @@ pub(crate) struct Vm<'h> {
     pub(super) end: usize,
     /// The number of nested interpreter loops.
     pub(super) depth: usize,
-    /// The value of `depth` when the running coroutine was resumed. It can yield only at that depth.
+    /// The value of `depth` when the running coroutine was resumed. It can yield only at that
+    /// depth.
     pub(super) resume_depth: usize,
     /// The active coroutines, each resumed by the one before it.
     pub(super) running: Vec<Rc<Coroutine>>,
