@@ -13,7 +13,7 @@ use chickadee::clock::{SharedClock, SimulatedClock, SteadyClock};
 use chickadee::cluster::{
     ClusterHandle, ClusterOptions, ClusterParts, ClusterState, MemberPort, PeerService,
 };
-use chickadee::command::table::lookup;
+use chickadee::command::table::ROWS;
 use chickadee::config::{Acks, AcksShortfall};
 use chickadee::internals::limits::REPLICATION_QUEUE_MAX;
 use chickadee::internals::membership::service::{MemberInfo, MemberTable};
@@ -243,7 +243,10 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
     ];
     let run = |command: &'static str| {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        let row = lookup(args[0]).expect("a command");
+        let row = ROWS
+            .iter()
+            .find(|row| row.name.as_bytes().eq_ignore_ascii_case(args[0]))
+            .expect("a command");
         let row = row.subcommands.iter().find(|sub| sub.last_name() == "encoding").unwrap_or(row);
         Request::Run(SlotOperation {
             command: row.id.wire(),
