@@ -1,6 +1,8 @@
 //! The released paths of types that are reachable from the crate root, and whose module has moved.
 
-pub use crate::runtime::{clock, net, rng};
+pub use crate::runtime::clock;
+pub use crate::runtime::net;
+pub use crate::runtime::rng;
 
 /// Types of `pubsub`.
 pub mod channels {

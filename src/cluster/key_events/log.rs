@@ -42,7 +42,7 @@ pub(in crate::cluster) struct EventLog {
     filled: Notify,
     /// For each slot, the wall time at which this node last became its primary.
     taken_at: Box<[AtomicU64]>,
-    /// Expiries that were left to a former primary, since [`Events::take_withheld`].
+    /// Expiries that were left to a former primary, since [`EventLog::take_withheld`].
     withheld: AtomicU64,
 }
 

@@ -10,7 +10,7 @@ use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::KeyPlace;
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext};
-use crate::server::commands::{connection, node};
+use crate::server::commands::{connection as connection_commands, node as node_commands};
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
@@ -90,9 +90,9 @@ impl<B: Backend> RequestContext<'_, B> {
             reply_limit,
         };
         if row.runs == Runs::Connection {
-            connection::run(row, args, &mut context, out)
+            connection_commands::run(row, args, &mut context, out)
         } else {
-            node::run(row, args, &context, out)
+            node_commands::run(row, args, &context, out)
         }
     }
 }

@@ -152,6 +152,21 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("manual", &[]),
+    ("internals", &["limits", "membership", "peer", "pubsub", "runtime", "script"]),
+    (
+        "released_paths",
+        &[
+            "collections",
+            "membership/service",
+            "peer/quic",
+            "peer/wire",
+            "pubsub",
+            "runtime/clock",
+            "runtime/net",
+            "runtime/rng",
+            "runtime/tasks",
+        ],
+    ),
 ];
 
 /// A shorthand in [`LAYERS`] for all of [`VOCABULARY_MODULES`].
@@ -341,7 +356,9 @@ fn imports(file: &Source) -> Vec<(usize, String)> {
             let path: String = rest.chars().take_while(|c| is_word(*c) || *c == ':').collect();
             let folder = path.replace("::", "/");
             let group = rest[path.len()..].strip_prefix('{').unwrap_or_default();
-            let is_layer = |name| LAYERS.iter().any(|it| it.0 == format!("{folder}{name}"));
+            let is_layer = |name: &str| {
+                !name.is_empty() && LAYERS.iter().any(|it| it.0 == format!("{folder}{name}"))
+            };
             let is_hidden = path.is_empty() || group.split(|c| !is_word(c)).any(is_layer);
             found.push((number + 1, if is_hidden { "{" } else { layer_of(&folder) }.to_owned()));
         }
