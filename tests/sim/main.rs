@@ -150,9 +150,8 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_broken_rule_is_found() {
-    // The other rules of transactions matter only between two particular messages.
-    let of_transactions = [Rule::ReadsWait, Rule::WritesWait, Rule::MgetAge, Rule::Recovery];
-    let results = in_parallel(&[&Rule::ALL[..], &of_transactions].concat(), |rule| {
+    // The rules of transactions have scenarios of their own, in `cluster::transaction::tests`.
+    let results = in_parallel(&Rule::ALL, |rule| {
         let spec = |seed| {
             let spec = WorldSpec::from_seed(seed).without(*rule);
             match rule {
@@ -168,10 +167,6 @@ fn a_broken_rule_is_found() {
                 }
                 Rule::PausedIsAwaited | Rule::Custody => {
                     spec.with_script(stops::script_for_rule(*rule))
-                }
-                _ if of_transactions.contains(rule) => {
-                    let spec = WorldSpec::from_seed(seed * world::BANK_EVERY).without(*rule);
-                    spec.with_script(stories::crashes_and_join())
                 }
                 _ => spec,
             }
