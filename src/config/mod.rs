@@ -67,6 +67,9 @@ pub struct Config {
     pub admin: AdminConfig,
     /// Section `memory`.
     pub memory: MemoryConfig,
+    /// `memory.protect`: prefixes of the keys that are never evicted. It is not a field of
+    /// [`MemoryConfig`], because that type is released as `Copy`.
+    pub protected_prefixes: Vec<String>,
     /// Section `script`.
     pub script: ScriptConfig,
     /// Section `log`.
@@ -376,14 +379,12 @@ pub struct ScriptConfig {
 }
 
 /// The memory budget.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct MemoryConfig {
     /// `memory.limit` in bytes (a share of the machine's memory is resolved when it is loaded).
     pub limit: ByteSize,
     /// `memory.policy`.
     pub policy: MemoryPolicy,
-    /// `memory.protect`: prefixes of the keys that are never evicted.
-    pub protect: Vec<String>,
 }
 
 /// The policy for a write when the memory budget is used up.

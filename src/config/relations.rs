@@ -18,6 +18,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         client,
         admin: _,
         memory: _,
+        protected_prefixes: _,
         script: _,
         snapshot: _,
         log: _,

@@ -736,8 +736,8 @@ pub const SETTINGS: &[Setting] = &[
         more: "Such keys still expire. Writes are answered OOM when nothing else is left to \
                evict. A prefix is not a pattern, and cannot contain a comma or begin or end with \
                a space. Give all nodes the same list.",
-        put: |c, v| c.memory.protect = v.texts(),
-        get: |c| match c.memory.protect.as_slice() {
+        put: |c, v| c.protected_prefixes = v.texts(),
+        get: |c| match c.protected_prefixes.as_slice() {
             [] => Value::Nothing,
             prefixes => Value::Texts(prefixes.to_vec()),
         },

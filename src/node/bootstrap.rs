@@ -232,7 +232,7 @@ impl Bootstrap {
             hash_seed: seed.rotate_left(32),
             slot_of: crate::ring::slot_of,
         })
-        .protecting(self.config.memory.protect.iter().map(|prefix| prefix.as_bytes().to_vec()));
+        .protecting(self.config.protected_prefixes.iter().map(|prefix| prefix.as_bytes().to_vec()));
         // Start above every timestamp of earlier runs, even if the wall clock was set back since.
         for index in 0..store.shards() {
             *store.lock_shard(index).clock_mut() = Hlc::starting_above(self.file.clock_high);

@@ -79,7 +79,7 @@ impl ClusterHandle {
     ) -> StartResult {
         let shared = &self.shared;
         let until = match blocking::timeout(call.row, call.args) {
-            Ok(patience) => patience.map(|patience| shared.clock.now() + patience),
+            Ok(timeout) => timeout.map(|timeout| shared.clock.now() + timeout),
             Err(error) => {
                 error.encode(&mut Encoder::new(out, call.proto));
                 return StartResult::Done;

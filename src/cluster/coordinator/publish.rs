@@ -82,8 +82,8 @@ impl ClusterHandle {
             return Vec::new();
         }
         let request = request(command).encode();
-        let patience = shared.options.call_timeout + transfer_time(request.len());
-        let calls = self.call_each(view.peers(), &request, patience);
+        let timeout = shared.options.call_timeout + transfer_time(request.len());
+        let calls = self.call_each(view.peers(), &request, timeout);
         calls
             .into_iter()
             .filter(|(node, _)| shared.replication.is_answering(&view, *node))

@@ -70,8 +70,8 @@ impl ClusterHandle {
         loop {
             while let Some(act) = round.poll() {
                 match act {
-                    Action::Ask { node: of, about, request, timeout: patience } => {
-                        let call = self.peers.call(of, request, patience);
+                    Action::Ask { node: of, about, request, timeout } => {
+                        let call = self.peers.call(of, request, timeout);
                         awaited.push(Box::pin(
                             async move { RoundInput::Answer(of, about, call.await) },
                         ));

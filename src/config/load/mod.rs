@@ -299,11 +299,8 @@ fn blank(machine: &Machine, form: bool) -> Config {
         },
         client: blank_client(),
         admin: AdminConfig { listen: Vec::new(), socket: PathBuf::new(), hosts: Vec::new() },
-        memory: MemoryConfig {
-            limit: ByteSize(0),
-            policy: MemoryPolicy::Evict,
-            protect: Vec::new(),
-        },
+        memory: MemoryConfig { limit: ByteSize(0), policy: MemoryPolicy::Evict },
+        protected_prefixes: Vec::new(),
         script: ScriptConfig { time_limit: zero },
         snapshot: SnapshotConfig { enabled: true, interval: zero },
         log: LogConfig { level: String::new(), format: LogFormat::Auto },
