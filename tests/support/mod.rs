@@ -4,6 +4,7 @@
 //! - `ports`: ports that are unique among test programs.
 //! - `pipeline`: random pipelines, and a model of their replies.
 //! - `namespace`: a private network in which datagrams can be dropped.
+//! - `servers`: the programs of Redis and Valkey.
 //! - `skip`: reporting of skipped checks.
 //!
 //! Test programs include `memory_backend.rs` and `tls.rs` separately, by path.
@@ -19,6 +20,7 @@ pub(crate) mod namespace;
 pub(crate) mod pipeline;
 mod ports;
 pub(crate) mod resp;
+pub(crate) mod servers;
 pub(crate) mod skip;
 
 use std::fs;
