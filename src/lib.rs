@@ -82,7 +82,7 @@
 //!     │           async, with no socket or clock of their own
 //!     ▼
 //!   CORES         command   script   store   collections   ring   hlc   resp
-//!     │           membership/swim   peer/wire   overview
+//!     │           membership/swim   peer/wire   overview   rdb
 //!     │           functions of state, input and the current time
 //!     ▼
 //!   FOUNDATIONS   types   limits   config   metrics   runtime   audit   pending_connections
@@ -117,6 +117,8 @@ mod pending_connections;
 #[doc(hidden)]
 pub mod persist;
 mod pubsub;
+#[doc(hidden)]
+pub mod rdb;
 mod released_paths;
 #[doc(hidden)]
 pub mod resp;

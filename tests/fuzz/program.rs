@@ -10,6 +10,7 @@ mod clients;
 mod files;
 mod gossip;
 mod peers;
+mod rdb;
 mod scripts;
 mod settings;
 
@@ -42,6 +43,7 @@ const TARGETS: &[Target] = &[
     Target { name: "scripts", run: scripts::scripts, seeds: scripts::seeds },
     Target { name: "files", run: files::files, seeds: files::seeds },
     Target { name: "settings", run: settings::settings, seeds: settings::seeds },
+    Target { name: "rdb", run: rdb::rdb, seeds: rdb::seeds },
 ];
 
 fn chosen() -> &'static Target {

@@ -1,0 +1,56 @@
+//! The numbers of the format.
+//!
+//! Redis and Valkey share them up to version 11. Types from 22 on and opcode 243 mean different
+//! things in the two. Neither reuses a number, so the readers accept versions that are newer than
+//! they are, and fail only at a type that they do not know.
+
+/// The maximum length of a string in a file, which is also Redis's default limit.
+pub const STRING_MAX: usize = 512 * 1024 * 1024;
+
+/// The first version with a checksum at the end of the file.
+pub(crate) const VERSION_CHECKSUM: u16 = 5;
+/// The first of Valkey's own versions.
+pub(crate) const VERSION_VALKEY: u16 = 80;
+/// The highest version that is accepted.
+pub(crate) const VERSION_MAX: u16 = 99;
+
+pub(crate) const TYPE_STRING: u8 = 0;
+pub(crate) const TYPE_LIST: u8 = 1;
+pub(crate) const TYPE_SET: u8 = 2;
+pub(crate) const TYPE_SORTED_TEXT: u8 = 3;
+pub(crate) const TYPE_HASH: u8 = 4;
+pub(crate) const TYPE_SORTED: u8 = 5;
+pub(crate) const TYPE_MODULE: u8 = 7;
+pub(crate) const TYPE_HASH_ZIPMAP: u8 = 9;
+pub(crate) const TYPE_LIST_ZIPLIST: u8 = 10;
+pub(crate) const TYPE_SET_INTSET: u8 = 11;
+pub(crate) const TYPE_SORTED_ZIPLIST: u8 = 12;
+pub(crate) const TYPE_HASH_ZIPLIST: u8 = 13;
+pub(crate) const TYPE_LIST_ZIPLISTS: u8 = 14;
+pub(crate) const TYPE_STREAM: u8 = 15;
+pub(crate) const TYPE_HASH_LISTPACK: u8 = 16;
+pub(crate) const TYPE_SORTED_LISTPACK: u8 = 17;
+pub(crate) const TYPE_LIST_NODES: u8 = 18;
+pub(crate) const TYPE_STREAM_2: u8 = 19;
+pub(crate) const TYPE_SET_LISTPACK: u8 = 20;
+pub(crate) const TYPE_STREAM_3: u8 = 21;
+pub(crate) const TYPE_VALKEY_HASH_EXPIRING: u8 = 22;
+pub(crate) const TYPE_HASH_EXPIRING: u8 = 24;
+pub(crate) const TYPE_HASH_LISTPACK_EXPIRING: u8 = 25;
+pub(crate) const TYPE_STREAM_4: u8 = 26;
+pub(crate) const TYPE_STREAM_5: u8 = 27;
+pub(crate) const TYPE_ARRAY: u8 = 28;
+
+/// In Redis, the metadata that modules attach to a key. In Valkey, a slot import in progress.
+pub(crate) const OP_KEY_METADATA: u8 = 243;
+pub(crate) const OP_SLOT_SIZES: u8 = 244;
+pub(crate) const OP_FUNCTION: u8 = 245;
+pub(crate) const OP_MODULE_DATA: u8 = 247;
+pub(crate) const OP_IDLE: u8 = 248;
+pub(crate) const OP_FREQUENCY: u8 = 249;
+pub(crate) const OP_AUX: u8 = 250;
+pub(crate) const OP_SIZES: u8 = 251;
+pub(crate) const OP_EXPIRY_MILLIS: u8 = 252;
+pub(crate) const OP_EXPIRY_SECONDS: u8 = 253;
+pub(crate) const OP_DATABASE: u8 = 254;
+pub(crate) const OP_END: u8 = 255;
