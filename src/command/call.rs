@@ -2,6 +2,7 @@
 
 use crate::command::error::CommandError;
 use crate::command::keyspace::Keyspace;
+use crate::command::table::Id;
 use crate::command::table::spec::CommandSpec;
 use crate::resp::Encoder;
 
@@ -30,6 +31,13 @@ impl<'c> Call<'c, '_> {
     /// Fails if the reply so far exceeds the size limit. Call this before changing any data.
     pub(super) const fn ensure_reply_fits(&self) -> CommandResult {
         if self.reply.is_over() { Err(CommandError::ReplyTooLong) } else { Ok(()) }
+    }
+
+    /// Adds the keyspace notification of another command, for a key that this one has written.
+    pub(super) fn also_notify(&mut self, command: Id, key: &[u8]) {
+        self.keyspace.begins(command);
+        self.keyspace.announce(key);
+        self.keyspace.begins(self.row.id);
     }
 
     /// Returns all arguments after the name.

@@ -37,6 +37,9 @@ pub trait Keyspace {
     /// Announces the command that is about to run. Only keyspace notifications need this.
     fn begins(&mut self, _command: Id) {}
 
+    /// Sends the keyspace notification of the current command for a key, without a write.
+    fn announce(&mut self, _name: &[u8]) {}
+
     /// Selects the database for subsequent calls.
     fn select(&mut self, db: Db);
 

@@ -87,6 +87,7 @@ fn apply_change(
         }
         Change::Expire(expires_at) => drop(keyspace.expire(name, expires_at)?),
         Change::FieldExpiry(at) => keyspace.ends_in_part(name, at),
+        Change::Announce => keyspace.announce(name),
         Change::Remove => drop(keyspace.remove(name)?),
     }
     Ok(())

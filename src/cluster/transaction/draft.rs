@@ -375,6 +375,13 @@ impl Keyspace for Draft<'_> {
         self.command = command;
     }
 
+    fn announce(&mut self, name: &[u8]) {
+        let position = self.position(name, false);
+        if self.entries[position].written.is_some() {
+            self.record(position, Change::Announce);
+        }
+    }
+
     fn select(&mut self, db: Db) {
         self.db = db;
     }

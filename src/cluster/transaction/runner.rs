@@ -313,7 +313,7 @@ impl Runner<'_> {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        if let Err(error) = row.check_level(|| self.shared.level()) {
+        if let Err(error) = parse::check_level(row, args, || self.shared.level()) {
             reply.error(error);
             return Ok(());
         }

@@ -28,12 +28,15 @@ const DELETED: i64 = 2;
 /// The latest expiry in Unix milliseconds, as in Redis.
 const LATEST: i64 = (1 << 46) - 1;
 
+/// The error for an invalid `numfields`.
+pub(super) const NO_POSITIVE_COUNT: &str = "ERR Number of fields must be a positive integer";
+
 const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
     Err(CommandError::Refused(text))
 }
 
 /// Parses `FIELDS numfields field...` and returns the fields.
-fn fields<'a>(args: Args<'a>, too_few: &'static str) -> Result<Args<'a>, CommandError> {
+pub(super) fn fields<'a>(args: Args<'a>, too_few: &'static str) -> Result<Args<'a>, CommandError> {
     let fields = match args {
         [word, count, fields @ ..] if word.eq_ignore_ascii_case(b"FIELDS") => Some((count, fields)),
         _ => None,
@@ -89,18 +92,27 @@ const fn unit_of(id: Id) -> Expiry {
     }
 }
 
+/// Parses the expiry of a field.
+pub(super) fn parse_time(
+    call: &Call<'_, '_>,
+    unit: Expiry,
+    text: &[u8],
+) -> Result<WallMillis, CommandError> {
+    let time = parse_integer(text)?;
+    if time < 0 {
+        return refused("ERR invalid expire time, must be >= 0");
+    }
+    let at = unit.instant(time, call.keyspace.now()).filter(|at| *at <= LATEST);
+    let at = at.and_then(|at| u64::try_from(at).ok()).map(WallMillis);
+    at.ok_or(CommandError::InvalidExpire(call.row.name))
+}
+
 /// HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT.
 pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, time], rest) = call.first()?;
     call.keyspace.hash(key)?;
-    let time = parse_integer(time)?;
+    let at = parse_time(call, unit_of(call.row.id), time)?;
     let now = call.keyspace.now();
-    if time < 0 {
-        return refused("ERR invalid expire time, must be >= 0");
-    }
-    let at = unit_of(call.row.id).instant(time, now).filter(|at| *at <= LATEST);
-    let at = at.and_then(|at| u64::try_from(at).ok()).map(WallMillis);
-    let at = at.ok_or(CommandError::InvalidExpire(call.row.name))?;
     let condition = rest.first().and_then(|option| Condition::parse(option));
     let rest = rest.get(usize::from(condition.is_some())..).unwrap_or_default();
     let fields = fields(rest, "ERR Parameter `numFields` should be greater than 0")?;
@@ -198,7 +210,7 @@ pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> CommandResult {
     let id = call.row.id;
     let now = call.keyspace.now();
     let hash = call.keyspace.hash(key)?;
-    let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
+    let fields = fields(rest, NO_POSITIVE_COUNT)?;
     let time_of = |field: &&[u8]| match hash.ends_at(field) {
         None => NO_FIELD,
         Some(None) => NO_EXPIRY,
@@ -221,7 +233,7 @@ pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> CommandResult {
 pub(in crate::command) fn persist(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     let hash = call.keyspace.hash(key)?;
-    let fields = fields(rest, "ERR Number of fields must be a positive integer")?;
+    let fields = fields(rest, NO_POSITIVE_COUNT)?;
     let outcomes = outcomes_of(hash, fields, |ends_at| match ends_at {
         None => (NO_EXPIRY, Some(None)),
         Some(_) => (SET, Some(None)),

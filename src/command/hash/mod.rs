@@ -1,8 +1,10 @@
-//! Commands on hashes. `field_expiry` has the `HEXPIRE` family.
+//! Commands on hashes. `field_expiry` has the `HEXPIRE` family, and `with_expiry` has `HGETDEL`,
+//! `HGETEX` and `HSETEX`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 pub(super) mod field_expiry;
+pub(super) mod with_expiry;
 
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;

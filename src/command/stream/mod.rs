@@ -1,18 +1,22 @@
 //! Commands on streams.
 //!
-//! This file adds, lists, deletes and trims entries. `read` has `XREAD` and `XREADGROUP`, `group`
-//! has the other commands on consumer groups, and `info` has `XINFO` and `XSETID`.
+//! This file adds, lists and deletes entries. `trim` trims them, and `delete` deletes them with
+//! regard to consumer groups. `read` has `XREAD` and `XREADGROUP`, `group` has the other commands on
+//! consumer groups, and `info` has `XINFO` and `XSETID`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+pub(super) mod delete;
 pub(super) mod group;
 pub(super) mod info;
 pub(super) mod read;
+pub(super) mod trim;
 
-use crate::collections::{EntryId, StreamHead, StreamRef, texts};
-use crate::command::call::{Args, Call, CommandResult};
+use crate::collections::{EntryId, StreamHead, texts};
+use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
+use crate::command::stream::trim::TrimOptions;
 use crate::command::table::Id;
 use crate::resp::Encoder;
 
@@ -30,30 +34,6 @@ enum NewId {
     /// `<millis>-*`: the next sequence number for this time.
     Of(u64),
     Exactly(EntryId),
-}
-
-/// The maximum number of entries in a stream node of Redis: `stream-node-max-entries`.
-const NODE_ENTRIES: usize = 100;
-/// The size in bytes at which Redis starts a new node: `stream-node-max-bytes`.
-const NODE_BYTES: usize = 4096;
-/// The default `LIMIT` of a trim with `~`, as in Redis.
-const DEFAULT_LIMIT: usize = 100 * NODE_ENTRIES;
-
-/// A removal of entries from the beginning of a stream.
-#[derive(Clone, Copy, Debug)]
-struct Trim {
-    threshold: Threshold,
-    /// The maximum number of entries to remove.
-    limit: usize,
-}
-
-/// The criterion of a trim.
-#[derive(Clone, Copy, Debug)]
-enum Threshold {
-    /// `MAXLEN`: remove the oldest entries beyond this length.
-    Above(usize),
-    /// `MINID`: remove the entries before this id.
-    Before(EntryId),
 }
 
 fn parse_number(text: &[u8]) -> Result<u64, CommandError> {
@@ -81,12 +61,7 @@ impl NewId {
         if let Some(millis) = text.strip_suffix(b"-*") {
             return Ok(Self::Of(parse_number(millis)?));
         }
-        let id = parse_id(text, 0)?;
-        if id == EntryId::default() {
-            let text = "ERR The ID specified in XADD must be greater than 0-0";
-            return Err(CommandError::Refused(text));
-        }
-        Ok(Self::Exactly(id))
+        parse_id(text, 0).map(Self::Exactly)
     }
 
     /// Returns the id for a new entry, which must be greater than `last`.
@@ -107,104 +82,29 @@ impl NewId {
     }
 }
 
-impl Trim {
-    /// Parses the arguments of `MAXLEN` or `MINID`. Returns the trim and the remaining arguments.
-    fn parse<'a>(name: &[u8], args: Args<'a>) -> Result<(Self, Args<'a>), CommandError> {
-        let (is_approximate, args) = match args {
-            [b"~", rest @ ..] => (true, rest),
-            [b"=", rest @ ..] => (false, rest),
-            _ => (false, args),
-        };
-        let (threshold, mut rest) = args.split_first().ok_or(CommandError::Syntax)?;
-        let threshold = if name.eq_ignore_ascii_case(b"MAXLEN") {
-            let max = usize::try_from(parse_integer(threshold)?);
-            let negative = |_| CommandError::Refused("ERR The MAXLEN argument must be >= 0.");
-            Threshold::Above(max.map_err(negative)?)
-        } else {
-            Threshold::Before(parse_id(threshold, 0)?)
-        };
-        let mut limit = if is_approximate { DEFAULT_LIMIT } else { usize::MAX };
-        if let [option, count, tail @ ..] = rest
-            && option.eq_ignore_ascii_case(b"LIMIT")
-        {
-            let negative = |_| CommandError::Refused("ERR The LIMIT argument must be >= 0.");
-            let count = usize::try_from(parse_integer(count)?).map_err(negative)?;
-            if !is_approximate {
-                let text = "ERR syntax error, LIMIT cannot be used without the special ~ option";
-                return Err(CommandError::Refused(text));
-            }
-            limit = if count == 0 { usize::MAX } else { count };
-            rest = tail;
-        }
-        Ok((Self { threshold, limit }, rest))
-    }
-
-    /// Returns the number of entries to remove from the start.
-    fn count(self, stream: StreamRef<'_>) -> usize {
-        let due = match self.threshold {
-            Threshold::Above(max) => stream.len().saturating_sub(max),
-            Threshold::Before(id) => {
-                let before = stream.from(EntryId::FIRST).take_while(|(other, _)| *other < id);
-                before.take(self.limit.saturating_add(1)).count()
-            }
-        };
-        if due <= self.limit { due } else { in_whole_nodes(stream, self.limit) }
-    }
-}
-
-/// Returns how many of the first `limit` entries would fill whole nodes in Redis, which removes no
-/// part of a node under a limit.
-fn in_whole_nodes(stream: StreamRef<'_>, limit: usize) -> usize {
-    let mut whole = 0_usize;
-    let mut bytes = 0_usize;
-    for (count, (_, entry)) in (1..=limit).zip(stream.from(EntryId::FIRST)) {
-        bytes = bytes.saturating_add(entry.len());
-        if count.saturating_sub(whole) == NODE_ENTRIES || bytes >= NODE_BYTES {
-            (whole, bytes) = (count, 0);
-        }
-    }
-    whole
-}
-
-fn is_trim(name: &[u8]) -> bool {
-    [&b"MAXLEN"[..], b"MINID"].iter().any(|option| name.eq_ignore_ascii_case(option))
-}
-
 pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
-    let ([key], mut rest) = call.first()?;
-    let mut must_exist = false;
-    let mut trim = None;
-    let id = loop {
-        let (name, tail) = rest.split_first().ok_or(CommandError::Syntax)?;
-        rest = tail;
-        if name.eq_ignore_ascii_case(b"NOMKSTREAM") {
-            must_exist = true;
-        } else if is_trim(name) && trim.is_some() {
-            let text =
-                "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
-            return Err(CommandError::Refused(text));
-        } else if is_trim(name) {
-            let (parsed, tail) = Trim::parse(name, rest)?;
-            (trim, rest) = (Some(parsed), tail);
-        } else {
-            break NewId::parse(name)?;
-        }
-    };
-    if rest.is_empty() || !rest.len().is_multiple_of(2) {
-        return Err(CommandError::WrongArity(call.row.name));
+    let ([key], args) = call.first()?;
+    let (options, rest) = TrimOptions::parse(Id::XAdd, args)?;
+    let id = rest.first().map(|id| NewId::parse(id)).transpose()?;
+    let trim = options.trim()?;
+    let entry = rest.get(1..).filter(|entry| !entry.is_empty() && entry.len().is_multiple_of(2));
+    let (id, entry) = id.zip(entry).ok_or(CommandError::WrongArity(call.row.name))?;
+    if matches!(id, NewId::Exactly(id) if id == EntryId::default()) {
+        return Err(CommandError::Refused("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let now = call.keyspace.now().0;
-    if must_exist && call.keyspace.peek(key).is_none() {
+    if options.must_exist && call.keyspace.peek(key).is_none() {
         call.reply.null();
         return Ok(());
     }
     let id = id.after(call.keyspace.stream(key)?.head().last, now)?;
-    call.keyspace.change_stream(key, |stream| {
-        stream.push(id, rest);
-        if let Some(trim) = trim {
-            stream.remove_first(trim.count(stream.view()));
-        }
+    let trimmed = call.keyspace.change_stream(key, |stream| {
+        stream.push(id, entry);
+        trim.map_or(0, |trim| trim.apply(stream))
     })?;
+    if trimmed > 0 {
+        call.also_notify(Id::XTrim, key);
+    }
     call.reply.bulk(text_of(id));
     Ok(())
 }
@@ -300,20 +200,6 @@ pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
         removed = call
             .keyspace
             .change_stream(key, |stream| ids.iter().filter(|id| stream.remove(**id)).count())?;
-    }
-    call.reply.count(removed);
-    Ok(())
-}
-
-pub(super) fn trim(call: &mut Call<'_, '_>) -> CommandResult {
-    let ([key, name], args) = call.first()?;
-    if !is_trim(name) {
-        return Err(CommandError::Syntax);
-    }
-    let (trim, []) = Trim::parse(name, args)? else { return Err(CommandError::Syntax) };
-    let removed = trim.count(call.keyspace.stream(key)?);
-    if removed > 0 {
-        call.keyspace.change_stream(key, |stream| stream.remove_first(removed))?;
     }
     call.reply.count(removed);
     Ok(())

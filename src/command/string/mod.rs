@@ -1,12 +1,14 @@
 //! Commands on strings.
 //!
 //! This file has the `GET`, `SET` and `INCR` families. `float` has the arithmetic of `INCRBYFLOAT`.
-//! `bits`, `bit_field`, `hyperloglog` and `lcs` have the other commands whose values are strings.
+//! `bits`, `bit_field`, `conditional`, `hyperloglog` and `lcs` have the other commands whose values
+//! are strings.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 pub(super) mod bit_field;
 pub(super) mod bits;
+pub(super) mod conditional;
 pub(crate) mod float;
 pub(super) mod hyperloglog;
 pub(super) mod lcs;
@@ -15,34 +17,40 @@ use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
 use crate::command::number::parse_integer;
+use crate::command::string::conditional::{Comparison, Operator};
 use crate::command::string::float::Number;
 use crate::types::WallMillis;
 
 /// A consistent combination of `SET` options. The expiry is not validated yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SetOptions<'a> {
-    condition: Option<Condition>,
+    condition: Option<Condition<'a>>,
     answer_old: bool,
     keep_ttl: bool,
     expiry: Option<ExpiryArgument<'a>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Condition {
+enum Condition<'a> {
     Absent,
     Present,
+    Value(Comparison<'a>),
 }
 
 impl<'a> SetOptions<'a> {
     /// Parses the options of a whole `SET` request.
     pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        Self::parse_options(args.get(3..).unwrap_or_default())
+    }
+
+    fn parse_options(args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let mut options = Self::default();
-        let mut rest = args.get(3..).unwrap_or_default().iter();
+        let mut rest = args.iter();
         while let Some(option) = rest.next() {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-            if is("NX") && options.condition != Some(Condition::Present) {
+            if is("NX") && options.condition.is_none_or(|it| it == Condition::Absent) {
                 options.condition = Some(Condition::Absent);
-            } else if is("XX") && options.condition != Some(Condition::Absent) {
+            } else if is("XX") && options.condition.is_none_or(|it| it == Condition::Present) {
                 options.condition = Some(Condition::Present);
             } else if is("GET") {
                 options.answer_old = true;
@@ -54,6 +62,13 @@ impl<'a> SetOptions<'a> {
             {
                 let text = rest.next().ok_or(CommandError::Syntax)?;
                 options.expiry = Some(ExpiryArgument { unit, text });
+            } else if let Some(operator) = Operator::named(option)
+                && options.condition.is_none_or(
+                    |given| matches!(given, Condition::Value(it) if it.operator == operator),
+                )
+            {
+                let operand = rest.next().ok_or(CommandError::Syntax)?;
+                options.condition = Some(Condition::Value(Comparison { operator, operand }));
             } else {
                 return Err(CommandError::Syntax);
             }
@@ -64,6 +79,11 @@ impl<'a> SetOptions<'a> {
     /// Returns whether the reply is the previous value.
     pub(super) const fn answers_old(&self) -> bool {
         self.answer_old
+    }
+
+    /// Returns whether the command has a condition on the previous value.
+    pub(super) const fn compares(&self) -> bool {
+        matches!(self.condition, Some(Condition::Value(_)))
     }
 
     /// Returns whether the command is certain to replace both the value and the expiry of the key.
@@ -122,6 +142,9 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
     let refused = match options.condition {
         Some(Condition::Absent) => old.is_some(),
         Some(Condition::Present) => old.is_none(),
+        Some(Condition::Value(comparison)) => {
+            !comparison.holds(call.keyspace.peek_string(key)?.map(|string| string.value))?
+        }
         None => false,
     };
     if !refused {
@@ -241,6 +264,40 @@ pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> CommandResult {
         set_pairs(call)?;
     }
     call.reply.integer(i64::from(absent));
+    Ok(())
+}
+
+/// Runs `MSETEX`, which is atomic like `MSETNX`.
+pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
+    let ([count], rest) = call.first()?;
+    let count = parse_integer(count).ok().filter(|it| (1..=i64::from(i32::MAX)).contains(it));
+    let count = count.and_then(|count| usize::try_from(count).ok());
+    let count = count.ok_or(CommandError::Refused("ERR invalid numkeys value"))?;
+    let too_few = CommandError::Refused("ERR wrong number of key-value pairs");
+    let (pairs, options) = rest.split_at_checked(count.saturating_mul(2)).ok_or(too_few)?;
+    let options = SetOptions::parse_options(options)?;
+    if options.answer_old || options.compares() {
+        return Err(CommandError::Syntax);
+    }
+    let now = call.keyspace.now();
+    let expires_at = options.expiry.map(|it| it.instant(call.row.name, now)).transpose()?;
+    let pairs = pairs.as_chunks::<2>().0;
+    let is_met = options.condition.is_none_or(|condition| {
+        let must_exist = condition == Condition::Present;
+        pairs.iter().all(|[key, _]| call.keyspace.peek(key).is_some() == must_exist)
+    });
+    if is_met {
+        for [key, value] in pairs {
+            let old = if options.keep_ttl { call.keyspace.peek(key) } else { None };
+            let kept = old.and_then(|entry| entry.expires_at);
+            match call.store(key, value, expires_at.or(kept)) {
+                // The key is missing, as it should be. An error would leave the command half done.
+                Ok(()) | Err(CommandError::TooManyTombstones) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    call.reply.integer(i64::from(is_met));
     Ok(())
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
 pub(crate) const COUNT: usize = TABLE.len();
 
 /// An exclusive upper bound on the command numbers in the table.
-const NUMBERS: usize = 1005;
+const NUMBERS: usize = 2000;
 
 /// Row index + 1 by command number, or 0 if unused. A subcommand maps to its container.
 static ROW_BY_NUMBER: [u8; NUMBERS] = {

@@ -32,11 +32,11 @@ pub(super) mod lookup;
 pub mod parse;
 pub mod spec;
 
-use crate::command::hash::{self, field_expiry};
+use crate::command::hash::{self, field_expiry, with_expiry};
 use crate::command::key::{self, object, sort, transfer};
 use crate::command::sorted_set::{self, combine, geo, geo_search, range};
-use crate::command::stream::{self, group, info, read};
-use crate::command::string::{self, bit_field, bits, hyperloglog, lcs};
+use crate::command::stream::{self, delete, group, info, read, trim};
+use crate::command::string::{self, bit_field, bits, conditional, hyperloglog, lcs};
 use crate::command::table::spec::{CommandSpec, Flags, Group, Keys, Merge, Runs, level_of};
 use crate::command::{list, set, transaction};
 
@@ -55,6 +55,7 @@ const RW_ACCESS_INSERT: &[&str] = &["RW", "access", "insert"];
 const RW_ACCESS_UPDATE: &[&str] = &["RW", "access", "update"];
 const RW_ACCESS_DELETE: &[&str] = &["RW", "access", "delete"];
 const RW_DELETE: &[&str] = &["RW", "delete"];
+const RW_UPDATE_DELETE: &[&str] = &["RW", "update", "delete"];
 const RM_DELETE: &[&str] = &["RM", "delete"];
 
 /// Arguments that are not keys, but hash to a slot like keys.
@@ -236,6 +237,15 @@ commands! {
     21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING,
         String "1.0.1" "Set multiple keys to multiple values, only if none of the keys exist"
         ["request_policy:multi_shard", "response_policy:agg_min"];
+    1040 MSetEx "msetex" -4, Slot(string::mset_ex), counted_pairs OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | STRING,
+        String "8.4.0" "Set several keys with one expiry, if an optional condition holds for all of them"
+        ["request_policy:multi_shard", "response_policy:all_succeeded"];
+    1041 DelEx "delex" -2, Slot(conditional::del_ex), one RW_DELETE, WRITE | FAST | STRING,
+        String "8.4.0" "Delete a key if its value meets a condition";
+    1042 DelIfEq "delifeq" 3, Slot(conditional::del_if_eq), one RM_DELETE, WRITE | FAST | STRING,
+        String "9.0.0" "Delete a key if it has the given value";
+    1043 Digest "digest" 2, Slot(conditional::digest), one RO_ACCESS, READONLY | FAST | STRING,
+        String "8.4.0" "Get the XXH3 hash of a string";
     22 Del "del" -2, Sum(key::del), all RM_DELETE, WRITE | KEYSPACE,
         Generic "1.0.0" "Delete a key"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
@@ -665,6 +675,12 @@ commands! {
         Hash "7.4.0" "Returns the expiration time of a hash field as a Unix timestamp, in msec.";
     588 HPersist "hpersist" -5, Slot(field_expiry::persist), one RW_UPDATE, WRITE | FAST | HASH,
         Hash "7.4.0" "Removes the expiration time for each specified field";
+    1044 HGetDel "hgetdel" -5, Slot(with_expiry::get_del), one RW_ACCESS_DELETE, WRITE | FAST | HASH,
+        Hash "8.0.0" "Get the values of hash fields and delete the fields";
+    1045 HGetEx "hgetex" -5, Slot(with_expiry::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | HASH,
+        Hash "8.0.0" "Get the values of hash fields and optionally change their expiry";
+    1046 HSetEx "hsetex" -6, Slot(with_expiry::set_ex), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+        Hash "8.0.0" "Set hash fields and optionally their expiry";
     420 SAdd "sadd" -3, Slot(set::add), one RW_INSERT, WRITE | DENYOOM | FAST | SET,
         Set "1.0.0" "Add one or more members to a set";
     421 SRem "srem" -3, Slot(set::rem), one RW_DELETE, WRITE | FAST | SET,
@@ -891,7 +907,11 @@ commands! {
         Stream "5.0.0" "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order (from greater to smaller IDs) compared to XRANGE";
     549 XDel "xdel" -3, Slot(stream::del), one RW_DELETE, WRITE | FAST,
         Stream "5.0.0" "Removes the specified entries from the stream. Returns the number of items actually deleted, that may be different from the number of IDs passed in case certain IDs do not exist.";
-    550 XTrim "xtrim" -4, Slot(stream::trim), one RW_DELETE, WRITE,
+    1047 XDelEx "xdelex" -5, Slot(delete::delete), one RW_DELETE, WRITE | FAST,
+        Stream "8.2.0" "Delete stream entries, with a choice of what happens to their references in consumer groups";
+    1048 XAckDel "xackdel" -6, Slot(delete::delete), one RW_UPDATE_DELETE, WRITE | FAST,
+        Stream "8.2.0" "Acknowledge stream entries for a consumer group and delete them";
+    550 XTrim "xtrim" -4, Slot(trim::trim), one RW_DELETE, WRITE,
         Stream "5.0.0" "Trims the stream to (approximately if '~' is passed) a certain size"
             ["nondeterministic_output"];
     551 XRead "xread" -4, Slot(read::read), streams RO_ACCESS, READONLY | BLOCKING | MOVABLE_KEYS,
@@ -976,6 +996,12 @@ mod tests {
     }
 
     #[test]
+    fn a_command_that_only_removes_items_does_not_count_as_an_edit() {
+        assert!(Id::HSet.row().edits() && Id::Append.row().edits());
+        assert!(!Id::HDel.row().edits() && !Id::GetDel.row().edits() && !Id::Get.row().edits());
+    }
+
+    #[test]
     fn every_command_is_found_in_any_case_of_letters() {
         for row in ROWS {
             assert_eq!(lookup(row.name.as_bytes()), Some(row));
@@ -1022,7 +1048,8 @@ mod tests {
             numbers.join(" "),
             "get=1 set=2 setex=3 psetex=4 setnx=5 getset=6 getdel=7 getex=8 append=9 strlen=10 \
              getrange=11 substr=12 setrange=13 incr=14 decr=15 incrby=16 decrby=17 incrbyfloat=18 \
-             mget=19 mset=20 msetnx=21 del=22 unlink=23 exists=24 touch=25 type=26 ttl=27 pttl=28 \
+             mget=19 mset=20 msetnx=21 msetex=1040 delex=1041 delifeq=1042 digest=1043 \
+             del=22 unlink=23 exists=24 touch=25 type=26 ttl=27 pttl=28 \
              expiretime=29 pexpiretime=30 expire=31 pexpire=32 expireat=33 pexpireat=34 persist=35 \
              object|encoding=281 object|freq=282 object|idletime=283 object|refcount=284 \
              memory|usage=291 scan=36 keys=37 dbsize=38 randomkey=39 flushdb=40 flushall=41 watch=44 exec=45 eval=48 evalsha=49 \
@@ -1030,7 +1057,8 @@ mod tests {
              hset=400 hsetnx=401 hget=402 hmset=403 hmget=404 hgetall=405 hdel=406 hlen=407 \
              hstrlen=408 hexists=409 hkeys=410 hvals=411 hincrby=412 hincrbyfloat=413 \
              hrandfield=414 hscan=415 hexpire=580 hpexpire=581 hexpireat=582 hpexpireat=583 \
-             httl=584 hpttl=585 hexpiretime=586 hpexpiretime=587 hpersist=588 sadd=420 srem=421 smembers=422 sismember=423 smismember=424 \
+             httl=584 hpttl=585 hexpiretime=586 hpexpiretime=587 hpersist=588 \
+             hgetdel=1044 hgetex=1045 hsetex=1046 sadd=420 srem=421 smembers=422 sismember=423 smismember=424 \
              scard=425 spop=426 srandmember=427 smove=428 sscan=429 sinter=430 sinterstore=431 \
              sintercard=432 sunion=433 sunionstore=434 sdiff=435 sdiffstore=436 lpush=440 rpush=441 \
              lpushx=442 rpushx=443 lpop=444 rpop=445 llen=446 lrange=447 lindex=448 lset=449 \
@@ -1046,7 +1074,8 @@ mod tests {
              bitfield_ro=526 lcs=527 pfadd=528 pfcount=529 pfmerge=530 geoadd=531 geodist=532 \
              geohash=533 geopos=534 geosearch=535 geosearchstore=536 georadius=537 \
              georadius_ro=538 georadiusbymember=539 georadiusbymember_ro=540 xadd=545 xlen=546 \
-             xrange=547 xrevrange=548 xdel=549 xtrim=550 xread=551 xreadgroup=552 xack=553 \
+             xrange=547 xrevrange=548 xdel=549 xdelex=1047 xackdel=1048 \
+             xtrim=550 xread=551 xreadgroup=552 xack=553 \
              xpending=554 xclaim=555 xautoclaim=556 xsetid=557 xgroup|create=561 xgroup|setid=562 \
              xgroup|destroy=563 xgroup|createconsumer=564 xgroup|delconsumer=565 \
              xinfo|stream=571 xinfo|groups=572 xinfo|consumers=573"

@@ -6,10 +6,11 @@ use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
 use crate::command::key::sort;
 use crate::command::number::parse_integer;
+use crate::command::stream::trim;
 use crate::command::string::SetOptions;
 use crate::command::string::bit_field;
 use crate::command::table::spec::{CommandSpec, Flags, Keys};
-use crate::command::table::{self, Id, OW_UPDATE, RO_ACCESS};
+use crate::command::table::{self, Id, OW_UPDATE, RM_DELETE, RO_ACCESS, RW_UPDATE};
 use crate::command::transaction;
 use crate::resp::errors;
 
@@ -55,6 +56,35 @@ pub(crate) fn takes(row: &CommandSpec, args: usize) -> bool {
     row.accepts(args) && paired
 }
 
+/// Returns the error for a client if the cluster's level is too low for the command, or for one of
+/// its options.
+#[inline]
+pub(crate) fn check_level(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    cluster: impl FnOnce() -> u16,
+) -> Result<(), String> {
+    /// The level that introduces these options.
+    const NEEDED: u16 = 2;
+    let may_compare = |option: &&[u8]| matches!(option, [b'i' | b'I', ..]);
+    let options = match row.id {
+        Id::Set
+            if args.iter().skip(3).any(may_compare)
+                && SetOptions::parse(args).is_ok_and(|options| options.compares()) =>
+        {
+            "ifeq|ifne|ifdeq|ifdne"
+        }
+        Id::XAdd | Id::XTrim if trim::names_references(row.id, args) => "keepref|delref|acked",
+        _ => return row.check_level(cluster),
+    };
+    match cluster() {
+        level if level < NEEDED => {
+            Err(errors::needs_level(&format!("{} {options}", row.name), NEEDED, level))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Returns each key of a request with its associated arguments (for `MSET`, its value), in order.
 ///
 /// Each part of a fan-out consists of the command name and the groups of one slot.
@@ -66,7 +96,7 @@ pub(crate) fn key_groups<'s, 'a>(
         return streams(row, args).map_or(&[][..], |(keys, _)| keys).chunks(1);
     }
     if row.keys.counted_at > 0 && row.keys.first == 0 {
-        return counted(row, args).chunks(1);
+        return counted(row, args).chunks(usize::from(row.keys.step).max(1));
     }
     let first = usize::from(row.keys.first);
     let tail = usize::from(row.keys.last.unsigned_abs()).saturating_sub(1);
@@ -76,12 +106,13 @@ pub(crate) fn key_groups<'s, 'a>(
     span.unwrap_or_default().chunks(usize::from(row.keys.step).max(1))
 }
 
-/// Returns the keys of a request that has a `numkeys` argument.
+/// Returns the keys of a request that has a `numkeys` argument, with their values if they have any.
 fn counted<'s, 'a>(row: &CommandSpec, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
     let tail = args.get(usize::from(row.keys.counted_at)..).unwrap_or_default();
     let Some((count, rest)) = tail.split_first() else { return &[] };
     let count = parse_integer(count).ok().and_then(|count| usize::try_from(count).ok());
-    count.and_then(|count| rest.get(..count)).unwrap_or_default()
+    let step = usize::from(row.keys.step).max(1);
+    count.and_then(|count| rest.get(..count.checked_mul(step)?)).unwrap_or_default()
 }
 
 /// A slice of a request's arguments.
@@ -187,7 +218,12 @@ pub(crate) fn accesses(
 ) -> impl Iterator<Item = &'static [&'static str]> + use<> {
     let first = match row.id {
         // `SET` reads the key only with the `GET` option.
-        Id::Set if SetOptions::parse(args).is_ok_and(|options| !options.answers_old()) => OW_UPDATE,
+        Id::Set => match SetOptions::parse(args) {
+            Ok(options) if !options.answers_old() && options.compares() => RW_UPDATE,
+            Ok(options) if !options.answers_old() => OW_UPDATE,
+            _ => row.keys.access,
+        },
+        Id::DelEx if args.len() == 2 => RM_DELETE,
         Id::BitField if bit_field::only_reads(args) => RO_ACCESS,
         _ => row.keys.access,
     };
@@ -266,6 +302,8 @@ mod tests {
         };
         assert_eq!(found("get a"), ["a"]);
         assert_eq!(found("mset a 1 b 2"), ["a", "b"]);
+        assert_eq!(found("msetex 2 a 1 b 2 ex 5"), ["a", "b"]);
+        assert!(found("msetex 2 a 1 b").is_empty(), "a value is missing");
         assert_eq!(found("del a b c"), ["a", "b", "c"]);
         assert_eq!(found("xread count 2 streams a b 0 $"), ["a", "b"]);
         assert_eq!(found("xreadgroup group streams c streams a >"), ["a"]);
@@ -273,6 +311,27 @@ mod tests {
         assert!(found("xread foo 1 streams a 0").is_empty());
         assert!(found("xread streams a b 0").is_empty(), "an id is missing");
         assert!(found("ping a").is_empty());
+    }
+
+    #[test]
+    fn options_that_the_first_release_lacks_need_level_two() {
+        let check = |text: &str, level| {
+            let args = split(text);
+            check_level(resolve(&args).unwrap(), &args, || level)
+        };
+        let newer = [
+            "set k v IFEQ a",
+            "set k v ex 5 ifne a",
+            "xadd s acked * f v",
+            "xtrim s minid 1 delref",
+        ];
+        for text in newer.into_iter().chain(["delex k", "hgetdel h fields 1 a"]) {
+            assert!(check(text, 1).unwrap_err().contains("needs cluster level 2"), "{text}");
+            assert_eq!(check(text, 2), Ok(()));
+        }
+        for text in ["set ifeq ifeq", "set k v ex ifeq", "xadd acked * acked acked"] {
+            assert_eq!(check(text, 1), Ok(()), "{text}");
+        }
     }
 
     #[test]
@@ -284,7 +343,15 @@ mod tests {
         for text in ["get a", "set a b", "set a b ex 5", "mset a b", "setex a 1 b"] {
             assert!(repeatable(text), "{text}");
         }
-        for text in ["set a b nx", "set a b get", "del a", "incr a", "setnx a b", "expire a 1"] {
+        for text in [
+            "set a b nx",
+            "set a b ifeq c",
+            "set a b get",
+            "del a",
+            "incr a",
+            "setnx a b",
+            "expire a 1",
+        ] {
             assert!(!repeatable(text), "{text}");
         }
     }

@@ -81,7 +81,7 @@ impl CommandSpec {
     /// Returns whether the command modifies an existing value instead of replacing it.
     pub fn edits(&self) -> bool {
         let access = self.keys.access;
-        self.is_write() && access.contains(&"RW") && !access.contains(&"DELETE")
+        self.is_write() && access.contains(&"RW") && !access.contains(&"delete")
     }
 
     /// Returns whether the command may take much longer than its request size suggests, because it
@@ -332,6 +332,11 @@ impl Keys {
     /// Describes keys that follow a count in the first argument, as in `ZUNION`.
     pub const fn counted_first(access: &'static [&'static str]) -> Self {
         Self { counted_at: 1, access, ..Self::NONE }
+    }
+
+    /// Describes pairs of a key and a value that follow their count, as in `MSETEX`.
+    pub const fn counted_pairs(access: &'static [&'static str]) -> Self {
+        Self { counted_at: 1, step: 2, access, ..Self::NONE }
     }
 
     /// Describes a destination key, then a count and that many keys, as in `ZUNIONSTORE`.

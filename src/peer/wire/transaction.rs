@@ -224,6 +224,8 @@ pub(crate) enum Change<'a> {
     FieldExpiry(WallMillis),
     /// Removes the value.
     Remove,
+    /// Changes nothing, but sends the keyspace notification of the effect's command.
+    Announce,
 }
 
 /// The entry of one transaction in the ledger of a slot.

@@ -66,7 +66,7 @@ pub(in crate::server) fn admit(
     if session.is_pubsub_only() && !row.flags.has(Flags::WHILE_LISTENING) {
         return Err(Rejection::PubSubOnly(row));
     }
-    row.check_level(&cluster_level).map_err(Rejection::Level)?;
+    parse::check_level(row, args, &cluster_level).map_err(Rejection::Level)?;
     if session.is_unrestricted || row.flags.has(Flags::NO_AUTH) {
         return Ok(row);
     }

@@ -89,7 +89,7 @@ fn describe(row: &CommandSpec, reply: &mut Encoder<'_>) {
     words(row.flags.words(), reply);
     reply.integer(i64::from(row.keys.first));
     reply.integer(i64::from(row.keys.last));
-    reply.integer(i64::from(row.keys.step));
+    reply.integer(if row.keys.first == 0 { 0 } else { i64::from(row.keys.step) });
     words(row.categories().map(|name| format!("@{name}")), reply);
     reply.set(row.tips.len());
     row.tips.iter().for_each(|tip| reply.bulk(tip));
@@ -125,7 +125,8 @@ fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
         let step = i64::from(keys.step);
         (keys.first, "range", [("lastkey", last), ("keystep", step), ("limit", 0)])
     } else {
-        (keys.counted_at, "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])
+        let step = i64::from(keys.step.max(1));
+        (keys.counted_at, "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", step)])
     };
     reply.map(3);
     reply.bulk("flags");
@@ -192,7 +193,7 @@ fn list(filter: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
     let with_subcommands =
         || table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let names: Vec<&str> = match filter {
-        [] => table::ROWS.iter().map(|row| row.name).collect(),
+        [] => with_subcommands().map(|row| row.name).collect(),
         [by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => {
             let value = value.to_ascii_lowercase();
             let wanted: Box<dyn Fn(&CommandSpec) -> bool> = match kind

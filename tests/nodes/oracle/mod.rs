@@ -1,5 +1,5 @@
-//! Sends the same requests to Chickadee and to `redis-server`, and compares the replies byte for
-//! byte. The tests are skipped if `redis-server` is not in the path.
+//! Sends the same requests to Chickadee and to a real server, and compares the replies byte for
+//! byte. The server is Redis 7.0, except in `newer`. A test is skipped if its server is missing.
 //!
 //! This file has the harness, and the tests of strings, keys and the protocol. Then come `types`,
 //! `bits` and `streams` (values), `transactions`, `scripts` and `slots` (several commands or keys),
@@ -21,12 +21,13 @@ use chickadee::resp::Reply;
 use chickadee::server::Port;
 
 use crate::memory_backend::{FrontEnd, settings};
-use crate::support::skip::skip;
+use crate::support::servers::Server;
 
 mod bits;
 mod channels;
 mod clients;
 mod exporter;
+mod newer;
 mod scripts;
 mod slots;
 mod streams;
@@ -60,7 +61,7 @@ impl Chickadee {
     }
 }
 
-/// A `redis-server` for one test. It is killed when dropped.
+/// A real server for one test. It is killed when dropped.
 struct Oracle {
     process: Child,
     address: SocketAddr,
@@ -69,9 +70,14 @@ struct Oracle {
 impl Oracle {
     /// Starts the server. Returns `None` if it is not installed.
     fn start(users: Option<&Path>) -> Option<Self> {
+        Self::of(Server::Redis7, users)
+    }
+
+    fn of(server: Server, users: Option<&Path>) -> Option<Self> {
+        let program = server.program()?;
         for _attempt in 0..5 {
             let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
-            let process = Command::new("redis-server")
+            let process = Command::new(&program)
                 .args(["--port", &port.port().to_string(), "--bind", "127.0.0.1", "--save", ""])
                 .args(["--maxmemory-policy", "allkeys-lfu"])
                 .args(
@@ -81,17 +87,14 @@ impl Oracle {
                         .flat_map(|text| text.split(' ')),
                 )
                 .stdout(Stdio::null())
-                .spawn();
-            let Ok(process) = process else {
-                skip("no redis-server here");
-                return None;
-            };
+                .spawn()
+                .unwrap();
             let mut oracle = Self { process, address: port };
             if oracle.is_up() {
                 return Some(oracle);
             }
         }
-        panic!("redis-server does not start");
+        panic!("{server:?} does not start");
     }
 
     /// Waits for a reply and returns whether it came from this process. Another test may have taken
@@ -186,7 +189,12 @@ impl Pair {
     }
 
     fn with_nodes(count: usize) -> Option<Self> {
-        let oracle = Oracle::start(None)?;
+        Self::against(Server::Redis7, count)
+    }
+
+    /// Compares a cluster of `count` real nodes with `server`.
+    fn against(server: Server, count: usize) -> Option<Self> {
+        let oracle = Oracle::of(server, None)?;
         let cluster = crate::support::Cluster::started(count, &["peer.call_timeout=1s"]);
         Some(Self::of(cluster.nodes[0].address("client"), Box::new(cluster), oracle))
     }

@@ -140,7 +140,8 @@ fn every_key_of_every_command_has_the_flags_that_redis_gives_it() {
     let Some(mut pair) = Pair::start() else { return };
     let mut not_compared = Vec::new();
     let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-    for row in rows.filter(|row| !row.keys.are_none()) {
+    // `newer` compares the commands of Redis 8 and Valkey.
+    for row in rows.filter(|row| !row.keys.are_none() && row.since < "8") {
         let name = row.name.replace('|', " ");
         let requests = WITH_OPTIONS.lines().map(str::trim);
         let mut requests: Vec<String> =

@@ -24,7 +24,7 @@ pub(super) fn of_write(command: Id) -> Option<Event> {
         Id::Rename | Id::RenameNx => Event::RenameTo,
         Id::Copy => Event::CopyTo,
         Id::Move => Event::MoveTo,
-        Id::HMSet | Id::HSetNx => Event::HSet,
+        Id::HMSet | Id::HSetNx | Id::HSetEx => Event::HSet,
         Id::SMove => Event::SAdd,
         Id::BitField => Event::SetBit,
         Id::PfMerge => Event::PfAdd,

@@ -438,6 +438,15 @@ impl Keyspace for SlotKeyspace<'_> {
         self.command = command;
     }
 
+    fn announce(&mut self, name: &[u8]) {
+        if self.shared.events.are_wanted()
+            && self.shortage.is_none()
+            && let Some(event) = event::of_write(self.command)
+        {
+            self.note_event(event, name);
+        }
+    }
+
     fn select(&mut self, db: Db) {
         self.db = db;
     }

@@ -73,6 +73,7 @@ fn the_ledger_keeps_its_bytes() {
         Change::Expire(Some(TIME)),
         Change::FieldExpiry(TIME),
         Change::Remove,
+        Change::Announce,
     ];
     let pinned =
         changes.map(|it| golden.check(&names.next(&it), &postcard::to_stdvec(&it).unwrap()));

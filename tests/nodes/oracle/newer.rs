@@ -1,0 +1,182 @@
+//! Commands and replies that Redis 7.0 lacks, compared with Redis 8 and Valkey.
+
+use chickadee::resp::Reply;
+
+use super::types::{same, script};
+use super::{Pair, SeededRng, Side, request, words};
+use crate::support::servers::Server;
+use crate::support::wait_for;
+
+/// Compares the replies to commands that are separated by `;` or a line break.
+fn compare(pair: &mut Pair, commands: &str) {
+    script(pair, &commands.replace(';', "\n"));
+}
+
+/// Sends a command to one server and returns the decoded reply.
+fn ask(side: &mut Side, line: &str) -> Reply {
+    Reply::decode(&side.ask(&request(&words(line)), 1)).unwrap().unwrap().0
+}
+
+/// Returns the keyspace notifications that `commands` cause at a server with one node.
+fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<String> {
+    ask(client, "config set notify-keyspace-events KA");
+    ask(&mut listener, "psubscribe __keyspace*");
+    // A node reports events from a moment after the subscription.
+    wait_for("events are reported", || {
+        ask(client, "set mark 1");
+        listener.stream.set_nonblocking(true).unwrap();
+        let has_event = listener.stream.peek(&mut [0]).is_ok();
+        listener.stream.set_nonblocking(false).unwrap();
+        has_event.then_some(())
+    });
+    for line in commands.split([';', '\n']).chain(["del mark"]) {
+        ask(client, line.trim());
+    }
+    let events = std::iter::repeat_with(|| {
+        let message = String::from_utf8(listener.ask(b"", 1)).unwrap();
+        let lines: Vec<&str> = message.lines().collect();
+        format!("{} {}", lines[6].trim_start_matches("__keyspace@0__:"), lines[8])
+    });
+    let events = events.take_while(|event| event != "mark del");
+    let mut events: Vec<_> = events.filter(|event| event != "mark set").collect();
+    events.retain(|event| !event.ends_with("createconsumer"));
+    // Only the events of one key have an order.
+    events.sort_by_key(|event| event.split(' ').next().map(str::to_owned));
+    events
+}
+
+const CONDITIONS: &str = "\
+    set k v ifeq a; set k v ifne a; set k w ifeq v get; set k x ifeq v get; set k x ifne w
+    set k x nx ifeq w; set k x ifeq v ifeq w; set k x ifeq a ifne b; set k x ifeq
+    set k y IFEQ x ex 100; ttl k; set k v ifeq no ex 0; digest k; digest none
+    set k z ifdeq abc; set none z ifdeq abc; set new z ifdne abc; set k z ifdeq 0123456789abcdef
+    set k z ifdne 272b57e6d7c0a9e5; set k z ifdeq 272B57E6D7C0A9E5; get k; set e ''; digest e
+    rpush l a; set l v ifeq a; set l v ifne a; digest l
+    delex none; delex none foo bar; delex none foo; delex k foo bar; delex k ifeq a b
+    delex l ifeq a; delex k ifeq no; delex k ifne z; delex k ifdeq abc; delex none ifne a
+    delex k ifne no; delex l; delex e ifdeq 2d06800538d394c2; exists k l e";
+
+const SEVERAL_STRINGS: &str = "\
+    msetex 1 a 1; msetex 0 a 1; msetex x a 1; msetex 2 a 1 b; msetex 9223372036854775807 a 1
+    msetex 2 a 2 b 2 nx; msetex 2 a 3 b 3 xx; mget a b; msetex 2 b 4 c 4 nx ex 100; ttl b; ttl c
+    msetex 3 a 5 b 5 c 5 keepttl xx; ttl a; ttl b; msetex 2 b 6 b 7; ttl b; mget a b c
+    msetex 1 a 1 ex 0; msetex 1 a 1 ex x; msetex 1 a 1 get; msetex 1 a 1 ifeq 1
+    msetex 1 a 1 nx xx; msetex 1 a 1 ex 1 keepttl; msetex 2 a 1 z 2 pxat 1; exists a z";
+
+const FIELDS: &str = "\
+    rpush list a; hset h a 1 b 2 c 3 d 4; hgetdel h fields 2 a a; hgetdel h fields 1 z
+    hgetdel none fields 2 a b; hgetdel h foo 1 a; hgetdel h fields 0 a; hgetdel h fields 2 a
+    hgetdel list foo 1 a; hgetdel h fields 3 b c d; exists h
+    hset h a 1 b 2 c 3 d 4; hgetex h fields 1 a; hgetex h exat 9999999999 fields 2 a z
+    hexpiretime h fields 2 a b; hgetex h fields 1 a persist; hgetex h persist fields 1 a
+    hgetex h ex 0 fields 2 a a; hgetex h ex -1 fields 1 b; hgetex h ex x fields 1 b
+    hgetex h pxat 70368744177664 fields 1 b; hgetex h ex 1 px 1 fields 1 b; hgetex h ex 10 persist
+    hgetex h keepttl fields 1 b; hgetex h fnx fields 1 b; hgetex h fields 0 b; hgetex h fields 2 b
+    hgetex h fields 1 b c; hgetex h fields 1 b fields 1 c; hgetex h ex 10 fields 1
+    hgetex h fields 1 b ex; hgetex list foo 1 b; hgetex none ex 10 fields 1 b
+    hgetex h ex 100 fields 1 z; hgetex h pxat 1 fields 3 b c d; exists h
+    hsetex h fields 1 a 1; hsetex h exat 9999999999 fields 2 a 1 b 2
+    hsetex h keepttl fields 2 a 5 c 3; hexpiretime h fields 3 a b c; hsetex h fnx fields 2 a 1 z 1
+    hsetex h fxx fields 2 a 1 z 1; hsetex h fxx fields 1 a 1; hexpiretime h fields 1 a
+    hsetex none fxx fields 1 a 1; hsetex h fnx fxx fields 1 a 1; hsetex h persist fields 1 a 1
+    hsetex h ex 1 keepttl fields 1 a 1; hsetex h fields 2 a 1 b; hsetex h fields 0 a 1
+    hsetex h fields 9223372036854775807 a 1; hsetex h fields 1 a 1 b; hsetex list fields 1 a 1
+    hsetex h ex 0 fields 1 a 2; hgetall h; hsetex none pxat 1 fields 1 a 1
+    hsetex h pxat 1 fields 2 b 1 c 1; exists h none
+    hset h a 1 b 2; hexpireat h 9999999999 fields 2 a z; hexpireat h 9999999998 gt fields 2 a b
+    hpexpiretime h fields 2 a b; hpersist h fields 3 a b z; httl h fields 1 a
+    hpexpire h 0 fields 1 a; hscan h 0 novalues";
+
+const DELETIONS: &str = "\
+    xadd s 1 f v; xadd s 2 f v; xadd s 3 f v; xadd s 4 f v; xadd s 5 f v; xadd s 6 f v
+    xdelex s acked ids 1 6; xgroup create s g 0; xgroup create s h 0
+    xreadgroup group g c count 4 streams s >; xreadgroup group h c count 2 streams s >
+    xdelex none ids 2 1 x; xdelex none foo 1 1; xdelex s ids 2 1 x; xdelex s ids 0 1
+    xdelex s ids 2 1; xdelex s ids 1 1 2; xdelex s acked delref ids 1 1; xdelex s ids 1 9 acked
+    xdelex s acked ids 4 1 3 5 9; xdelex s ids 2 1 1; xdelex s delref ids 1 1; xpending s g
+    set text v; xdelex text foo 1 1; xackdel text g ids 1 1; xackdel s none ids 2 1 x
+    xackdel s g ids 2 2 x; xackdel s g acked ids 4 2 3 5 1; xackdel s h acked ids 2 2 2
+    xackdel s g delref ids 2 4 5; xrange s - +; xadd s acked maxlen 1 7 f v
+    xadd s delref maxlen 2 8 f v; xadd s acked acked 9 f v; xtrim s acked delref
+    xtrim s limit 5; xtrim s acked limit 0; xtrim s maxlen ~; xtrim s maxlen 1 minid 1
+    xadd s limit 1 * f v; xtrim s keepref maxlen 1; xrange s - +";
+
+#[test]
+fn commands_of_redis_8() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 2) else { return };
+    for commands in [CONDITIONS, SEVERAL_STRINGS, FIELDS, DELETIONS] {
+        compare(&mut pair, "flushall");
+        compare(&mut pair, commands);
+    }
+    for name in ["delex", "digest", "msetex", "hgetex", "hsetex", "hgetdel", "xdelex", "xackdel"] {
+        let [chickadee, redis] = pair.replies(&[b"command", b"info", name.as_bytes()]).map(|it| {
+            let Reply::Array(mut commands) = it else { panic!("{name}") };
+            let Reply::Array(fields) = commands.remove(0) else { panic!("{name}") };
+            fields
+        });
+        assert_eq!(chickadee[..8], redis[..8]);
+    }
+    for request in "set k v ifeq a;delex k;delex k ifeq a;msetex 2 a 1 b 2 nx;hgetex h fields 1 a;\
+                    hsetex h fields 1 a 1;hgetdel h fields 1 a;xdelex s ids 1 1;xackdel s g ids 1 1"
+        .split(';')
+    {
+        compare(&mut pair, &format!("command getkeysandflags {request}"));
+    }
+}
+
+#[test]
+fn commands_of_valkey() {
+    let Some(mut pair) = Pair::against(Server::Valkey, 1) else { return };
+    compare(
+        &mut pair,
+        "set k v ifeq a; set k v; set k w ifeq v get; set k x ifeq w xx; set k x nx ifeq w
+         delifeq k v; delifeq k w; delifeq k w; rpush l a; delifeq l a; delifeq k
+         command info delifeq",
+    );
+}
+
+/// In a transaction over several slots, the notifications come from the recorded effects.
+#[test]
+fn keyspace_notifications_match_redis_8() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 1) else { return };
+    let plain = [CONDITIONS, FIELDS, DELETIONS].join("\n");
+    let commands = format!(
+        "{plain}; msetex 2 a 1 b 2; del k h s list text new; multi; {plain}; msetex 2 a 1 b 2; exec"
+    );
+    let [chickadee, redis] = pair.addresses.map(Side::connect);
+    assert_eq!(
+        notifications(&mut pair.chickadee, chickadee, &commands),
+        notifications(&mut pair.redis, redis, &commands),
+    );
+}
+
+#[test]
+fn random_deletions_from_streams() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 1) else { return };
+    for seed in 0..20 {
+        let mut random = SeededRng(seed);
+        let mut story = format!("seed {seed}\n");
+        let mut last = 0;
+        compare(&mut pair, "del s; xgroup create s g 0 mkstream; xgroup create s h 0");
+        for _ in 0..100 {
+            let group = random.pick(&["g", "h"]);
+            let mode = random.pick(&["keepref", "delref", "acked"]);
+            let [id, other] = [(); 2].map(|()| 1 + random.next() % (last + 1));
+            let line = match random.next() % 12 {
+                0..=2 => {
+                    last += 1;
+                    format!("xadd s {last} f v")
+                }
+                3 | 4 => format!("xreadgroup group {group} c count 2 streams s >"),
+                5 => format!("xack s {group} {id} {other}"),
+                6 => format!("xdelex s {mode} ids 2 {id} {other}"),
+                7 => format!("xackdel s {group} {mode} ids 2 {id} {other}"),
+                8 => format!("xtrim s {} {id} {mode}", random.pick(&["maxlen", "minid"])),
+                9 => format!("xpending s {group}"),
+                _ => "xrange s - +".to_owned(),
+            };
+            same(&mut pair, &line, &story);
+            story.extend([&line, "\n"]);
+        }
+    }
+}
