@@ -19,6 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::cluster::recovery::Recovery;
+use crate::runtime::clock::SharedClock;
 use crate::runtime::clock::SteadyClock;
 use crate::runtime::tasks::{Latch, lock};
 use crate::types::{Instant, NodeId, Phase, WallMillis};
@@ -199,19 +201,6 @@ impl ClusterState {
         self.clocks.set.opened().await;
     }
 
-    /// Returns whether every member, including former members, has answered in this round or the
-    /// wait for it has timed out. After a full shutdown a cluster starts node by node, and the
-    /// first node may be the one with the wrong clock.
-    fn has_all_clock_samples(&self, view: &View) -> bool {
-        let now = self.clock.now();
-        let told = lock(&self.clocks.samples);
-        let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
-        let has_answered = |node| told.get(node).is_some_and(|told| told.fresh);
-        self.recovery.warm_restart().has_waited(view, now)
-            || !self.recovery.warm_restart().awaits_others(view, now)
-                && awaited.all(|member| has_answered(&member.identity.node))
-    }
-
     /// Adjusts this node's clock after a round that queried all peers.
     pub(super) fn set_clock(&self, view: &View) {
         let clocks = &self.clocks;
@@ -245,7 +234,7 @@ impl ClusterState {
         if !is_step {
             *lock(&clocks.step) = None;
         }
-        if !clocks.set.is_open() && self.has_all_clock_samples(view) {
+        if !clocks.set.is_open() && self.clocks.has_all_samples(&self.recovery, &self.clock, view) {
             clocks.set.open();
         }
         for told in lock(&clocks.samples).values_mut() {
@@ -253,6 +242,21 @@ impl ClusterState {
         }
         clocks.log_lead();
         self.metrics.cluster.clock_lead.set(seconds(clocks.lead()));
+    }
+}
+
+impl Clocks {
+    /// Returns whether every member, including former members, has answered in this round or the
+    /// wait for it has timed out. After a full shutdown a cluster starts node by node, and the
+    /// first node may be the one with the wrong clock.
+    fn has_all_samples(&self, recovery: &Recovery, clock: &SharedClock, view: &View) -> bool {
+        let now = clock.now();
+        let told = lock(&self.samples);
+        let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
+        let has_answered = |node| told.get(node).is_some_and(|told| told.fresh);
+        recovery.warm_restart().has_waited(view, now)
+            || !recovery.warm_restart().awaits_others(view, now)
+                && awaited.all(|member| has_answered(&member.identity.node))
     }
 }
 

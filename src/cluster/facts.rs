@@ -4,6 +4,8 @@ use crate::peer::CallError;
 use crate::peer::wire::message::{CopyOfKey, Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::ring::slot_of;
+use crate::runtime::clock::SharedClock;
+use crate::store::Store;
 use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term};
 
 use super::field_expiry::index::is_visible;
@@ -173,7 +175,7 @@ impl ClusterState {
         let peers = self.ownership.reports().peers();
         let is_declined = |slot: Slot, node: NodeId| {
             view.placement.custodian(slot) == Some(node)
-                && self.declines_custody(&view, node)
+                && self.ownership.declines_custody(&self.figures, &view, node)
                 && peers.get(&node).is_none_or(|word| !word.report.in_sync.contains(slot))
         };
         let has_successor = |slot: &Slot| {
@@ -275,21 +277,26 @@ impl ClusterState {
         });
         (slot, replicas.collect())
     }
+}
 
-    /// Describes this node's copy of a key, which is given in its stored form.
-    pub(super) fn explain_local(&self, slot: Slot, key: &[u8]) -> CopyOfKey {
-        let now = self.clock.wall();
-        let shard = self.store.lock(slot);
-        let Some(entry) = shard.find(slot, key) else {
-            return CopyOfKey { present: false, version: None, expires_at: None, bytes: 0 };
-        };
-        let record = entry.record();
-        CopyOfKey {
-            present: is_visible(entry, now),
-            version: Some(record.version),
-            expires_at: record.expires_at,
-            bytes: record.body.len() as u64,
-        }
+/// Describes this node's copy of a key, which is given in its stored form.
+pub(super) fn explain_local(
+    store: &Store,
+    clock: &SharedClock,
+    slot: Slot,
+    key: &[u8],
+) -> CopyOfKey {
+    let now = clock.wall();
+    let shard = store.lock(slot);
+    let Some(entry) = shard.find(slot, key) else {
+        return CopyOfKey { present: false, version: None, expires_at: None, bytes: 0 };
+    };
+    let record = entry.record();
+    CopyOfKey {
+        present: is_visible(entry, now),
+        version: Some(record.version),
+        expires_at: record.expires_at,
+        bytes: record.body.len() as u64,
     }
 }
 
@@ -300,7 +307,7 @@ impl ClusterHandle {
         let key = Key::new(db, name);
         let request = Request::Explain { slot, key: Raw(key.stored()) }.encode();
         let calls = self.call_each(self.view().peers(), &request, self.shared.options.op_timeout);
-        let own = self.shared.explain_local(slot, key.stored());
+        let own = explain_local(&self.shared.store, &self.shared.clock, slot, key.stored());
         let mut copies = vec![CopyFacts { node: self.shared.options.me, copy: Ok(own) }];
         for (node, call) in calls {
             let copy = call.await.and_then(|bytes| match Response::decode(&bytes) {

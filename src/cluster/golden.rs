@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::cluster::recovery::repair::answer_list;
 use crate::command::table::parse;
 use crate::command::{Id, WatchedState, blocking, transaction};
 use crate::golden::Golden;
@@ -193,7 +194,7 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
         run(&flushed, command, &mut ToDrive::new());
     }
     loaded.load_piece(&golden.check("floors-and-tombstone", &snapshot_piece(&flushed))).unwrap();
-    assert_eq!(loaded.answer_list(slot(), 0), flushed.answer_list(slot(), 0));
+    assert_eq!(answer_list(&loaded.store, slot(), 0), answer_list(&flushed.store, slot(), 0));
     golden.finish();
 }
 

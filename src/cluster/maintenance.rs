@@ -4,12 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster::key_events::log::EventLog;
 use crate::hlc;
 use crate::limits::OLD_TOMBSTONES_DIVISOR;
+use crate::metrics::Metrics;
 use crate::metrics::level;
+use crate::pubsub::Channels;
+use crate::runtime::clock::SharedClock;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
 use crate::store::Remains;
+use crate::store::Store;
 use crate::types::WallMillis;
 
 use super::view::View;
@@ -48,10 +53,10 @@ pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
         if sweeps.is_multiple_of(SLOW_TASKS_EVERY) {
             shared.reap_tombstones().await;
             cache.remove_expired_fields(&mut walk).await;
-            shared.count_withheld_events();
+            shared.events.count_withheld_events(&shared.metrics);
             shared.forget_done_followers();
-            shared.prune_member_figures(&shared.view());
-            shared.update_store_gauges();
+            shared.figures.prune(&shared.view());
+            update_store_gauges(&shared.store, &shared.clock, &shared.metrics, &shared.channels);
         }
     }
 }
@@ -118,15 +123,6 @@ impl ClusterState {
         expired
     }
 
-    /// Counts and logs the expiries that this node left to a former primary.
-    fn count_withheld_events(&self) {
-        let events = self.events.take_withheld();
-        if events > 0 {
-            self.metrics.cluster.events_withheld.increment(events);
-            tracing::warn!(events, "keyspace events of expiries before a handover were withheld");
-        }
-    }
-
     /// Removes old tombstones.
     ///
     /// - If every replica is reachable, in sync and has missed no writes, a tombstone is removed a
@@ -179,45 +175,56 @@ impl ClusterState {
 
     /// Updates the metrics that are derived from the store and its slot headers.
     pub fn show_gauges(&self) {
-        self.update_store_gauges();
+        update_store_gauges(&self.store, &self.clock, &self.metrics, &self.channels);
         self.update_slot_gauges(&mut None);
     }
+}
 
-    fn update_store_gauges(&self) {
-        let wall = self.clock.wall();
-        let totals = self.store.totals(wall);
-        self.metrics.cluster.tracked_keys.set(level(self.channels.tracked().1));
-        let store = &self.metrics.store;
-        store.hits.absolute(totals.reads.hits);
-        store.misses.absolute(totals.reads.misses);
-        let set = |gauge: &metrics::Gauge, count| {
-            gauge.set(level(usize::try_from(count).unwrap_or(usize::MAX)));
-        };
-        set(&store.keys, totals.keys);
-        set(&store.keys_with_ttl, totals.dbs.iter().map(|db| db.expiring).sum());
-        set(&store.tombstones, totals.tombstones);
-        set(&store.used_bytes, totals.used_bytes);
-        set(&store.limit_bytes, totals.limit_bytes);
-        set(&store.largest_value, totals.largest);
-        set(&store.memory_entries, totals.memory.entries);
-        set(&store.memory_tombstones, totals.memory.tombstones);
-        set(&store.memory_holes, totals.memory.holes);
-        set(&store.memory_tables, totals.memory.tables);
-        set(&store.memory_ghost, totals.memory.ghost);
-        set(&store.memory_garbage, totals.memory.garbage);
-        store.evicted_bytes.absolute(totals.eviction.evicted_bytes);
-        store.moved_bytes.absolute(totals.eviction.moved_bytes);
-        store.evicted_persistent.absolute(totals.eviction.persistent);
-        store.forced.absolute(totals.eviction.forced);
-        store.cleaned.absolute(totals.eviction.cleaned);
-        store.ghost_hits.absolute(totals.eviction.ghost_hits);
-        store.reaped.absolute(totals.reaped);
-        let lag = Duration::from_millis(totals.expiry_lag);
-        store.expiry_lag.set(lag.as_secs_f64());
-        let ahead = |index| self.store.lock_shard(index).clock_mut().ahead_millis(wall);
-        let ahead = (0..self.store.shards()).map(ahead).max().unwrap_or(0);
-        store.clock_drift.set(Duration::from_millis(ahead).as_secs_f64());
+impl EventLog {
+    /// Counts and logs the expiries that this node left to a former primary.
+    fn count_withheld_events(&self, metrics: &Metrics) {
+        let events = self.take_withheld();
+        if events > 0 {
+            metrics.cluster.events_withheld.increment(events);
+            tracing::warn!(events, "keyspace events of expiries before a handover were withheld");
+        }
     }
+}
+
+fn update_store_gauges(store: &Store, clock: &SharedClock, metrics: &Metrics, channels: &Channels) {
+    let wall = clock.wall();
+    let totals = store.totals(wall);
+    metrics.cluster.tracked_keys.set(level(channels.tracked().1));
+    let store = &metrics.store;
+    store.hits.absolute(totals.reads.hits);
+    store.misses.absolute(totals.reads.misses);
+    let set = |gauge: &metrics::Gauge, count| {
+        gauge.set(level(usize::try_from(count).unwrap_or(usize::MAX)));
+    };
+    set(&store.keys, totals.keys);
+    set(&store.keys_with_ttl, totals.dbs.iter().map(|db| db.expiring).sum());
+    set(&store.tombstones, totals.tombstones);
+    set(&store.used_bytes, totals.used_bytes);
+    set(&store.limit_bytes, totals.limit_bytes);
+    set(&store.largest_value, totals.largest);
+    set(&store.memory_entries, totals.memory.entries);
+    set(&store.memory_tombstones, totals.memory.tombstones);
+    set(&store.memory_holes, totals.memory.holes);
+    set(&store.memory_tables, totals.memory.tables);
+    set(&store.memory_ghost, totals.memory.ghost);
+    set(&store.memory_garbage, totals.memory.garbage);
+    store.evicted_bytes.absolute(totals.eviction.evicted_bytes);
+    store.moved_bytes.absolute(totals.eviction.moved_bytes);
+    store.evicted_persistent.absolute(totals.eviction.persistent);
+    store.forced.absolute(totals.eviction.forced);
+    store.cleaned.absolute(totals.eviction.cleaned);
+    store.ghost_hits.absolute(totals.eviction.ghost_hits);
+    store.reaped.absolute(totals.reaped);
+    let lag = Duration::from_millis(totals.expiry_lag);
+    store.expiry_lag.set(lag.as_secs_f64());
+    let ahead = |index| store.lock_shard(index).clock_mut().ahead_millis(wall);
+    let ahead = (0..store.shards()).map(ahead).max().unwrap_or(0);
+    store.clock_drift.set(Duration::from_millis(ahead).as_secs_f64());
 }
 
 /// Returns how long a tombstone is kept while a replica may not have seen it, in milliseconds.

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use crate::cluster::ClusterOptions;
+use crate::cluster::ownership::Ownership;
 use crate::membership::service::MemberInfo;
 use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
 use crate::peer::wire::message::SlotReport;
@@ -72,20 +74,6 @@ impl ClusterState {
         self.figures.record(self.options.me, own);
     }
 
-    /// Returns the figures that this node reports to its peers.
-    pub(super) fn own_figures(&self) -> Figures {
-        let own = lock(&self.figures.0).get(&self.options.me).cloned().unwrap_or_default();
-        let mut figures = Figures {
-            taken_over: self.ownership.slots_taken_over() as u64,
-            lost: self.ownership.slots_lost() as u64,
-            ..own
-        };
-        if let placement @ 1.. = self.ownership.custody_declined_under() {
-            figures.set(FigureId::CUSTODY_DECLINED, placement);
-        }
-        figures
-    }
-
     /// Returns this node's current picture of the cluster.
     pub fn scene(&self) -> Scene {
         let view = self.view();
@@ -98,7 +86,7 @@ impl ClusterState {
         let copies = CopyCounts::count(reports.values().copied());
         let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();
         let mut told = lock(&self.figures.0).clone();
-        told.insert(view.me, self.own_figures());
+        told.insert(view.me, self.figures.own_figures(&self.ownership, &self.options));
         let mut members = Vec::new();
         for member in &view.table.members {
             let report = reports.get(&member.identity.node).copied();
@@ -137,10 +125,26 @@ impl ClusterState {
         }
         all
     }
+}
+
+impl MemberFigures {
+    /// Returns the figures that this node reports to its peers.
+    pub(super) fn own_figures(&self, ownership: &Ownership, options: &ClusterOptions) -> Figures {
+        let own = lock(&self.0).get(&options.me).cloned().unwrap_or_default();
+        let mut figures = Figures {
+            taken_over: ownership.slots_taken_over() as u64,
+            lost: ownership.slots_lost() as u64,
+            ..own
+        };
+        if let placement @ 1.. = ownership.custody_declined_under() {
+            figures.set(FigureId::CUSTODY_DECLINED, placement);
+        }
+        figures
+    }
 
     /// Drops the figures of nodes that are no longer in the member table.
-    pub(super) fn prune_member_figures(&self, view: &View) {
-        lock(&self.figures.0).retain(|node, _| view.table.get(*node).is_some());
+    pub(super) fn prune(&self, view: &View) {
+        lock(&self.0).retain(|node, _| view.table.get(*node).is_some());
     }
 }
 

@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::coordinator::publish::serve_channels;
+use crate::cluster::facts::explain_local;
+use crate::cluster::recovery::repair::answer_list;
+use crate::cluster::recovery::repair::digests;
+use crate::cluster::recovery::repair::fetch_records;
 use crate::command::{self, CommandSpec};
 use crate::peer::wire::bundle;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
@@ -130,20 +135,22 @@ impl Serve for PeerService {
                     Response::Flushed(cache.flush_locally(db, &slots, timeout).await).encode()
                 }))
             }
-            Request::Explain { slot, key: Raw(key) } => {
-                respond_now(&Response::Explained(shared.explain_local(slot, key)))
+            Request::Explain { slot, key: Raw(key) } => respond_now(&Response::Explained(
+                explain_local(&shared.store, &shared.clock, slot, key),
+            )),
+            Request::Digests { slots } => {
+                respond_now(&Response::Digests(digests(&shared.store, &slots)))
             }
-            Request::Digests { slots } => respond_now(&Response::Digests(shared.digests(&slots))),
-            Request::List { slot, from } => respond_now(&shared.answer_list(slot, from)),
+            Request::List { slot, from } => respond_now(&answer_list(&shared.store, slot, from)),
             Request::Fetch { slot, hashes } => {
-                respond_now(&Response::Fetched(Raw(&shared.fetch(slot, &hashes))))
+                respond_now(&Response::Fetched(Raw(&fetch_records(&shared.store, slot, &hashes))))
             }
-            Request::Terms { slots, claims } => {
-                respond_now(&Response::Terms(shared.terms(&slots, claims.as_deref())))
-            }
+            Request::Terms { slots, claims } => respond_now(&Response::Terms(
+                shared.ownership.describe_copies(&shared.store, &slots, claims.as_deref()),
+            )),
             Request::Present => respond_now(&Response::Present(true)),
             Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
-                ServerAnswer::Now(shared.serve_channels(&decoded))
+                ServerAnswer::Now(serve_channels(&shared.metrics, &shared.channels, &decoded))
             }
             Request::Events(place) => self.cache.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => self.cache.serve_waiting(&decoded),

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cluster::coordinator::call::ReplyOptions;
+use crate::cluster::ownership::handover::is_handed_over;
+use crate::cluster::recovery::repair::answer_list;
+use crate::cluster::recovery::repair::fetch_records;
+use crate::cluster::replication::followers::forget_follower;
 use crate::collections::ListMut;
 use crate::command::Id;
 use crate::config::{Acks, AcksShortfall};
@@ -75,10 +79,10 @@ impl Serve for MockPeer {
     fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
         ServerAnswer::Now(match Request::decode(request) {
             Some(Request::List { slot, from }) if Some(slot) != self.damaged => {
-                self.shared.answer_list(slot, from).encode()
+                answer_list(&self.shared.store, slot, from).encode()
             }
             Some(Request::Fetch { slot, hashes }) => {
-                Response::Fetched(Raw(&self.shared.fetch(slot, &hashes))).encode()
+                Response::Fetched(Raw(&fetch_records(&self.shared.store, slot, &hashes))).encode()
             }
             Some(Request::Replicate(Raw(batch))) => self.shared.apply_batch(ME, batch).encode(),
             _ => Response::Unsupported.encode(),
@@ -223,7 +227,14 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
         let item = crate::peer::wire::replication::Item { slot, term, op: happened };
         let group = group::Group::of(&item);
         let shard = shared.store.lock(slot);
-        shared.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
+        shared.replication.queue(
+            &shared.store,
+            &shared.view(),
+            &shard,
+            slot,
+            &group,
+            &mut ToDrive::new(),
+        );
         [former, newcomer].map(|node| shared.queued_bytes(node))
     };
     {
@@ -234,7 +245,7 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     assert!(matches!(write(), [(1..), 0]), "the former replica is of the set still");
     shared.publish(grown);
     assert!(shared.queued_bytes(former) < write()[0], "it misses no write");
-    shared.forget_follower(former, slot);
+    forget_follower(&shared.store, former, slot);
     let queued = shared.queued_bytes(former);
     assert_eq!(write()[0], queued, "it is not known to have a copy");
     let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };
@@ -250,7 +261,7 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     );
     let [to_former, to_newcomer] = write();
     assert!(to_former > queued && to_newcomer > 0);
-    shared.forget_follower(former, slot);
+    forget_follower(&shared.store, former, slot);
     assert_eq!(write()[0], to_former);
 }
 
@@ -346,7 +357,7 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
         hashes.push(shared.store.key_hash(key));
     }
     let keys = |hashes: &[u64]| {
-        let records = shared.fetch(slot, hashes);
+        let records = fetch_records(&shared.store, slot, hashes);
         let mut reader = crate::peer::wire::snapshot::Reader::new(&records);
         let mut keys = Vec::new();
         while !reader.is_empty() {
@@ -382,7 +393,12 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
         let followers = vec![(ME, false), (mended, false), (late, false)];
         let mut handed_over =
             [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers }];
-        let drain = shared.drain_followers(&mut handed_over, &queues);
+        let drain = shared.replication.drain_followers(
+            &shared.clock,
+            &shared.options,
+            &mut handed_over,
+            &queues,
+        );
         let mend = async {
             if is_mended {
                 assert!(link(mended).dirty_slots().begin_slot_repair(slot));
@@ -413,9 +429,9 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     let slots = [slot].into_iter().collect();
     let [first, second] = [0, 1].map(|_| shared.hand_over(&view, asker, &slots));
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
-    assert!(shared.is_handed_over(&second[0], asker));
+    assert!(is_handed_over(&shared.store, &second[0], asker));
     shared.take_back(&first, asker, &mut shared.ownership.attempt());
-    assert!(!shared.is_handed_over(&second[0], asker), "this node is the primary again");
+    assert!(!is_handed_over(&shared.store, &second[0], asker), "this node is the primary again");
     let link = shared.replication.link(asker).expect("it is known");
     assert!(link.dirty_slots().contains(slot), "and the asker is repaired");
 }
@@ -460,7 +476,7 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
     for slot in slots.iter() {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     }
-    let told = || shared.terms(&slots, None);
+    let told = || shared.ownership.describe_copies(&shared.store, &slots, None);
     let stale = || told().held.iter().flatten().filter(|copy| copy.is_stale).count();
     assert!(stale() == 0 && told().held[0].is_some());
     for slot in slots.iter() {

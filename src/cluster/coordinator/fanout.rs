@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transaction::Program;
+use crate::cluster::transaction::snapshot_read::may_be_torn;
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Merge, ledger_age};
@@ -105,7 +106,7 @@ impl ClusterHandle {
     fn is_torn(&self, began: Option<Instant>, merged: &ReplyMerger) -> bool {
         began
             .zip(merged.ledger_age())
-            .is_some_and(|(began, age)| self.shared.may_be_torn(began, age))
+            .is_some_and(|(began, age)| may_be_torn(&self.shared.clock, began, age))
     }
 
     /// Starts the remaining parts as earlier ones finish, and waits for all.

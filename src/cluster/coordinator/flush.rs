@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
+use crate::cluster::ownership::Ownership;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::PendingWrite;
 use crate::cluster::view::View;
-use crate::cluster::{ClusterHandle, ClusterState, Port};
+use crate::cluster::{ClusterHandle, Port};
 use crate::peer::wire::message::{Request, Response};
 use crate::resp::errors;
 use crate::types::{Db, Slot, SlotSet, Version};
@@ -133,7 +134,7 @@ impl ClusterHandle {
                 continue;
             }
             let is_empty = header.is_flushed(db) && !header.is_guarded();
-            if is_whole && is_empty && shared.are_replicas_in_sync(&view, slot) {
+            if is_whole && is_empty && shared.ownership.are_replicas_in_sync(&view, slot) {
                 flushed.insert(slot);
                 continue;
             }
@@ -159,10 +160,10 @@ impl ClusterHandle {
     }
 }
 
-impl ClusterState {
+impl Ownership {
     /// Returns whether all other members of a slot's replica set last reported it as in sync.
     fn are_replicas_in_sync(&self, view: &View, slot: Slot) -> bool {
         let mut others = view.replica_set(slot).filter(|placed| placed.node != view.me);
-        others.all(|placed| self.ownership.reports().is_in_sync(placed.node, slot))
+        others.all(|placed| self.reports().is_in_sync(placed.node, slot))
     }
 }

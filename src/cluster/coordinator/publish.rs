@@ -13,6 +13,7 @@ use crate::cluster::state::transfer_time;
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
 use crate::command::ChannelCommand;
 use crate::limits::CHANNEL_NAMES_BYTES;
+use crate::metrics::Metrics;
 use crate::peer::Call;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::raw::{Args, Raw};
@@ -39,7 +40,7 @@ impl ClusterHandle {
                 return StartResult::Done;
             }
         };
-        let own = shared.answer_locally(&command);
+        let own = answer_locally(&shared.metrics, &shared.channels, &command);
         // A query on the cluster port covers this node only, as in Redis: cluster clients ask every
         // node themselves.
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
@@ -116,42 +117,50 @@ impl ClusterState {
     pub fn channels(&self) -> &Arc<Channels> {
         &self.channels
     }
+}
 
-    /// Executes this node's part of a pub/sub command.
-    fn answer_locally(&self, command: &ChannelCommand<'_, '_>) -> PubSubResult {
-        let answers = self.channels.answer(command);
-        if let (ChannelCommand::Publish { .. }, [heard]) = (command, &*answers.counts) {
-            self.metrics.cluster.messages_delivered.increment(*heard);
-        }
-        answers
+/// Executes this node's part of a pub/sub command.
+fn answer_locally(
+    metrics: &Metrics,
+    channels: &Channels,
+    command: &ChannelCommand<'_, '_>,
+) -> PubSubResult {
+    let answers = channels.answer(command);
+    if let (ChannelCommand::Publish { .. }, [heard]) = (command, &*answers.counts) {
+        metrics.cluster.messages_delivered.increment(*heard);
     }
+    answers
+}
 
-    /// Answers a peer's pub/sub request.
-    pub(in crate::cluster) fn serve_channels(&self, request: &Request<'_>) -> Bytes {
-        let command = &match request {
-            Request::Publish { kind, channel, message } => {
-                let channel = channel.0;
-                let message = message.0;
-                ChannelCommand::Publish { kind: *kind, channel, message }
-            }
-            Request::ChannelNames { kind, pattern } => {
-                ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }
-            }
-            Request::Listeners { kind, names } => ChannelCommand::Listeners { kind: *kind, names },
-            _ => return Response::Unsupported.encode(),
-        };
-        if !command.is_bounded() {
-            return Response::Unsupported.encode();
+/// Answers a peer's pub/sub request.
+pub(in crate::cluster) fn serve_channels(
+    metrics: &Metrics,
+    channels: &Channels,
+    request: &Request<'_>,
+) -> Bytes {
+    let command = &match request {
+        Request::Publish { kind, channel, message } => {
+            let channel = channel.0;
+            let message = message.0;
+            ChannelCommand::Publish { kind: *kind, channel, message }
         }
-        let PubSubResult { counts, names } = self.answer_locally(command);
-        if matches!(command, ChannelCommand::Publish { .. } | ChannelCommand::Listeners { .. }) {
-            return Response::Listeners(counts).encode();
+        Request::ChannelNames { kind, pattern } => {
+            ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }
         }
-        if names.iter().map(Bytes::len).sum::<usize>() > CHANNEL_NAMES_BYTES {
-            return Response::MemoryBusy.encode();
-        }
-        Response::Names(Args::Own(names.iter().map(|name| &**name).collect())).encode()
+        Request::Listeners { kind, names } => ChannelCommand::Listeners { kind: *kind, names },
+        _ => return Response::Unsupported.encode(),
+    };
+    if !command.is_bounded() {
+        return Response::Unsupported.encode();
     }
+    let PubSubResult { counts, names } = answer_locally(metrics, channels, command);
+    if matches!(command, ChannelCommand::Publish { .. } | ChannelCommand::Listeners { .. }) {
+        return Response::Listeners(counts).encode();
+    }
+    if names.iter().map(Bytes::len).sum::<usize>() > CHANNEL_NAMES_BYTES {
+        return Response::MemoryBusy.encode();
+    }
+    Response::Names(Args::Own(names.iter().map(|name| &**name).collect())).encode()
 }
 
 /// Returns the peer request for a pub/sub command.

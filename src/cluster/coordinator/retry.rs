@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::args_len;
+use crate::cluster::primary::eviction::edited_len;
 use crate::cluster::primary::execute::{ExecutionResult, Operation};
 use crate::cluster::state::transfer_time;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
@@ -111,7 +112,11 @@ impl ClusterHandle {
             (true, true) => Effect::Overwrites,
             (true, false) => Effect::Changes,
         };
-        let stored = if repeatable { 0 } else { self.shared.edited_len(row, &run) };
+        let stored = if repeatable {
+            0
+        } else {
+            edited_len(&self.shared.store, &self.shared.options, row, &run)
+        };
         let permit = self.shared.workspace.charge(args_len(&run.args));
         let request = Request::Run(run).encode();
         let bytes = request.len() + stored;

@@ -47,7 +47,14 @@ impl ClusterHandle {
     pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.shared.options.me;
         let (hint, term) = self.shared.ownership.hints().get(slot).unzip();
-        let node = hint.or_else(|| self.shared.believed_primary(view, slot));
+        let node = hint.or_else(|| {
+            self.shared.ownership.believed_primary(
+                &self.shared.store,
+                &self.shared.options,
+                view,
+                slot,
+            )
+        });
         let primary = Target { node, term: term.unwrap_or(0), failover: false };
         let answers = |node: NodeId| node == me || self.shared.replication.is_answering(view, node);
         if primary.node.is_none_or(answers) {

@@ -3,13 +3,15 @@
 //! The sweep checks the hashes that the index reports as due. It also scans all entries, a few each
 //! second, for hashes that the index lacks: those that came from another node, or did not fit.
 
+use crate::cluster::ClusterHandle;
+use crate::cluster::field_expiry::index::FieldExpiryIndex;
 use crate::cluster::primary::execute::Operation;
-use crate::cluster::{ClusterHandle, ClusterState};
 use crate::collections::HashRef;
 use crate::command::DROP_EXPIRED_FIELDS;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Args;
 use crate::ring::slot_of;
+use crate::runtime::clock::SharedClock;
 use crate::store::{EntryRef, Store};
 use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
 
@@ -41,7 +43,7 @@ impl ClusterHandle {
     pub(in crate::cluster) async fn remove_expired_fields(&self, walk: &mut (u16, u64)) {
         let shared = &self.shared;
         let (slot, from) = *walk;
-        *walk = shared.find_timed_hashes(slot, from);
+        *walk = shared.ends.find_timed_hashes(&shared.store, &shared.clock, slot, from);
         let now = shared.clock.wall();
         for _ in 0..HASHES_PER_ROUND {
             let Some(key) = shared.ends.pop_due(now) else { return };
@@ -90,16 +92,22 @@ impl ClusterHandle {
     }
 }
 
-impl ClusterState {
+impl FieldExpiryIndex {
     /// Continues the background scan, and indexes hashes with expiring fields. Returns the next
     /// position.
-    fn find_timed_hashes(&self, mut slot: u16, mut from: u64) -> (u16, u64) {
+    fn find_timed_hashes(
+        &self,
+        store: &Store,
+        clock: &SharedClock,
+        mut slot: u16,
+        mut from: u64,
+    ) -> (u16, u64) {
         let mut entries = ENTRIES_PER_ROUND;
-        let now = self.clock.wall();
+        let now = clock.wall();
         for _ in 0..SLOTS_PER_ROUND {
             let Some(at) = Slot::new(slot).filter(|_| entries > 0) else { break };
             let mut found = Vec::new();
-            let shard = self.store.lock(at);
+            let shard = store.lock(at);
             let mut visit = |_, entry: EntryRef<'_>| {
                 entries = entries.saturating_sub(1);
                 if let BodyRef::Collection(Kind::Hash, blocks) = entry.body()
@@ -112,7 +120,7 @@ impl ClusterState {
             let next = if is_primary { shard.scan(at, from, STEP, &mut visit) } else { None };
             drop(shard);
             for key in found {
-                self.ends.schedule(&key, now);
+                self.schedule(&key, now);
             }
             (slot, from) = next.map_or(((slot + 1) % SLOTS, 0), |next| (slot, next));
         }

@@ -13,13 +13,17 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::audit::LogThrottle;
+use crate::cluster::ClusterHandle;
 use crate::cluster::fault_injection::Rule;
+use crate::cluster::key_events::log::EventLog;
 use crate::cluster::view::Liveness;
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::metrics::Metrics;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::parts;
 use crate::peer::wire::message::{EventCursor, Request, Response};
 use crate::peer::wire::raw::Raw;
+use crate::pubsub::Channels;
+use crate::runtime::clock::SharedClock;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
 use crate::types::{Event, NodeId};
@@ -71,9 +75,17 @@ impl ClusterHandle {
                 }
             }
             let Some((node, from, answer)) = answers.next().await else { return };
-            let heard = self.shared.deliver_events(&answer).await;
+            let heard = deliver_events(&self.shared.metrics, &self.shared.channels, &answer).await;
             if let Some(ReadProgress { next, is_whole: false }) = heard {
-                self.shared.count_gap(node, from, next, &mut warnings);
+                count_gap(
+                    &self.shared.clock,
+                    &self.shared.metrics,
+                    &self.shared.channels,
+                    node,
+                    from,
+                    next,
+                    &mut warnings,
+                );
             }
             if self.view().standing(node) == Liveness::Gone {
                 asked.remove(&node);
@@ -97,7 +109,7 @@ impl ClusterHandle {
         }
         let shared = &self.shared;
         if node == shared.options.me {
-            return (node, from, shared.new_events(node, from).await);
+            return (node, from, shared.events.new_events(&shared.clock, node, from).await);
         }
         let request = Request::Events(from).encode();
         let answer =
@@ -112,69 +124,75 @@ impl ClusterHandle {
         from: EventCursor,
     ) -> ServerAnswer {
         let cache = self.clone();
-        ServerAnswer::Later(Box::pin(async move { cache.shared.new_events(reader, from).await }))
+        ServerAnswer::Later(Box::pin(async move {
+            cache.shared.events.new_events(&cache.shared.clock, reader, from).await
+        }))
     }
 }
 
-impl ClusterState {
+impl EventLog {
     /// Returns the events after `from` in this node's log, once there are any or the poll times
     /// out.
-    async fn new_events(&self, reader: NodeId, from: EventCursor) -> Bytes {
-        let _nothing_may_happen =
-            within(LONG_POLL_TIMEOUT, self.events.wait_for_events(from)).await;
-        let EventBatch { next, is_whole, events } =
-            self.events.read(reader, from, self.clock.now());
+    async fn new_events(&self, clock: &SharedClock, reader: NodeId, from: EventCursor) -> Bytes {
+        let _nothing_may_happen = within(LONG_POLL_TIMEOUT, self.wait_for_events(from)).await;
+        let EventBatch { next, is_whole, events } = self.read(reader, from, clock.now());
         Response::Events { next, is_whole, events: Raw(&events) }.encode()
     }
+}
 
-    /// Counts and logs the events between two positions of a node's log, which this node missed.
-    fn count_gap(
-        &self,
-        node: NodeId,
-        from: EventCursor,
-        next: EventCursor,
-        warnings: &mut LogThrottle,
-    ) {
-        if from == EventCursor::default() {
-            // The first request only finds the end of the log.
-            return;
+/// Counts and logs the events between two positions of a node's log, which this node missed.
+fn count_gap(
+    clock: &SharedClock,
+    metrics: &Metrics,
+    channels: &Channels,
+    node: NodeId,
+    from: EventCursor,
+    next: EventCursor,
+    warnings: &mut LogThrottle,
+) {
+    if from == EventCursor::default() {
+        // The first request only finds the end of the log.
+        return;
+    }
+    // The length of a log that has ended is not known.
+    let events = (from.log == next.log).then(|| next.position.saturating_sub(from.position));
+    metrics.cluster.events_dropped.increment(events.unwrap_or(0));
+    if channels.notices().are_on()
+        && let Some(earlier_gaps) = warnings.try_log(clock.now())
+    {
+        tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
+    }
+}
+
+/// Delivers the events of a response to this node's clients. Returns `None` if it is not a
+/// valid response.
+async fn deliver_events(
+    metrics: &Metrics,
+    channels: &Channels,
+    answer: &[u8],
+) -> Option<ReadProgress> {
+    let (heard, encoded) = match Response::decode(answer) {
+        Some(Response::Events { next, is_whole, events }) => {
+            (Some(ReadProgress { next, is_whole }), events.0)
         }
-        // The length of a log that has ended is not known.
-        let events = (from.log == next.log).then(|| next.position.saturating_sub(from.position));
-        self.metrics.cluster.events_dropped.increment(events.unwrap_or(0));
-        if self.channels.notices().are_on()
-            && let Some(earlier_gaps) = warnings.try_log(self.clock.now())
+        _ => (None, &[][..]),
+    };
+    let mut is_missing = heard.is_none_or(|heard| !heard.is_whole);
+    for (number, event) in parts(encoded).enumerate() {
+        if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
+            tokio::task::yield_now().await;
+        }
+        if let [kind, db, name @ ..] = event
+            && let Some(event) = Event::numbered(*kind)
         {
-            tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
+            channels.tell_event(event, *db, name);
+        } else {
+            is_missing = true;
         }
     }
-
-    /// Delivers the events of a response to this node's clients. Returns `None` if it is not a
-    /// valid response.
-    async fn deliver_events(&self, answer: &[u8]) -> Option<ReadProgress> {
-        let (heard, encoded) = match Response::decode(answer) {
-            Some(Response::Events { next, is_whole, events }) => {
-                (Some(ReadProgress { next, is_whole }), events.0)
-            }
-            _ => (None, &[][..]),
-        };
-        let mut is_missing = heard.is_none_or(|heard| !heard.is_whole);
-        for (number, event) in parts(encoded).enumerate() {
-            if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
-                tokio::task::yield_now().await;
-            }
-            if let [kind, db, name @ ..] = event
-                && let Some(event) = Event::numbered(*kind)
-            {
-                self.channels.tell_event(event, *db, name);
-            } else {
-                is_missing = true;
-            }
-        }
-        if is_missing && !Rule::InvalidateAfterGap.is_broken() {
-            self.metrics.cluster.events_missed.increment(1);
-            self.channels.miss_events();
-        }
-        heard
+    if is_missing && !Rule::InvalidateAfterGap.is_broken() {
+        metrics.cluster.events_missed.increment(1);
+        channels.miss_events();
     }
+    heard
 }

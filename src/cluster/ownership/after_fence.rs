@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ClusterState;
+use crate::cluster::ownership::Ownership;
 use crate::cluster::view::View;
 use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::store::Store;
@@ -14,7 +14,7 @@ use crate::types::{NodeId, Slot, SlotSet, Term};
 
 use super::terms::overruling;
 
-impl ClusterState {
+impl Ownership {
     /// Lifts fence number `count`, given the other members' copies of the slots that were in sync
     /// here at the fence.
     ///
@@ -22,6 +22,7 @@ impl ClusterState {
     /// since. The next round takes the slots that have no primary.
     pub(super) fn lift_fence(
         &self,
+        store: &Store,
         view: &View,
         count: u64,
         slots: &SlotSet,
@@ -29,18 +30,18 @@ impl ClusterState {
     ) {
         // If other members are alive and none of them answered, this node is the isolated one.
         let is_isolated = terms.is_empty() && view.expects_answers();
-        if is_isolated || self.ownership.fence.count() != count {
+        if is_isolated || self.fence.count() != count {
             return;
         }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
             let others =
                 terms.values().filter_map(|answer| answer.held.get(index).copied().flatten());
-            lost += usize::from(end_fence_of(&self.store, slot, others));
+            lost += usize::from(end_fence_of(store, slot, others));
         }
-        if self.ownership.fence.lift(count) {
-            self.ownership.reports.changed();
-            self.ownership.request_round();
+        if self.fence.lift(count) {
+            self.reports.changed();
+            self.request_round();
             tracing::info!(slots = slots.len(), lost, "fence lifted");
         }
     }

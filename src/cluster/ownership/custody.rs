@@ -11,6 +11,7 @@ use super::Ownership;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::ClusterState;
+use crate::cluster::overview_input::MemberFigures;
 use crate::cluster::view::View;
 use crate::types::{FigureId, NodeId, SlotSet};
 
@@ -29,16 +30,6 @@ impl CustodyDeclined {
 }
 
 impl ClusterState {
-    /// Returns whether a node has declined custody under the view's placement.
-    pub(in crate::cluster) fn declines_custody(&self, view: &View, node: NodeId) -> bool {
-        let declined = if node == view.me {
-            Some(self.ownership.custody_declined_under())
-        } else {
-            self.figures.figure(node, FigureId::CUSTODY_DECLINED)
-        };
-        declined == Some(view.placement.id().get())
-    }
-
     /// Declines custody if a sync message of `bytes` might not fit into memory. The slots in
     /// custody are then removed from `syncing`, and their partial copies are dropped.
     pub(in crate::cluster) fn guard_custody(&self, bytes: usize, syncing: &mut SlotSet) {
@@ -61,6 +52,23 @@ impl ClusterState {
             self.recovery.syncs().end(slot, false);
             self.ownership.drop_copy(&mut self.store.lock(slot), slot);
         }
+    }
+}
+
+impl Ownership {
+    /// Returns whether a node has declined custody under the view's placement.
+    pub(in crate::cluster) fn declines_custody(
+        &self,
+        figures: &MemberFigures,
+        view: &View,
+        node: NodeId,
+    ) -> bool {
+        let declined = if node == view.me {
+            Some(self.custody_declined_under())
+        } else {
+            figures.figure(node, FigureId::CUSTODY_DECLINED)
+        };
+        declined == Some(view.placement.id().get())
     }
 }
 

@@ -43,7 +43,13 @@ impl ClusterState {
         let wall = self.clock.wall();
         let lead = self.clocks.lead();
         let lagging = if known.is_none() { self.lagging(&view) } else { SlotSet::new() };
-        let extras = ReportExtras { wall, lead, heard, lagging, figures: self.own_figures() };
+        let extras = ReportExtras {
+            wall,
+            lead,
+            heard,
+            lagging,
+            figures: self.figures.own_figures(&self.ownership, &self.options),
+        };
         if self.ownership.reports.is_current(known) {
             return Response::Unchanged(extras);
         }

@@ -11,9 +11,11 @@
 
 use std::time::Duration;
 
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::cluster::ClusterHandle;
+use crate::cluster::replication::Replication;
 use crate::limits::FAILOVER_TIMEOUT;
 use crate::runtime::clock::within;
+use crate::store::Store;
 use crate::types::{NodeId, Slot};
 
 impl ClusterHandle {
@@ -28,21 +30,24 @@ impl ClusterHandle {
         if let Some(link) = shared.replication.link(primary) {
             shared.note_unresponsive(&link);
         }
-        let decided =
-            async { while !shared.is_decided(slot, primary) && rounds.changed().await.is_ok() {} };
+        let decided = async {
+            while !shared.replication.is_failover_decided(&shared.store, slot, primary)
+                && rounds.changed().await.is_ok()
+            {}
+        };
         // The caller reads the result from the slot's header.
         let _decided_or_late = within(timeout.min(FAILOVER_TIMEOUT), decided).await;
     }
 }
 
-impl ClusterState {
+impl Replication {
     /// Returns whether the wait is over: this node is the primary or is out of sync, or the old
     /// primary answers.
-    fn is_decided(&self, slot: Slot, primary: NodeId) -> bool {
-        let shard = self.store.lock(slot);
+    fn is_failover_decided(&self, store: &Store, slot: Slot, primary: NodeId) -> bool {
+        let shard = store.lock(slot);
         let copy = &shard.header(slot).copy;
         copy.is_primary()
             || !copy.is_in_sync()
-            || self.replication.link(primary).is_none_or(|link| !link.health.is_unresponsive())
+            || self.link(primary).is_none_or(|link| !link.health.is_unresponsive())
     }
 }

@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster::ClusterOptions;
 use crate::cluster::recovery::watermarks;
+use crate::cluster::replication::Replication;
 use crate::cluster::view::{Liveness, View};
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response, SlotHandover};
+use crate::runtime::clock::SharedClock;
 use crate::runtime::clock::within;
+use crate::store::Store;
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 use super::attempt::Attempt;
@@ -72,7 +76,10 @@ impl ClusterHandle {
         ServerAnswer::Later(Box::pin(async move {
             let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
             if drained {
-                shared.drain_followers(&mut handed_over, &queues).await;
+                shared
+                    .replication
+                    .drain_followers(&shared.clock, &shared.options, &mut handed_over, &queues)
+                    .await;
             }
             // A slot is incomplete at the requester if it has become dirty since, or is being
             // repaired.
@@ -81,7 +88,7 @@ impl ClusterHandle {
             let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
             shared.take_back(&kept, asker, &mut attempt);
             cache.drive(attempt.to_drive);
-            given.retain(|given| shared.is_handed_over(given, asker));
+            given.retain(|given| is_handed_over(&shared.store, given, asker));
             Response::HandedOver(given).encode()
         }))
     }
@@ -130,14 +137,6 @@ impl ClusterState {
         handed_over
     }
 
-    /// Returns whether a slot that was handed to `asker` is still handed over. This node may have
-    /// taken it back, because an earlier request from the same node failed.
-    pub(in crate::cluster) fn is_handed_over(&self, given: &SlotHandover, asker: NodeId) -> bool {
-        let shard = self.store.lock(given.slot);
-        let copy = &shard.header(given.slot).copy;
-        !copy.is_primary() && copy.successor() == Some(asker) && copy.term() == given.term
-    }
-
     /// Takes back slots whose handover failed, unless another node took them.
     pub(in crate::cluster) fn take_back(
         &self,
@@ -145,7 +144,7 @@ impl ClusterState {
         asker: NodeId,
         attempt: &mut Attempt,
     ) {
-        for given in handed_over.iter().filter(|given| self.is_handed_over(given, asker)) {
+        for given in handed_over.iter().filter(|given| is_handed_over(&self.store, given, asker)) {
             // This node was not the primary when new members of the set were last marked dirty.
             self.take_and_repair(given.slot, attempt, |_| true);
         }
@@ -205,22 +204,26 @@ impl ClusterState {
         self.metrics.cluster.handovers.increment(taken as u64);
         taken
     }
+}
 
+impl Replication {
     /// Waits until the queued writes have reached the followers of handed-over slots. These writes
     /// carry the old term, which the followers refuse once they know the next one.
     pub(in crate::cluster) async fn drain_followers(
         &self,
+        clock: &SharedClock,
+        options: &ClusterOptions,
         handed_over: &mut [SlotHandover],
         queues: &[usize],
     ) {
-        let me = self.options.me;
+        let me = options.me;
         let nodes: BTreeSet<NodeId> =
             handed_over.iter().flat_map(|given| given.followers.iter().map(|(n, _)| *n)).collect();
-        let deadline = self.clock.now() + FOLLOWERS_DRAIN;
+        let deadline = clock.now() + FOLLOWERS_DRAIN;
         let mut arrived = vec![me];
         for node in nodes.into_iter().filter(|node| *node != me) {
-            let Some(link) = self.replication.link(node) else { continue };
-            let left = deadline.saturating_since(self.clock.now());
+            let Some(link) = self.link(node) else { continue };
+            let left = deadline.saturating_since(clock.now());
             let drops = link.drops();
             if within(left, link.drain(&link.ends(queues), drops)).await == Some(true) {
                 arrived.push(node);
@@ -228,14 +231,24 @@ impl ClusterState {
         }
         for given in handed_over {
             for (node, all) in &mut given.followers {
-                let dirty = self
-                    .replication
-                    .link(*node)
-                    .is_some_and(|link| link.dirty_slots().contains(given.slot));
+                let dirty =
+                    self.link(*node).is_some_and(|link| link.dirty_slots().contains(given.slot));
                 *all = arrived.contains(node) && !dirty;
             }
         }
     }
+}
+
+/// Returns whether a slot that was handed to `asker` is still handed over. This node may have
+/// taken it back, because an earlier request from the same node failed.
+pub(in crate::cluster) fn is_handed_over(
+    store: &Store,
+    given: &SlotHandover,
+    asker: NodeId,
+) -> bool {
+    let shard = store.lock(given.slot);
+    let copy = &shard.header(given.slot).copy;
+    !copy.is_primary() && copy.successor() == Some(asker) && copy.term() == given.term
 }
 
 /// Returns the nodes other than `asker` to which the next primary must replicate the slot: this

@@ -2,7 +2,9 @@
 //! returning node becomes active once all its slots are in sync.
 
 use crate::cluster::ClusterState;
+use crate::cluster::ownership::Ownership;
 use crate::cluster::view::View;
+use crate::metrics::Metrics;
 use crate::metrics::level;
 use crate::runtime::tasks::lock;
 use crate::types::{Phase, Slot, SlotSet};
@@ -30,12 +32,6 @@ impl Progress {
 }
 
 impl ClusterState {
-    /// Publishes the result of a round, for status and metrics.
-    pub(super) fn publish_progress(&self, progress: Progress) {
-        self.metrics.view.under_replicated.set(level(progress.under_replicated));
-        *lock(&self.ownership.progress) = progress;
-    }
-
     /// Updates the metric for the fraction of this node's slots that is in sync. Rounds are too
     /// infrequent for that.
     pub(in crate::cluster) fn publish_sync_progress(&self, view: &View) {
@@ -57,9 +53,17 @@ impl ClusterState {
         // A node that formed a new cluster was active from the start.
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
         if done || is_sure && !self.recovery.warm_restart().is_loading() {
-            self.confirm_kept();
+            self.recovery.confirm_kept_copies(&self.ownership);
         }
         done
+    }
+}
+
+impl Ownership {
+    /// Publishes the result of a round, for status and metrics.
+    pub(super) fn publish_progress(&self, metrics: &Metrics, progress: Progress) {
+        metrics.view.under_replicated.set(level(progress.under_replicated));
+        *lock(&self.progress) = progress;
     }
 }
 

@@ -11,12 +11,14 @@
 //! - Only two nodes are left, and dead members are still on the ring. The node then waits until
 //!   membership declares the other one dead.
 
+use crate::cluster::replication::Replication;
 use crate::cluster::replication::link::Link;
 use crate::cluster::view::View;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::{PING_TIMEOUT, PING_WITNESSES};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::{Answer, CallError, ServerAnswer};
+use crate::runtime::rng::Randomness;
 use crate::types::{NodeId, Phase};
 
 impl ClusterState {
@@ -53,14 +55,16 @@ impl ClusterState {
         view.phase_of(node) == Some(Phase::Active)
             && (node == self.options.me || self.replication.is_answering(view, node))
     }
+}
 
+impl Replication {
     /// Picks random members through which to ping `node`, preferring those that answer.
-    pub(super) fn witnesses(&self, view: &View, node: NodeId) -> Vec<NodeId> {
+    pub(super) fn witnesses(&self, rng: &Randomness, view: &View, node: NodeId) -> Vec<NodeId> {
         let mut witnesses: Vec<NodeId> = view.peers().filter(|other| *other != node).collect();
         if !witnesses.is_empty() {
-            let first = self.rng.below(witnesses.len() as u64);
+            let first = rng.below(witnesses.len() as u64);
             witnesses.rotate_left(usize::try_from(first).unwrap_or_default());
-            witnesses.sort_by_key(|other| !self.replication.is_answering(view, *other));
+            witnesses.sort_by_key(|other| !self.is_answering(view, *other));
             witnesses.truncate(PING_WITNESSES);
         }
         witnesses

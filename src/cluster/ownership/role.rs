@@ -5,10 +5,13 @@
 use super::Ownership;
 use std::sync::atomic::Ordering;
 
+use crate::cluster::ClusterOptions;
 use crate::cluster::ClusterState;
+use crate::cluster::blocking::queues::WaitQueues;
 use crate::cluster::view::{Liveness, View};
 use crate::peer::wire::message::PrimaryHint;
 use crate::store::Shard;
+use crate::store::Store;
 use crate::types::{NodeId, Slot, Term};
 
 impl ClusterState {
@@ -19,20 +22,8 @@ impl ClusterState {
             return Some(me);
         }
         let hint = self.ownership.hints.node(slot).filter(|node| *node != me);
-        hint.or_else(|| self.believed_primary(&self.view.load(), slot))
-    }
-
-    /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
-    /// the peer that last reported the role, else the first member of the replica set that is not
-    /// gone.
-    pub(in crate::cluster) fn believed_primary(&self, view: &View, slot: Slot) -> Option<NodeId> {
-        if self.store.lock(slot).header(slot).copy.is_primary() {
-            return Some(self.options.me);
-        }
-        let claims = self.ownership.reports.primary_peer(slot);
-        claims.filter(|node| view.standing(*node) != Liveness::Gone).or_else(|| {
-            let mut set = view.replica_set(slot);
-            set.find(|placed| placed.standing != Liveness::Gone).map(|placed| placed.node)
+        hint.or_else(|| {
+            self.ownership.believed_primary(&self.store, &self.options, &self.view.load(), slot)
         })
     }
 
@@ -69,15 +60,37 @@ impl ClusterState {
         } else {
             self.ownership.hints.clear_if(slot, self.options.me);
         }
-        self.lost_role(slot);
+        self.ownership.record_lost_role(&self.waits, slot);
+    }
+}
+
+impl Ownership {
+    /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
+    /// the peer that last reported the role, else the first member of the replica set that is not
+    /// gone.
+    pub(in crate::cluster) fn believed_primary(
+        &self,
+        store: &Store,
+        options: &ClusterOptions,
+        view: &View,
+        slot: Slot,
+    ) -> Option<NodeId> {
+        if store.lock(slot).header(slot).copy.is_primary() {
+            return Some(options.me);
+        }
+        let claims = self.reports.primary_peer(slot);
+        claims.filter(|node| view.standing(*node) != Liveness::Gone).or_else(|| {
+            let mut set = view.replica_set(slot);
+            set.find(|placed| placed.standing != Liveness::Gone).map(|placed| placed.node)
+        })
     }
 
     /// Records that a primary role was lost to a higher term. The next round logs the count.
-    pub(in crate::cluster) fn lost_role(&self, slot: Slot) {
-        self.waits.wake_for_lost_slots(slot..=slot);
-        self.ownership.roles_lost.fetch_add(1, Ordering::Relaxed);
-        self.ownership.reports.changed();
-        self.ownership.request_round();
+    pub(in crate::cluster) fn record_lost_role(&self, waits: &WaitQueues, slot: Slot) {
+        waits.wake_for_lost_slots(slot..=slot);
+        self.roles_lost.fetch_add(1, Ordering::Relaxed);
+        self.reports.changed();
+        self.request_round();
     }
 }
 

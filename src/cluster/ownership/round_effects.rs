@@ -21,7 +21,11 @@ pub(super) fn begin_round(shared: &ClusterState) -> Round {
         let node = link.node;
         let is_pinged = !Rule::FailoverPings.is_broken() && view.peer_address(node).is_some();
         let answers = link.health.answers();
-        SilentMember { node, answers, witnesses: is_pinged.then(|| shared.witnesses(&view, node)) }
+        SilentMember {
+            node,
+            answers,
+            witnesses: is_pinged.then(|| shared.replication.witnesses(&shared.rng, &view, node)),
+        }
     };
     let silent = shared.replication.unresponsive(&view).iter().map(silent_member).collect();
     let mut round = Round::new(view, fences, silent);
@@ -75,11 +79,11 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
             round.handle_fenced_slots(ownership.fence.dropped().map(with_slots));
         }
         Effect::LiftFence { count, slots, terms } => {
-            shared.lift_fence(round.view(), count, &slots, &terms);
+            shared.ownership.lift_fence(&shared.store, round.view(), count, &slots, &terms);
         }
         Effect::MakePlan(peers) => {
             let own = shared.own_report();
-            shared.forget_last_run(&own.primary);
+            shared.recovery.forget_last_run(&shared.ownership, &own.primary);
             let plan = shared.plan(round.view(), &own, &peers, round.unreachable());
             round.handle_plan(RoundPlan { plan, primary: own.primary, peers }, &epoch(shared));
         }
@@ -123,7 +127,7 @@ fn start_plan(
         handovers.push((*of, shared.ownership.pending_handovers.begin(*of, slots.clone())));
     }
     let turns_active = shared.follow_phase(plan.progress, view);
-    shared.publish_progress(plan.progress);
+    shared.ownership.publish_progress(&shared.metrics, plan.progress);
     PlanStart {
         to_drive,
         is_settling,

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::cluster::replication::followers::forget_followers;
+use crate::cluster::replication::followers::keep_former_replicas;
 use crate::cluster::replication::link::Link;
 use crate::cluster::view::{Liveness, View};
 use crate::cluster::{ClusterState, view};
@@ -22,7 +24,7 @@ impl ClusterState {
         let view = Arc::new(View::build(table, &links, Some(&last)));
         let has_moved = view.placement.id() != last.placement.id();
         if has_moved {
-            self.keep_former_replicas(&last, &view);
+            keep_former_replicas(&self.store, &last, &view);
             self.ownership.custody_declined.reset();
         }
         self.view.store(Arc::clone(&view));
@@ -81,7 +83,7 @@ impl ClusterState {
         // A member without a link received no writes, so it stops being a follower until its next
         // sync.
         if !strangers.is_empty() {
-            self.forget_followers(|node, _| strangers.contains(&node));
+            forget_followers(&self.store, |node, _| strangers.contains(&node));
         }
         let links = Arc::new(links);
         self.replication.replace_links(Arc::clone(&links));

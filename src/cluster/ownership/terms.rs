@@ -2,23 +2,29 @@
 //!
 //! A node requests terms after a fence, and when it claims slots without a primary.
 
-use crate::cluster::ClusterState;
+use crate::cluster::ownership::Ownership;
 use crate::peer::wire::message::{CopyDescription, Terms};
+use crate::store::Store;
 use crate::types::{SlotSet, Term};
 
-impl ClusterState {
+impl Ownership {
     /// Returns this node's copies of `slots`, with their terms.
     ///
     /// If the request is a claim, this node abandons its own attempt to take the slots. So at most
     /// one of two concurrent claimants takes a slot. `claims` has the tags of all nodes that were
     /// asked.
-    pub(in crate::cluster) fn terms(&self, slots: &SlotSet, claims: Option<&[u32]>) -> Terms {
-        let awaited = self.ownership.pending_handovers.slots();
-        let now = self.ownership.claims.next();
+    pub(in crate::cluster) fn describe_copies(
+        &self,
+        store: &Store,
+        slots: &SlotSet,
+        claims: Option<&[u32]>,
+    ) -> Terms {
+        let awaited = self.pending_handovers.slots();
+        let now = self.claims.next();
         let mut held = Vec::with_capacity(slots.len());
         let mut taken = SlotSet::new();
         for slot in slots.iter() {
-            let mut shard = self.store.lock(slot);
+            let mut shard = store.lock(slot);
             let header = shard.header_mut(slot);
             if awaited.contains(slot) || header.copy.is_primary() {
                 taken.insert(slot);

@@ -5,6 +5,7 @@
 //! records than it has capacity for evicts in the same way. It drops replica entries in only two
 //! cases: it is well over its budget, or it would otherwise have to refuse a write.
 
+use crate::cluster::ClusterOptions;
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::{ClusterHandle, ClusterState};
@@ -65,7 +66,14 @@ impl EvictionSink for Notifier<'_> {
         self.shared.metrics.store.evicted_memory.increment(count);
         let view = self.shared.view.load();
         for (slot, group) in self.notices.drain(..) {
-            self.shared.queue(&view, shard, slot, &group, self.to_drive);
+            self.shared.replication.queue(
+                &self.shared.store,
+                &view,
+                shard,
+                slot,
+                &group,
+                self.to_drive,
+            );
         }
     }
 }
@@ -103,22 +111,6 @@ fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> us
 }
 
 impl ClusterState {
-    /// Reserves memory in a shard for an operation's arguments and `more` bytes. If the budget
-    /// lacks it, returns the bytes to pass to [`ClusterState::free_memory`].
-    pub(in crate::cluster) fn prepare(
-        &self,
-        shard: &mut Shard,
-        row: &CommandSpec,
-        run: &SlotOperation<'_>,
-        more: usize,
-    ) -> Result<(), usize> {
-        let bytes = memory_needed(run);
-        let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
-        let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
-            + table_growth(&self.store, shard, row, run);
-        if shard.reserve(need) { Ok(()) } else { Err(need) }
-    }
-
     /// Performs an operation's share of the eviction, if the store is full. No lock may be held.
     #[inline]
     pub(in crate::cluster) fn evict_ahead(
@@ -128,7 +120,7 @@ impl ClusterState {
         to_drive: &mut ToDrive,
     ) {
         if self.store.pressure() > 0 {
-            let pins = self.pins(row, run);
+            let pins = pinned_keys(&self.store, row, run);
             self.store.evict_ahead(args_len(&run.args), &pins, &mut self.notifier(to_drive));
         }
     }
@@ -142,7 +134,11 @@ impl ClusterState {
         need: usize,
         to_drive: &mut ToDrive,
     ) -> bool {
-        self.store.make_room(need, &self.pins(row, run), &mut self.notifier(to_drive))
+        self.store.make_room(
+            need,
+            &pinned_keys(&self.store, row, run),
+            &mut self.notifier(to_drive),
+        )
     }
 
     /// Evicts until `need` bytes fit, sparing these stored keys of a slot. Returns `false` if they
@@ -168,31 +164,8 @@ impl ClusterState {
         is_free || self.store.make_room(need, &pins, &mut self.notifier(to_drive))
     }
 
-    /// Returns the keys of all commands of an operation, watched ones included.
-    fn pins(&self, row: &CommandSpec, run: &SlotOperation<'_>) -> Pins {
-        let hashes = steps(row, run).flat_map(|Step { row, db, args }| {
-            parse::keys(row, args).map(move |name| self.store.place_in(run.slot, db, name).hash())
-        });
-        Pins::new(run.slot, hashes)
-    }
-
     const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
         Notifier { shared: self, to_drive, notices: Vec::new(), count: 0 }
-    }
-
-    /// Estimates the size of the values that an operation edits, from the local copies and the
-    /// arguments. A replica may have to be sent all of those bytes.
-    pub(in crate::cluster) fn edited_len(
-        &self,
-        row: &CommandSpec,
-        run: &SlotOperation<'_>,
-    ) -> usize {
-        let length = |step: Step<'_, '_>| {
-            let place = self.store.place_in(run.slot, step.db, step.args.get(1)?);
-            let stored = self.store.lock(run.slot).look(&place).map_or(0, EntryRef::charged);
-            Some(stored.max(parse::offset(step.row, step.args).min(self.options.max_value())))
-        };
-        steps(row, run).filter(|step| step.row.edits()).filter_map(length).sum()
     }
 
     /// Drops replicas while the node is far over its budget, except those that `items` change.
@@ -208,6 +181,46 @@ impl ClusterState {
         let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
         self.store.shed_replicas(&pins, &mut ShedCounter(self));
     }
+}
+
+/// Reserves memory in a shard for an operation's arguments and `more` bytes. If the budget
+/// lacks it, returns the bytes to pass to [`ClusterState::free_memory`].
+pub(in crate::cluster) fn reserve_memory(
+    store: &Store,
+    shard: &mut Shard,
+    row: &CommandSpec,
+    run: &SlotOperation<'_>,
+    more: usize,
+) -> Result<(), usize> {
+    let bytes = memory_needed(run);
+    let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
+    let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
+        + table_growth(store, shard, row, run);
+    if shard.reserve(need) { Ok(()) } else { Err(need) }
+}
+
+/// Returns the keys of all commands of an operation, watched ones included.
+fn pinned_keys(store: &Store, row: &CommandSpec, run: &SlotOperation<'_>) -> Pins {
+    let hashes = steps(row, run).flat_map(|Step { row, db, args }| {
+        parse::keys(row, args).map(move |name| store.place_in(run.slot, db, name).hash())
+    });
+    Pins::new(run.slot, hashes)
+}
+
+/// Estimates the size of the values that an operation edits, from the local copies and the
+/// arguments. A replica may have to be sent all of those bytes.
+pub(in crate::cluster) fn edited_len(
+    store: &Store,
+    options: &ClusterOptions,
+    row: &CommandSpec,
+    run: &SlotOperation<'_>,
+) -> usize {
+    let length = |step: Step<'_, '_>| {
+        let place = store.place_in(run.slot, step.db, step.args.get(1)?);
+        let stored = store.lock(run.slot).look(&place).map_or(0, EntryRef::charged);
+        Some(stored.max(parse::offset(step.row, step.args).min(options.max_value())))
+    };
+    steps(row, run).filter(|step| step.row.edits()).filter_map(length).sum()
 }
 
 /// Counts dropped replica entries, which cause no notifications.
@@ -372,7 +385,7 @@ mod tests {
         let shared = one_of_two();
         let length = |offset: &str| {
             let (row, run) = operation(&[b"SETRANGE", b"k", offset.as_bytes(), b"x"]);
-            shared.edited_len(row, &run)
+            edited_len(&shared.store, &shared.options, row, &run)
         };
         assert_eq!(length("600000"), 600_000);
         assert_eq!(length("9000000000"), shared.options.max_value());

@@ -4,6 +4,7 @@
 use crate::cluster::ClusterState;
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::fault_injection::Rule;
+use crate::cluster::primary::eviction::reserve_memory;
 use crate::cluster::primary::eviction::{memory_needed, needs_memory};
 use crate::cluster::replication::group::Group;
 use crate::cluster::replication::link::ToDrive;
@@ -124,7 +125,11 @@ impl ClusterState {
         for _ in 0..RESERVE_ATTEMPTS_MAX {
             let mut shard = self.store.lock(run.slot);
             let needs = more > 0 || needs_memory(row, run);
-            let prepared = if needs { self.prepare(&mut shard, row, run, more) } else { Ok(()) };
+            let prepared = if needs {
+                reserve_memory(&self.store, &mut shard, row, run, more)
+            } else {
+                Ok(())
+            };
             if let Err(need) = prepared {
                 drop(shard);
                 if !self.free_memory(row, run, need, to_drive) {
@@ -207,7 +212,7 @@ impl ClusterState {
         }
         // A replica has no queue. It refuses a read, which then waits for the next primary.
         let is_primary = header.copy.is_primary();
-        self.is_blocked(shard, run.slot, keys()).then(|| {
+        self.transactions.is_blocked(&self.store, shard, run.slot, keys()).then(|| {
             if is_primary {
                 ExecutionResult::Locked
             } else {

@@ -5,10 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
-use crate::cluster::ClusterState;
+use crate::cluster::ownership::Ownership;
+use crate::cluster::recovery::Recovery;
 use crate::cluster::replication::link::Link;
 use crate::cluster::replication::quorum::AckCounter;
 use crate::limits::CHUNK_WAITERS_MAX;
+use crate::metrics::Metrics;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::runtime::tasks::lock;
 use crate::types::{Slot, Term};
@@ -44,18 +46,20 @@ impl ChunkWaiters {
     }
 }
 
-impl ClusterState {
+impl Recovery {
     /// Handles a write whose replica has only parts of the changed values. An in-sync replica may
     /// become the next primary, so the write waits for the transfer. If the queue is full, the
     /// write ends with an unknown outcome.
     pub(in crate::cluster) fn await_parts(
         &self,
+        ownership: &Ownership,
+        metrics: &Metrics,
         link: &Arc<Link>,
         items: &[Item<'_>],
         acks: Arc<AckCounter>,
     ) {
         let counts = |it: &&Item<'_>| {
-            !acks.accepts_any_copy() && self.ownership.reports().is_in_sync(link.node, it.slot)
+            !acks.accepts_any_copy() && ownership.reports().is_in_sync(link.node, it.slot)
         };
         let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
             return acks.give_up_one();
@@ -65,13 +69,13 @@ impl ClusterState {
             ReplicationOp::Changed(change) => Some(change.key.to_vec()),
             _ => None,
         });
-        self.metrics.cluster.replicated_lacking.increment(1);
-        let mut writes = lock(&self.recovery.chunk_waiters.writes);
+        metrics.cluster.replicated_lacking.increment(1);
+        let mut writes = lock(&self.chunk_waiters.writes);
         if writes.len() < CHUNK_WAITERS_MAX {
             let link = Arc::clone(link);
             let keys = keys.collect();
             writes.push_back(WaitingWrite { link, slot, term, keys, acks });
-            self.recovery.chunk_waiters.added.notify_one();
+            self.chunk_waiters.added.notify_one();
         }
     }
 }

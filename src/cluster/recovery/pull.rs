@@ -9,6 +9,7 @@
 use futures_util::{StreamExt, stream};
 
 use crate::cluster::ClusterHandle;
+use crate::cluster::recovery::repair::list_all;
 use crate::cluster::replication::apply::drop_hash;
 use crate::peer::CallError;
 use crate::types::{NodeId, Slot, SlotSet};
@@ -53,7 +54,7 @@ impl ClusterHandle {
     async fn pull_slot(&self, node: NodeId, slot: Slot, is_lone: bool) -> Result<(), CallError> {
         let store = &self.shared.store;
         let (theirs, forgotten) = self.list_at(node, slot).await?;
-        let (ours, watermark) = self.shared.list_all(slot, node);
+        let (ours, watermark) = list_all(&self.shared.store, slot, node);
         if is_lone && forgotten > store.lock(slot).header(slot).newest_clock() {
             for (hash, version) in differ(&theirs, &ours, forgotten, u64::MAX).absent {
                 drop_hash(&mut store.lock(slot), slot, hash, version);

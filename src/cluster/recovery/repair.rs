@@ -24,18 +24,20 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
+use crate::cluster::ClusterHandle;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::{Link, OutgoingGroup};
 use crate::cluster::view::{Liveness, View};
-use crate::cluster::{ClusterHandle, ClusterState};
 use crate::hlc;
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
+use crate::metrics::Metrics;
 use crate::metrics::level;
 use crate::peer::CallError;
 use crate::peer::wire::message::{ListedEntry, Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::peer::wire::snapshot::{Reader, put_record};
+use crate::runtime::clock::SharedClock;
 use crate::runtime::tasks::Stop;
 use crate::store::{LEDGER_HASH, MergeOutcome, Shard, Store};
 use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
@@ -84,7 +86,11 @@ async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
         let is_due = cache.shared.clock.now().saturating_since(last_full) >= interval;
         if is_due || last_lives.iter().any(has_ended) {
             last_full = cache.shared.clock.now();
-            cache.shared.note_round(cache.repair_round(true).await);
+            record_round(
+                &cache.shared.clock,
+                &cache.shared.metrics,
+                cache.repair_round(true).await,
+            );
         } else {
             cache.repair_round(false).await;
         }
@@ -158,7 +164,7 @@ impl ClusterHandle {
         let shared = &self.shared;
         let fetching = &Semaphore::new(1);
         let (mut divergent, mut repairs, mut failed) = (0, FuturesUnordered::new(), None);
-        let (as_of, was_dirty) = (shared.arrived_clock(), dirty.clone());
+        let (as_of, was_dirty) = (arrived_clock(&shared.clock), dirty.clone());
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
         let answer = self.ask(link.node, &request).await?;
         let Some(Response::Digests(theirs)) = Response::decode(&answer) else {
@@ -188,7 +194,7 @@ impl ClusterHandle {
                 }
                 divergent += 1;
                 let up_to =
-                    if was_dirty.contains(slot) { u64::MAX } else { shared.arrived_clock() };
+                    if was_dirty.contains(slot) { u64::MAX } else { arrived_clock(&shared.clock) };
                 repairs.push(
                     async move { (slot, self.repair_slot(link, slot, up_to, fetching).await) },
                 );
@@ -245,7 +251,7 @@ impl ClusterHandle {
         let begun = link.dirty_slots().begin_slot_repair(slot);
         let result = async {
             let (theirs, _) = self.list_at(link.node, slot).await?;
-            let (ours, watermark) = self.shared.list_all(slot, link.node);
+            let (ours, watermark) = list_all(&self.shared.store, slot, link.node);
             let mut difference = differ(&ours, &theirs, watermark, up_to);
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
@@ -410,7 +416,7 @@ impl ClusterHandle {
                 group
             })
         };
-        let floors = shared.floors(slot);
+        let floors = floors(&shared.store, slot);
         let absent = &difference.absent;
         floors.into_iter().all(|(db, version)| send_item(ReplicationOp::Floor { db, version }))
             && difference.send.iter().all(send_records)
@@ -449,73 +455,71 @@ pub(in crate::cluster) fn differ(
     difference
 }
 
-impl ClusterState {
-    /// Updates the metrics after a round over all slots.
-    fn note_round(&self, divergent: Option<usize>) {
-        let metrics = &self.metrics.cluster;
-        let Some(divergent) = divergent else { return metrics.rounds_failed.increment(1) };
-        metrics.rounds.increment(1);
-        metrics.divergent.set(level(divergent));
-        metrics.full_pass.set(Duration::from_millis(self.clock.wall().0).as_secs_f64());
-    }
+/// Updates the metrics after a round over all slots.
+fn record_round(clock: &SharedClock, metrics: &Metrics, divergent: Option<usize>) {
+    let metrics = &metrics.cluster;
+    let Some(divergent) = divergent else { return metrics.rounds_failed.increment(1) };
+    metrics.rounds.increment(1);
+    metrics.divergent.set(level(divergent));
+    metrics.full_pass.set(Duration::from_millis(clock.wall().0).as_secs_f64());
+}
 
-    /// Returns the highest clock whose writes should have left the replication queues by now.
-    fn arrived_clock(&self) -> u64 {
-        let wall = self.clock.wall();
-        hlc::reading_at(crate::types::WallMillis(wall.0.saturating_sub(ARRIVED_MILLIS)))
-    }
+/// Returns the highest clock whose writes should have left the replication queues by now.
+fn arrived_clock(clock: &SharedClock) -> u64 {
+    let wall = clock.wall();
+    hlc::reading_at(crate::types::WallMillis(wall.0.saturating_sub(ARRIVED_MILLIS)))
+}
 
-    /// Returns the digests and terms of those of `slots` that are in sync here.
-    pub(in crate::cluster) fn digests(&self, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
-        let digest = |slot| {
-            let shard = self.store.lock(slot);
-            let header = shard.header(slot);
-            header.copy.is_in_sync().then(|| (slot, header.digest(), header.copy.term()))
-        };
-        slots.iter().filter_map(digest).collect()
-    }
+/// Returns the digests and terms of those of `slots` that are in sync here.
+pub(in crate::cluster) fn digests(store: &Store, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
+    let digest = |slot| {
+        let shard = store.lock(slot);
+        let header = shard.header(slot);
+        header.copy.is_in_sync().then(|| (slot, header.digest(), header.copy.term()))
+    };
+    slots.iter().filter_map(digest).collect()
+}
 
-    /// Answers a `List` request.
-    pub(in crate::cluster) fn answer_list(&self, slot: Slot, from: u64) -> Response<'static> {
-        let (listed, next) = list(&self.store, slot, from);
-        let forgotten = self.store.lock(slot).header(slot).forgotten;
-        Response::Listed(listed, next, self.floors(slot), forgotten)
-    }
+/// Answers a `List` request.
+pub(in crate::cluster) fn answer_list(store: &Store, slot: Slot, from: u64) -> Response<'static> {
+    let (listed, next) = list(store, slot, from);
+    let forgotten = store.lock(slot).header(slot).forgotten;
+    Response::Listed(listed, next, floors(store, slot), forgotten)
+}
 
-    /// Returns a slot's floors: the versions at or below which no entry exists.
-    pub(in crate::cluster) fn floors(&self, slot: Slot) -> Vec<(Option<Db>, Version)> {
-        self.store.lock(slot).header(slot).floors().collect()
-    }
+/// Returns a slot's floors: the versions at or below which no entry exists.
+pub(in crate::cluster) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, Version)> {
+    store.lock(slot).header(slot).floors().collect()
+}
 
-    /// Returns all of this node's entries of a slot, and the clock up to which an entry that only
-    /// `replica` has counts as removed.
-    pub(in crate::cluster) fn list_all(
-        &self,
-        slot: Slot,
-        replica: NodeId,
-    ) -> (Vec<ListedEntry>, u64) {
-        let mut ours = Vec::new();
-        let mut from = Some(0);
-        while let Some(hash) = from {
-            let (listed, next) = list(&self.store, slot, hash);
-            ours.extend(listed);
-            from = next;
+/// Returns all of this node's entries of a slot, and the clock up to which an entry that only
+/// `replica` has counts as removed.
+pub(in crate::cluster) fn list_all(
+    store: &Store,
+    slot: Slot,
+    replica: NodeId,
+) -> (Vec<ListedEntry>, u64) {
+    let mut ours = Vec::new();
+    let mut from = Some(0);
+    while let Some(hash) = from {
+        let (listed, next) = list(store, slot, hash);
+        ours.extend(listed);
+        from = next;
+    }
+    (ours, watermarks::dropped_up_to(store.lock(slot).header(slot), replica))
+}
+
+/// Encodes the records with these hashes, until they fill a sync message.
+pub(in crate::cluster) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for hash in hashes.iter().take(WALK_STEP) {
+        if out.len() >= SYNC_MESSAGE_BYTES {
+            break;
         }
-        (ours, watermarks::dropped_up_to(self.store.lock(slot).header(slot), replica))
+        let shard = store.lock(slot);
+        shard.each_of_hash(slot, *hash, |entry| put_record(&mut out, entry.record()));
     }
-
-    /// Encodes the records with these hashes, until they fill a sync message.
-    pub(in crate::cluster) fn fetch(&self, slot: Slot, hashes: &[u64]) -> Vec<u8> {
-        let mut out = Vec::new();
-        for hash in hashes.iter().take(WALK_STEP) {
-            if out.len() >= SYNC_MESSAGE_BYTES {
-                break;
-            }
-            let shard = self.store.lock(slot);
-            shard.each_of_hash(slot, *hash, |entry| put_record(&mut out, entry.record()));
-        }
-        out
-    }
+    out
 }
 
 /// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the next hash.

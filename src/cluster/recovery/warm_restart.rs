@@ -14,6 +14,8 @@ use std::time::Duration;
 use bytes::BufMut;
 
 use crate::cluster::ClusterState;
+use crate::cluster::ownership::Ownership;
+use crate::cluster::recovery::Recovery;
 use crate::cluster::view::View;
 use crate::hlc;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -218,41 +220,12 @@ impl ClusterState {
         (entries, left_out.or(next))
     }
 
-    /// Records that this node's copies are confirmed, unless an outdated snapshot is not judged
-    /// yet.
-    pub(in crate::cluster) fn confirm_kept(&self) {
-        if self.recovery.warm_restart.is_pending() {
-            return;
-        }
-        *lock(&self.recovery.warm_restart.outdated) = OutdatedState::No;
-        if self.recovery.warm_restart.until.swap(0, Ordering::SeqCst) != 0 {
-            self.ownership.reports().changed();
-        }
-    }
-
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
         self.recovery
             .warm_restart
             .last_run
             .store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
-    }
-
-    /// Stops reporting the clock of the last run once every slot has a primary.
-    pub(in crate::cluster) fn forget_last_run(&self, own: &SlotSet) {
-        if self.recovery.warm_restart.last_run.load(Ordering::SeqCst) == 0
-            || self.recovery.warm_restart.is_loading()
-        {
-            return;
-        }
-        let mut served = own.clone();
-        for peer in self.ownership.reports().peers().values().filter(|peer| peer.fresh) {
-            served.union_with(&peer.report.primary);
-        }
-        if served.len() == usize::from(SLOTS) {
-            self.recovery.warm_restart.last_run.store(0, Ordering::SeqCst);
-            self.ownership.reports().changed();
-        }
     }
 
     /// Returns the former members while this node has unconfirmed copies. The node file must keep
@@ -352,5 +325,35 @@ impl ClusterState {
     /// may need slightly more than the budget when it is loaded.
     pub fn has_room(&self) -> bool {
         !self.store.evicts() || self.store.excess() <= self.store.limit() / SNAPSHOT_EXCESS_DIVISOR
+    }
+}
+
+impl Recovery {
+    /// Records that this node's copies are confirmed, unless an outdated snapshot is not judged
+    /// yet.
+    pub(in crate::cluster) fn confirm_kept_copies(&self, ownership: &Ownership) {
+        if self.warm_restart.is_pending() {
+            return;
+        }
+        *lock(&self.warm_restart.outdated) = OutdatedState::No;
+        if self.warm_restart.until.swap(0, Ordering::SeqCst) != 0 {
+            ownership.reports().changed();
+        }
+    }
+
+    /// Stops reporting the clock of the last run once every slot has a primary.
+    pub(in crate::cluster) fn forget_last_run(&self, ownership: &Ownership, own: &SlotSet) {
+        if self.warm_restart.last_run.load(Ordering::SeqCst) == 0 || self.warm_restart.is_loading()
+        {
+            return;
+        }
+        let mut served = own.clone();
+        for peer in ownership.reports().peers().values().filter(|peer| peer.fresh) {
+            served.union_with(&peer.report.primary);
+        }
+        if served.len() == usize::from(SLOTS) {
+            self.warm_restart.last_run.store(0, Ordering::SeqCst);
+            ownership.reports().changed();
+        }
     }
 }

@@ -7,24 +7,16 @@ use smallvec::SmallVec;
 use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::limits::READ_AHEAD_MAX;
+use crate::metrics::Metrics;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
+use crate::store::Store;
 use crate::store::{Access, MergeOutcome, Shard};
 use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 
 use super::group::is_large;
 
 impl ClusterState {
-    /// Prefetches the memory that these items will access, in one pass.
-    fn prefetch<'i, 'b: 'i>(&self, items: impl Iterator<Item = &'i Item<'b>>) {
-        let keys = items.filter_map(|item| match item.op {
-            ReplicationOp::Record(record) => Some((item.slot, record.key)),
-            ReplicationOp::Changed(change) => Some((item.slot, change.key)),
-            _ => None,
-        });
-        self.store.warm(keys.map(|(slot, key)| (slot, self.store.key_hash(key))), Access::Write);
-    }
-
     /// Applies a batch from the primary `from`, group by group. An empty answer means that all
     /// items were applied to in-sync copies. No part of a corrupt batch is acknowledged.
     pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
@@ -37,7 +29,7 @@ impl ClusterState {
             if next.is_empty() {
                 break;
             }
-            self.prefetch(next.iter().flatten().flat_map(|group| &group.items));
+            prefetch(&self.store, next.iter().flatten().flat_map(|group| &group.items));
             for group in &next {
                 let group = match group {
                     Ok(group) => group,
@@ -133,7 +125,7 @@ impl ClusterState {
         drop(shard);
         self.ownership.hints().set(slot, from, item.term.counter);
         if lost {
-            self.lost_role(slot);
+            self.ownership.record_lost_role(&self.waits, slot);
         }
     }
 
@@ -158,44 +150,10 @@ impl ClusterState {
     /// Returns whether this node should hold the slot, or is syncing it.
     fn is_wanted(&self, slot: Slot) -> bool {
         let view = self.view.load();
-        let is_declined = view.has_custody(slot) && self.declines_custody(&view, view.me);
+        let is_declined = view.has_custody(slot)
+            && self.ownership.declines_custody(&self.figures, &view, view.me);
         view.target.holds(view.me, slot) && !is_declined
             || self.recovery.syncs().is_in_progress(slot)
-    }
-
-    fn superseded(&self, shard: &Shard, slot: Slot, key: &[u8], origin: u32) -> ApplyOutcome {
-        self.metrics.store.superseded.increment(1);
-        let newer = shard.find(slot, key).map(|entry| entry.version().origin);
-        ApplyOutcome::Superseded { same_origin: newer == Some(origin) }
-    }
-
-    fn apply_change(
-        &self,
-        shard: &mut Shard,
-        wall: WallMillis,
-        slot: Slot,
-        mut change: ChangeRef<'_>,
-    ) -> Option<ApplyOutcome> {
-        if let Some(there) = shard.find(slot, change.key).filter(|_| Rule::Bases.is_broken()) {
-            change.base = there.version();
-        }
-        shard.clock_mut().observe(wall, change.version.clock);
-        match shard.merge_change(slot, &change) {
-            MergeOutcome::Applied | MergeOutcome::Equal => None,
-            MergeOutcome::Older => {
-                Some(self.superseded(shard, slot, change.key, change.version.origin))
-            }
-            MergeOutcome::Lacks => {
-                if Rule::PartsFollowChanges.is_broken() {
-                    change.part = &[];
-                }
-                Some(if shard.change_arrival(&change) {
-                    ApplyOutcome::Partial
-                } else {
-                    ApplyOutcome::MissingBase
-                })
-            }
-        }
     }
 
     /// Applies one operation. Returns an outcome only if it was not fully applied: a newer version
@@ -212,10 +170,12 @@ impl ClusterState {
                 shard.clock_mut().observe(wall, version.clock);
                 let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
                 if !is_ignored && shard.merge(slot, record) == MergeOutcome::Older {
-                    return Some(self.superseded(shard, slot, key, version.origin));
+                    return Some(superseded(&self.metrics, shard, slot, key, version.origin));
                 }
             }
-            ReplicationOp::Changed(change) => return self.apply_change(shard, wall, slot, change),
+            ReplicationOp::Changed(change) => {
+                return apply_change(&self.metrics, shard, wall, slot, change);
+            }
             ReplicationOp::Part(part) => {
                 shard.clock_mut().observe(wall, part.record.version.clock);
                 return (!shard.merge_part(slot, &part, wall)).then_some(ApplyOutcome::Partial);
@@ -251,6 +211,57 @@ impl ClusterState {
             ReplicationOp::Dismissed => self.ownership.drop_copy(shard, slot),
         }
         None
+    }
+}
+
+/// Prefetches the memory that these items will access, in one pass.
+fn prefetch<'i, 'b: 'i>(store: &Store, items: impl Iterator<Item = &'i Item<'b>>) {
+    let keys = items.filter_map(|item| match item.op {
+        ReplicationOp::Record(record) => Some((item.slot, record.key)),
+        ReplicationOp::Changed(change) => Some((item.slot, change.key)),
+        _ => None,
+    });
+    store.warm(keys.map(|(slot, key)| (slot, store.key_hash(key))), Access::Write);
+}
+
+fn superseded(
+    metrics: &Metrics,
+    shard: &Shard,
+    slot: Slot,
+    key: &[u8],
+    origin: u32,
+) -> ApplyOutcome {
+    metrics.store.superseded.increment(1);
+    let newer = shard.find(slot, key).map(|entry| entry.version().origin);
+    ApplyOutcome::Superseded { same_origin: newer == Some(origin) }
+}
+
+fn apply_change(
+    metrics: &Metrics,
+    shard: &mut Shard,
+    wall: WallMillis,
+    slot: Slot,
+    mut change: ChangeRef<'_>,
+) -> Option<ApplyOutcome> {
+    if let Some(there) = shard.find(slot, change.key).filter(|_| Rule::Bases.is_broken()) {
+        change.base = there.version();
+    }
+    shard.clock_mut().observe(wall, change.version.clock);
+    match shard.merge_change(slot, &change) {
+        MergeOutcome::Applied | MergeOutcome::Equal => None,
+        MergeOutcome::Older => {
+            Some(superseded(metrics, shard, slot, change.key, change.version.origin))
+        }
+        MergeOutcome::Lacks => {
+            if Rule::PartsFollowChanges.is_broken() {
+                change.part = &[];
+            }
+            Some(if shard.change_arrival(&change) {
+                ApplyOutcome::Partial
+            } else {
+                ApplyOutcome::MissingBase
+            })
+        }
     }
 }
 

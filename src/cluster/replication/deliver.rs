@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::cluster::replication::followers::forget_follower;
+use crate::cluster::replication::queue::queue_for;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::REPLICATION_TIMEOUT;
 use crate::peer::CallError;
@@ -28,14 +30,21 @@ impl ClusterHandle {
     /// Sends a group to one replica. Called under the slot's shard lock.
     pub(in crate::cluster) fn replicate_to(&self, link: &Arc<Link>, outgoing: OutgoingGroup<'_>) {
         let mut to_drive = ToDrive::new();
-        self.shared.queue_for(link, outgoing, &mut to_drive);
+        queue_for(&self.shared.store, link, outgoing, &mut to_drive);
         self.drive(to_drive);
     }
 
     /// Sends a group to all replicas and followers of a slot. Called under the slot's shard lock.
     pub(in crate::cluster) fn replicate_to_all(&self, shard: &Shard, slot: Slot, group: &Group) {
         let mut to_drive = ToDrive::new();
-        self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
+        self.shared.replication.queue(
+            &self.shared.store,
+            &self.view(),
+            shard,
+            slot,
+            group,
+            &mut to_drive,
+        );
         self.drive(to_drive);
     }
 
@@ -148,7 +157,13 @@ impl ClusterHandle {
             let changed = items.get(range).unwrap_or_default();
             if is_partial {
                 if let Some(tally) = tally {
-                    shared.await_parts(link, changed, tally);
+                    shared.recovery.await_parts(
+                        &shared.ownership,
+                        &shared.metrics,
+                        link,
+                        changed,
+                        tally,
+                    );
                 }
                 continue;
             }
@@ -227,7 +242,7 @@ impl ClusterState {
                     self.deposed(item.slot, *term, *primary);
                 }
                 ApplyOutcome::Partial => link.set_dirty(item.slot),
-                ApplyOutcome::Unwanted => self.forget_follower(node, item.slot),
+                ApplyOutcome::Unwanted => forget_follower(&self.store, node, item.slot),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
                 ApplyOutcome::Gap if !link.dirty_slots().contains(item.slot) => {
                     // The gap is expected if the dirty slots changed meanwhile, or a repair ends

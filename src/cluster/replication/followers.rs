@@ -10,26 +10,17 @@ use std::collections::BTreeMap;
 use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::ownership::reports::PeerReport;
+use crate::cluster::replication::Replication;
+use crate::cluster::replication::queue::queue_for;
 use crate::cluster::view::{Liveness, View};
 use crate::peer::wire::replication::ReplicationOp;
+use crate::store::Store;
 use crate::types::{NodeId, Slot, SlotSet};
 
 use super::group::Group;
 use super::link::{OutgoingGroup, ToDrive};
 
 impl ClusterState {
-    /// Makes the replicas in the `last` placement followers of the slots that they lose in the
-    /// `next` one. Must be called before any write can see `next`.
-    pub(in crate::cluster) fn keep_former_replicas(&self, last: &View, next: &View) {
-        self.store.each_header(|slot, header| {
-            for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
-                if header.copy.is_primary() && !link.health.is_gone() {
-                    header.add_follower(link.node);
-                }
-            }
-        });
-    }
-
     /// Makes former replicas followers of this primary's slots, and dismisses those that are no
     /// longer needed. Returns whether further dismissals only wait for queued writes or repairs.
     pub(in crate::cluster) fn update_former_replicas(
@@ -47,77 +38,21 @@ impl ClusterState {
             if held.is_empty() {
                 continue;
             }
-            held.iter().for_each(|slot| self.follow_former_replica(*node, slot));
+            held.iter()
+                .for_each(|slot| self.replication.follow_former_replica(&self.store, *node, slot));
             // A node with another placement may consider itself a member of the set.
             if peer.report.placement != view.placement.id().get() {
                 continue;
             }
             let is_spare = |slot: &Slot| is_held_by_set(view, peers, *slot);
             let spare = held.iter().filter(is_spare).collect();
-            let done = self.arrived_everywhere(view, *node, &spare);
+            let done = self.replication.arrived_everywhere(&self.store, view, *node, &spare);
             is_waiting |= done.len() < spare.len();
             let done = if Rule::FormerReplicaKeeps.is_broken() { held } else { done };
-            done.iter().for_each(|slot| self.dismiss(*node, slot, to_drive));
+            done.iter()
+                .for_each(|slot| self.replication.dismiss(&self.store, *node, slot, to_drive));
         }
         is_waiting
-    }
-
-    /// Keeps a former replica up to date, because the slot's next claimant may merge its copy.
-    fn follow_former_replica(&self, node: NodeId, slot: Slot) {
-        let Some(link) = self.replication.link(node) else { return };
-        let mut shard = self.store.lock(slot);
-        let header = shard.header_mut(slot);
-        if header.copy.is_primary() && header.add_follower(node) {
-            link.set_dirty(slot);
-        }
-    }
-
-    /// Tells a former replica to drop its copy.
-    fn dismiss(&self, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
-        let Some(link) = self.replication.link(node) else { return };
-        let shard = self.store.lock(slot);
-        if shard.header(slot).copy.is_primary() {
-            let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Dismissed);
-            self.queue_for(&link, OutgoingGroup::unawaited(slot, &group), to_drive);
-        }
-    }
-
-    /// Returns those of `slots` for which the replica set and the `former` replica have received
-    /// everything that was queued while the former replica could still acknowledge writes.
-    pub(in crate::cluster) fn arrived_everywhere(
-        &self,
-        view: &View,
-        former: NodeId,
-        slots: &SlotSet,
-    ) -> SlotSet {
-        if slots.is_empty() {
-            return SlotSet::new();
-        }
-        let indexes = 0..self.store.shards();
-        // A write that started under the previous placement is queued once its lock is released.
-        indexes.clone().for_each(|index| drop(self.store.lock_shard(index)));
-        let links = self.replication.links.load();
-        let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
-        let mut has_all = |node: NodeId, slot: Slot| {
-            let Some(link) = links.get(&node) else { return false };
-            let (arrived, missed) = known.entry(node).or_insert_with(|| {
-                let arrived = indexes.clone().map(|index| link.has_arrived(index, view.changes));
-                (arrived.collect(), link.dirty_slots().all())
-            });
-            arrived[self.store.shard_index(slot)] && !missed.contains(slot)
-        };
-        let mut lacks_nothing = |slot: &Slot| {
-            let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);
-            // Do not short-circuit: the first call for a node records the end of its queue.
-            set.chain([former]).map(|node| has_all(node, *slot)).filter(|has| !has).count() == 0
-        };
-        slots.iter().filter(|slot| lacks_nothing(slot)).collect()
-    }
-
-    /// Removes a follower that reported that it does not hold the slot.
-    pub(in crate::cluster) fn forget_follower(&self, node: NodeId, slot: Slot) {
-        let mut shard = self.store.lock(slot);
-        shard.header_mut(slot).followers.retain(|follower| *follower != node);
     }
 
     /// Removes the followers that have joined the replica set, and so get the writes as replicas,
@@ -126,20 +61,93 @@ impl ClusterState {
         // In an older view, a former replica would still be a member of the set.
         let _view_stays = self.ownership.lock_view();
         let view = self.view();
-        self.forget_followers(|node, slot| {
+        forget_followers(&self.store, |node, slot| {
             view.placement.holds(node, slot) || view.standing(node) == Liveness::Gone
         });
     }
+}
 
-    /// Removes the followers that match `should_remove`, from all slots.
-    pub(in crate::cluster) fn forget_followers(
-        &self,
-        should_remove: impl Fn(NodeId, Slot) -> bool,
-    ) {
-        self.store.each_header(|slot, header| {
-            header.followers.retain(|node| !should_remove(*node, slot));
-        });
+impl Replication {
+    /// Keeps a former replica up to date, because the slot's next claimant may merge its copy.
+    fn follow_former_replica(&self, store: &Store, node: NodeId, slot: Slot) {
+        let Some(link) = self.link(node) else { return };
+        let mut shard = store.lock(slot);
+        let header = shard.header_mut(slot);
+        if header.copy.is_primary() && header.add_follower(node) {
+            link.set_dirty(slot);
+        }
     }
+
+    /// Tells a former replica to drop its copy.
+    fn dismiss(&self, store: &Store, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
+        let Some(link) = self.link(node) else { return };
+        let shard = store.lock(slot);
+        if shard.header(slot).copy.is_primary() {
+            let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Dismissed);
+            queue_for(store, &link, OutgoingGroup::unawaited(slot, &group), to_drive);
+        }
+    }
+
+    /// Returns those of `slots` for which the replica set and the `former` replica have received
+    /// everything that was queued while the former replica could still acknowledge writes.
+    pub(in crate::cluster) fn arrived_everywhere(
+        &self,
+        store: &Store,
+        view: &View,
+        former: NodeId,
+        slots: &SlotSet,
+    ) -> SlotSet {
+        if slots.is_empty() {
+            return SlotSet::new();
+        }
+        let indexes = 0..store.shards();
+        // A write that started under the previous placement is queued once its lock is released.
+        indexes.clone().for_each(|index| drop(store.lock_shard(index)));
+        let links = self.links.load();
+        let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
+        let mut has_all = |node: NodeId, slot: Slot| {
+            let Some(link) = links.get(&node) else { return false };
+            let (arrived, missed) = known.entry(node).or_insert_with(|| {
+                let arrived = indexes.clone().map(|index| link.has_arrived(index, view.changes));
+                (arrived.collect(), link.dirty_slots().all())
+            });
+            arrived[store.shard_index(slot)] && !missed.contains(slot)
+        };
+        let mut lacks_nothing = |slot: &Slot| {
+            let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);
+            // Do not short-circuit: the first call for a node records the end of its queue.
+            set.chain([former]).map(|node| has_all(node, *slot)).filter(|has| !has).count() == 0
+        };
+        slots.iter().filter(|slot| lacks_nothing(slot)).collect()
+    }
+}
+
+/// Makes the replicas in the `last` placement followers of the slots that they lose in the
+/// `next` one. Must be called before any write can see `next`.
+pub(in crate::cluster) fn keep_former_replicas(store: &Store, last: &View, next: &View) {
+    store.each_header(|slot, header| {
+        for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
+            if header.copy.is_primary() && !link.health.is_gone() {
+                header.add_follower(link.node);
+            }
+        }
+    });
+}
+
+/// Removes a follower that reported that it does not hold the slot.
+pub(in crate::cluster) fn forget_follower(store: &Store, node: NodeId, slot: Slot) {
+    let mut shard = store.lock(slot);
+    shard.header_mut(slot).followers.retain(|follower| *follower != node);
+}
+
+/// Removes the followers that match `should_remove`, from all slots.
+pub(in crate::cluster) fn forget_followers(
+    store: &Store,
+    should_remove: impl Fn(NodeId, Slot) -> bool,
+) {
+    store.each_header(|slot, header| {
+        header.followers.retain(|node| !should_remove(*node, slot));
+    });
 }
 
 /// Returns whether every other member of the replica set reported the slot as in sync in this

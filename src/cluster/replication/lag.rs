@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::ClusterState;
+use crate::cluster::ownership::Ownership;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::view::{Liveness, View};
 use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
@@ -53,7 +54,7 @@ impl ClusterState {
             MemberState::Suspect | MemberState::Dead => false,
         }) && links.values().all(|link| !self.is_behind(&view, link))
             && self.recovery.syncs().in_progress().is_empty()
-            && self.are_all_in_sync(&view)
+            && self.ownership.are_all_in_sync(&view)
     }
 
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if one has
@@ -74,19 +75,6 @@ impl ClusterState {
         true
     }
 
-    /// Returns whether every other member last reported all its assigned slots as in sync, and none
-    /// as doubtful. This node may become the primary of any of them.
-    fn are_all_in_sync(&self, view: &View) -> bool {
-        let peers = self.ownership.reports().peers();
-        view.peers().all(|node| {
-            let peer = peers.get(&node).filter(|peer| peer.is_reliable()).map(|peer| &peer.report);
-            peer.is_some_and(|peer| {
-                let has = |slot| !view.placement.holds(node, slot) || peer.in_sync.contains(slot);
-                peer.doubtful.is_empty() && Slot::all().all(has)
-            })
-        })
-    }
-
     /// Returns whether a peer missed a write to a slot of this primary that the peer holds or
     /// should hold.
     fn is_behind(&self, view: &View, link: &Link) -> bool {
@@ -95,6 +83,21 @@ impl ClusterState {
         missed.iter().any(|slot| {
             view.placement.holds(link.node, slot)
                 || self.ownership.reports().is_in_sync(link.node, slot)
+        })
+    }
+}
+
+impl Ownership {
+    /// Returns whether every other member last reported all its assigned slots as in sync, and none
+    /// as doubtful. This node may become the primary of any of them.
+    fn are_all_in_sync(&self, view: &View) -> bool {
+        let peers = self.reports().peers();
+        view.peers().all(|node| {
+            let peer = peers.get(&node).filter(|peer| peer.is_reliable()).map(|peer| &peer.report);
+            peer.is_some_and(|peer| {
+                let has = |slot| !view.placement.holds(node, slot) || peer.in_sync.contains(slot);
+                peer.doubtful.is_empty() && Slot::all().all(has)
+            })
         })
     }
 }

@@ -9,6 +9,7 @@ use crate::config::AcksShortfall;
 use crate::peer::wire::replication;
 use crate::resp::errors;
 use crate::store::Shard;
+use crate::store::Store;
 use crate::types::Slot;
 
 use super::Replication;
@@ -48,7 +49,7 @@ impl ClusterState {
             for item in
                 replication::items(items.items()).take(items.count.saturating_sub(1)).flatten()
             {
-                self.queue(view, shard, slot, &Group::of(&item), to_drive);
+                self.replication.queue(&self.store, view, shard, slot, &Group::of(&item), to_drive);
             }
         }
         let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
@@ -59,7 +60,7 @@ impl ClusterState {
             return None;
         }
         if needed == 0 || Rule::Acks.is_broken() {
-            self.queue(view, shard, slot, items, to_drive);
+            self.replication.queue(&self.store, view, shard, slot, items, to_drive);
             return None;
         }
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
@@ -67,20 +68,23 @@ impl ClusterState {
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
         let tally = AckCounter::new(needed, count(waiting));
         let outgoing = OutgoingGroup { slot, group: items, acks: Some(&tally) };
-        view.links(slot).for_each(|link| self.queue_for(link, outgoing, to_drive));
+        view.links(slot).for_each(|link| queue_for(&self.store, link, outgoing, to_drive));
         if !followers.is_empty() {
             let tally = Some(&tally.for_followers(count(followers.len())));
             for link in &followers {
-                self.queue_for(link, OutgoingGroup { acks: tally, ..outgoing }, to_drive);
+                queue_for(&self.store, link, OutgoingGroup { acks: tally, ..outgoing }, to_drive);
             }
         }
         Some(PendingWrite::new(tally, self.op_timeout_for(items.max_bytes())))
     }
+}
 
+impl Replication {
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.
     /// Called under the slot's shard lock.
     pub(in crate::cluster) fn queue(
         &self,
+        store: &Store,
         view: &View,
         shard: &Shard,
         slot: Slot,
@@ -89,24 +93,24 @@ impl ClusterState {
     ) {
         let outgoing = OutgoingGroup::unawaited(slot, group);
         for link in view.links(slot) {
-            self.queue_for(link, outgoing, to_drive);
+            queue_for(store, link, outgoing, to_drive);
         }
-        for link in self.replication.followers(view, shard, slot) {
-            self.queue_for(&link, outgoing, to_drive);
+        for link in self.followers(view, shard, slot) {
+            queue_for(store, &link, outgoing, to_drive);
         }
     }
+}
 
-    /// Queues a group for one peer.
-    pub(in crate::cluster) fn queue_for(
-        &self,
-        link: &Arc<Link>,
-        outgoing: OutgoingGroup<'_>,
-        to_drive: &mut ToDrive,
-    ) {
-        let index = self.store.shard_index(outgoing.slot);
-        if link.push(index, outgoing) {
-            to_drive.push((Arc::clone(link), index));
-        }
+/// Queues a group for one peer.
+pub(in crate::cluster) fn queue_for(
+    store: &Store,
+    link: &Arc<Link>,
+    outgoing: OutgoingGroup<'_>,
+    to_drive: &mut ToDrive,
+) {
+    let index = store.shard_index(outgoing.slot);
+    if link.push(index, outgoing) {
+        to_drive.push((Arc::clone(link), index));
     }
 }
 

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 
 use crate::cluster::ClusterState;
+use crate::cluster::transaction::locks::has_intent;
+use crate::cluster::transaction::locks::lock_hash;
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::types::Slot;
 
@@ -25,10 +27,11 @@ impl ClusterState {
             return SlotResponse::NotPrimary(self.hint(slot));
         }
         let LockRequest { mode, extends, has_copy, keys } = request;
-        let hashes: KeyHashes = keys.iter().map(|it| self.lock_hash(it.key.name())).collect();
-        let has_intent = self.has_intent(&shard, slot, hashes.iter().copied());
+        let hashes: KeyHashes =
+            keys.iter().map(|it| lock_hash(&self.store, it.key.name())).collect();
+        let has_intent = has_intent(&self.store, &shard, slot, hashes.iter().copied());
         let now = self.clock.now();
-        let refusal = self.with_locks(&mut shard, slot, |locks| {
+        let refusal = self.transactions.with_locks(&self.store, &mut shard, slot, |locks| {
             if *extends && !locks.renew(id, now) {
                 return Some(SlotResponse::Lost);
             }

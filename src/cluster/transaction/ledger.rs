@@ -61,7 +61,12 @@ impl ClusterState {
             group.put(&Item { slot, term, op: ReplicationOp::Record(record) });
         }
         if shard.header(slot).has_locks {
-            self.with_locks(shard, slot, super::locks::SlotLocks::release_all);
+            self.transactions.with_locks(
+                &self.store,
+                shard,
+                slot,
+                super::locks::SlotLocks::release_all,
+            );
         }
         group
     }

@@ -11,11 +11,12 @@ use std::thread::ThreadId;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
+use crate::cluster::transaction::Transactions;
 use crate::peer::wire::transaction::{LockMode, TransactionId};
 use crate::runtime::tasks::lock;
 use crate::store::Shard;
+use crate::store::Store;
 use crate::types::{Instant, Slot, Term};
 
 use super::queue::Waiter;
@@ -214,21 +215,17 @@ impl<W> SlotLocks<W> {
     }
 }
 
-impl ClusterState {
-    /// Returns the hash by which a key is locked.
-    pub(super) fn lock_hash(&self, name: &[u8]) -> u64 {
-        xxh3_64_with_seed(name, self.store.hash_seed())
-    }
-
+impl Transactions {
     /// Calls `access` with the locks of a slot. Locks of an earlier term are dropped first.
     pub(super) fn with_locks<T>(
         &self,
+        store: &Store,
         shard: &mut Shard,
         slot: Slot,
         access: impl FnOnce(&mut SlotLocks<Waiter>) -> T,
     ) -> T {
         let header = shard.header_mut(slot);
-        let mut slots = lock(&self.transactions.locks.0[self.store.shard_index(slot)]);
+        let mut slots = lock(&self.locks.0[store.shard_index(slot)]);
         let term = header.copy.term();
         let locks = slots.entry(slot).or_insert_with(|| SlotLocks::new(term));
         if locks.term != term || !header.copy.is_primary() {
@@ -251,6 +248,7 @@ impl ClusterState {
     #[cold]
     pub(in crate::cluster) fn is_blocked<'k>(
         &self,
+        store: &Store,
         shard: &mut Shard,
         slot: Slot,
         keys: impl Iterator<Item = (&'k [u8], Access)>,
@@ -259,29 +257,34 @@ impl ClusterState {
             Access::Read => !Rule::ReadsWait.is_broken(),
             Access::Write => !Rule::WritesWait.is_broken(),
         };
-        let keys = keys.filter(waits).map(|(name, access)| (self.lock_hash(name), access));
+        let keys = keys.filter(waits).map(|(name, access)| (lock_hash(store, name), access));
         let keys: SmallVec<[(u64, Access); 4]> = keys.collect();
         let is_locked = |locks: &mut SlotLocks<Waiter>| {
             let mut written = keys.iter().filter(|(_, access)| *access == Access::Write);
             locks.must_queue()
                 || written.any(|(key, _)| locks.conflicts(None, LockMode::Exclusive, *key))
         };
-        self.with_locks(shard, slot, is_locked)
-            || self.has_intent(shard, slot, keys.iter().map(|(key, _)| *key))
+        self.with_locks(store, shard, slot, is_locked)
+            || has_intent(store, shard, slot, keys.iter().map(|(key, _)| *key))
     }
+}
 
-    /// Returns whether an intent writes any of these keys.
-    pub(super) fn has_intent(
-        &self,
-        shard: &Shard,
-        slot: Slot,
-        mut keys: impl Iterator<Item = u64>,
-    ) -> bool {
-        let mut written = KeyHashes::new();
-        ledger::each_intent_key(shard, slot, |name| written.push(self.lock_hash(name)));
-        written.sort_unstable();
-        !written.is_empty() && keys.any(|key| written.binary_search(&key).is_ok())
-    }
+/// Returns the hash by which a key is locked.
+pub(super) fn lock_hash(store: &Store, name: &[u8]) -> u64 {
+    xxh3_64_with_seed(name, store.hash_seed())
+}
+
+/// Returns whether an intent writes any of these keys.
+pub(super) fn has_intent(
+    store: &Store,
+    shard: &Shard,
+    slot: Slot,
+    mut keys: impl Iterator<Item = u64>,
+) -> bool {
+    let mut written = KeyHashes::new();
+    ledger::each_intent_key(shard, slot, |name| written.push(lock_hash(store, name)));
+    written.sort_unstable();
+    !written.is_empty() && keys.any(|key| written.binary_search(&key).is_ok())
 }
 
 #[cfg(test)]

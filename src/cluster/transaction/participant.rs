@@ -166,7 +166,10 @@ impl<'p> Participant<'p> {
 
     fn renew(&self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
         let now = self.shared.clock.now();
-        let is_held = self.shared.with_locks(shard, self.slot, |locks| locks.renew(self.id, now));
+        let is_held =
+            self.shared.transactions.with_locks(&self.shared.store, shard, self.slot, |locks| {
+                locks.renew(self.id, now)
+            });
         if is_held { Ok(SlotResponse::Done) } else { Err(SlotResponse::Lost) }
     }
 
@@ -176,7 +179,7 @@ impl<'p> Participant<'p> {
 
     /// Releases the locks and the lease. Returns whether there was one.
     fn end_lease(&mut self, shard: &mut Shard) -> bool {
-        self.shared.with_locks(shard, self.slot, |locks| {
+        self.shared.transactions.with_locks(&self.shared.store, shard, self.slot, |locks| {
             self.wakes_waiters = locks.has_waiters();
             locks.release(self.id)
         })
@@ -277,10 +280,11 @@ impl<'p> Participant<'p> {
         }
         if is_home {
             // The lease stays until `Forget`, so that recovery leaves the record alone.
-            self.wakes_waiters = self.shared.with_locks(shard, slot, |locks| {
-                locks.unlock(self.id);
-                locks.has_waiters()
-            });
+            self.wakes_waiters =
+                self.shared.transactions.with_locks(&self.shared.store, shard, slot, |locks| {
+                    locks.unlock(self.id);
+                    locks.has_waiters()
+                });
         } else {
             self.end_lease(shard);
         }

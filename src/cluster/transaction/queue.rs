@@ -110,9 +110,14 @@ impl ClusterHandle {
         let counted = GaugeGuard::new(&shared.metrics.transactions.waiting);
         let since = shared.clock.now();
         let waiter = Waiter { work, since, result, _room: room, _counted: counted };
-        shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
-            locks.queue_mut().push_back(waiter);
-        });
+        shared.transactions.with_locks(
+            &shared.store,
+            &mut shared.store.lock(slot),
+            slot,
+            |locks| {
+                locks.queue_mut().push_back(waiter);
+            },
+        );
         // The lock may have been released since the request was refused.
         self.drain(slot);
         Box::pin(async move {
@@ -131,15 +136,24 @@ impl ClusterHandle {
     /// After a moment it leaves the rest to a new task, so that the thread's other work goes on.
     pub(super) fn drain(&self, slot: Slot) {
         let shared = &self.shared;
-        let mut next =
-            shared.with_locks(&mut shared.store.lock(slot), slot, SlotLocks::begin_drain);
+        let mut next = shared.transactions.with_locks(
+            &shared.store,
+            &mut shared.store.lock(slot),
+            slot,
+            SlotLocks::begin_drain,
+        );
         let until = shared.clock.now() + DRAIN_TIME;
         while let Some(waiter) = next {
             let blocked = self.execute_waiter(slot, waiter);
             let pauses = blocked.is_none() && shared.clock.now() >= until;
-            next = shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
-                if pauses { locks.end_drain() } else { locks.continue_drain(blocked) }
-            });
+            next = shared.transactions.with_locks(
+                &shared.store,
+                &mut shared.store.lock(slot),
+                slot,
+                |locks| {
+                    if pauses { locks.end_drain() } else { locks.continue_drain(blocked) }
+                },
+            );
             if pauses {
                 let cache = self.clone();
                 tasks::spawn("lock queue", async move {
@@ -177,15 +191,20 @@ impl ClusterHandle {
     pub(super) fn expire_waiters(&self, slot: Slot) {
         let shared = &self.shared;
         let now = self.shared.clock.now();
-        let expired = shared.with_locks(&mut shared.store.lock(slot), slot, |locks| {
-            let script =
-                if locks.has_leases() { shared.options.script_time } else { Duration::ZERO };
-            let timeout = shared.options.op_timeout + script;
-            let is_expired = |waiter: &&Waiter| now.saturating_since(waiter.since) >= timeout;
-            let queue = locks.queue_mut();
-            let count = queue.iter().take_while(is_expired).count();
-            queue.drain(..count).collect::<Vec<_>>()
-        });
+        let expired = shared.transactions.with_locks(
+            &shared.store,
+            &mut shared.store.lock(slot),
+            slot,
+            |locks| {
+                let script =
+                    if locks.has_leases() { shared.options.script_time } else { Duration::ZERO };
+                let timeout = shared.options.op_timeout + script;
+                let is_expired = |waiter: &&Waiter| now.saturating_since(waiter.since) >= timeout;
+                let queue = locks.queue_mut();
+                let count = queue.iter().take_while(is_expired).count();
+                queue.drain(..count).collect::<Vec<_>>()
+            },
+        );
         shared.metrics.transactions.wait_timeouts.increment(expired.len() as u64);
         for Waiter { work, result, .. } in expired {
             let served = match &work {

@@ -83,12 +83,13 @@ impl ClusterState {
         let mut shard = self.store.lock(slot);
         let ids: Vec<TransactionId> =
             ledger::records(ledger::value(&shard, slot)).iter().map(|record| record.id).collect();
-        let leased: Vec<bool> = self.with_locks(&mut shard, slot, |locks| {
-            let expired = locks.release_expired(now);
-            self.metrics.transactions.leases_expired.increment(expired as u64);
-            survey.locked_keys += locks.locked_keys();
-            ids.iter().map(|id| locks.has_lease(*id)).collect()
-        });
+        let leased: Vec<bool> =
+            self.transactions.with_locks(&self.store, &mut shard, slot, |locks| {
+                let expired = locks.release_expired(now);
+                self.metrics.transactions.leases_expired.increment(expired as u64);
+                survey.locked_keys += locks.locked_keys();
+                ids.iter().map(|id| locks.has_lease(*id)).collect()
+            });
         if !shard.header(slot).copy.is_primary() {
             return;
         }

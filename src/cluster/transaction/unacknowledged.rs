@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::cluster::ClusterState;
+use crate::cluster::transaction::snapshot_read::ledger_age;
 use crate::cluster::view::View;
 use crate::runtime::tasks::lock;
 use crate::store::Shard;
@@ -36,7 +37,8 @@ impl ClusterState {
             return false;
         }
         // A write is noted as unacknowledged only when the wait for it has ended.
-        let age = self.ledger_age(shard, slot, self.clock.wall()).map(Duration::from_millis);
+        let age =
+            ledger_age(&self.options, shard, slot, self.clock.wall()).map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)
             || lock(&self.transactions.unacknowledged.0).contains(&slot);
         may_have_missed

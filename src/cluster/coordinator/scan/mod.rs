@@ -19,6 +19,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use page::Page;
 
+use crate::cluster::ClusterOptions;
+use crate::cluster::coordinator::scan::page::keys_page;
+use crate::cluster::replication::Replication;
 use crate::cluster::view::View;
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
 use crate::command::KeyspaceCommand;
@@ -361,7 +364,7 @@ impl<'a> KeyScan<'a> {
         let (mut pages, mut progressed) = (Vec::new(), false);
         // The peers build their pages meanwhile.
         for asked in own {
-            let page = shared.keys_page(&asked).await;
+            let page = keys_page(&shared.store, &shared.clock, &asked).await;
             progressed |= self.record_page(me, &asked.slots, Some(&page));
             pages.push(page);
         }
@@ -426,7 +429,9 @@ impl<'a> KeyScan<'a> {
         let mut routes = Routes::new();
         let replica = self.fallback_index().checked_sub(1);
         for slot in self.refused.intersection(slots).iter() {
-            match replica.and_then(|nth| shared.responsive_members(&view, slot).nth(nth)) {
+            match replica.and_then(|nth| {
+                shared.replication.responsive_members(&shared.options, &view, slot).nth(nth)
+            }) {
                 Some(node) => routes.entry((node, true)).or_default().insert(slot),
                 None => by_primary.insert(slot),
             };
@@ -437,17 +442,6 @@ impl<'a> KeyScan<'a> {
 }
 
 impl ClusterState {
-    /// Returns the responsive members of a slot's replica set.
-    fn responsive_members<'v>(
-        &'v self,
-        view: &'v View,
-        slot: Slot,
-    ) -> impl Iterator<Item = NodeId> + 'v {
-        let answers =
-            |node: &NodeId| *node == self.options.me || self.replication.is_answering(view, *node);
-        view.replica_set(slot).map(|placed| placed.node).filter(answers)
-    }
-
     /// Adds `slots` to the routes of their believed primaries. While a primary is unresponsive, the
     /// next member of the replica set is used.
     fn add_primaries(&self, view: &View, slots: &SlotSet, routes: &mut Routes) {
@@ -456,7 +450,9 @@ impl ClusterState {
             self.ownership.reports().split_by_primary(&mut unknown, &mut known);
         }
         for slot in unknown.iter() {
-            if let Some(node) = self.believed_primary(view, slot) {
+            if let Some(node) =
+                self.ownership.believed_primary(&self.store, &self.options, view, slot)
+            {
                 known.entry(node).or_default().insert(slot);
             }
         }
@@ -466,10 +462,23 @@ impl ClusterState {
                 continue;
             }
             for slot in slots.iter() {
-                let next = self.responsive_members(view, slot).next();
+                let next = self.replication.responsive_members(&self.options, view, slot).next();
                 let route = next.map_or((node, false), |next| (next, true));
                 routes.entry(route).or_default().insert(slot);
             }
         }
+    }
+}
+
+impl Replication {
+    /// Returns the responsive members of a slot's replica set.
+    fn responsive_members<'v>(
+        &'v self,
+        options: &'v ClusterOptions,
+        view: &'v View,
+        slot: Slot,
+    ) -> impl Iterator<Item = NodeId> + 'v {
+        let answers = |node: &NodeId| *node == options.me || self.is_answering(view, *node);
+        view.replica_set(slot).map(|placed| placed.node).filter(answers)
     }
 }

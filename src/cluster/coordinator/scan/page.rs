@@ -12,6 +12,7 @@ use crate::limits::KEYS_PAGE_BYTES;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
 use crate::peer::wire::raw::{Args, Raw};
+use crate::runtime::clock::SharedClock;
 use crate::store::{Cursor, SlotHeader, Store};
 use crate::types::{Kind, Slot, SlotSet, WallMillis};
 
@@ -76,69 +77,68 @@ impl ClusterState {
             let Some(Request::Keys(asked)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            let Page { names, count, next, refused, .. } = shared.keys_page(&asked).await;
+            let Page { names, count, next, refused, .. } =
+                keys_page(&shared.store, &shared.clock, &asked).await;
             let names = Args::Own(names.iter().map(Vec::as_slice).collect());
             Response::Keys(KeysPage { names, count, next, refused }).encode()
         }))
     }
+}
 
-    /// Returns the next page of the requested keys.
-    pub(super) async fn keys_page(&self, request: &KeysRequest<'_>) -> Page {
-        let now = self.clock.wall();
-        let end = self.clock.now() + PAGE_TIME;
-        let (mut page, with_keys) = self.count(request);
-        let Some(names) = request.names else { return page };
-        page.count = 0;
-        let lowest = Store::hashes_of(request.db).0;
-        let mut cost = 0;
-        for slot in with_keys.iter() {
-            let mut next = Some(request.resume_at.get(&slot).copied().unwrap_or(lowest));
-            while let Some(from) = next {
-                let has_enough = page.count >= u64::from(names.visit_limit.max(1));
-                let mut is_over = has_enough || page.is_full();
-                if cost >= STEP {
-                    tokio::task::yield_now().await;
-                    cost = 0;
-                    is_over |= self.clock.now() >= end;
-                }
-                if is_over {
-                    page.next = Some((slot, from));
-                    return page;
-                }
-                next = scan_slot(
-                    &self.store,
-                    request,
-                    ScanPosition { slot, from },
-                    now,
-                    &mut page,
-                    &mut cost,
-                );
+/// Returns the next page of the requested keys.
+pub(super) async fn keys_page(
+    store: &Store,
+    clock: &SharedClock,
+    request: &KeysRequest<'_>,
+) -> Page {
+    let now = clock.wall();
+    let end = clock.now() + PAGE_TIME;
+    let (mut page, with_keys) = count_keys(store, request);
+    let Some(names) = request.names else { return page };
+    page.count = 0;
+    let lowest = Store::hashes_of(request.db).0;
+    let mut cost = 0;
+    for slot in with_keys.iter() {
+        let mut next = Some(request.resume_at.get(&slot).copied().unwrap_or(lowest));
+        while let Some(from) = next {
+            let has_enough = page.count >= u64::from(names.visit_limit.max(1));
+            let mut is_over = has_enough || page.is_full();
+            if cost >= STEP {
+                tokio::task::yield_now().await;
+                cost = 0;
+                is_over |= clock.now() >= end;
+            }
+            if is_over {
+                page.next = Some((slot, from));
+                return page;
+            }
+            next =
+                scan_slot(store, request, ScanPosition { slot, from }, now, &mut page, &mut cost);
+        }
+    }
+    page
+}
+
+/// Counts the keys of the requested slots, and returns the slots that have any. Does not yield,
+/// because the cost does not depend on the number of keys.
+fn count_keys(store: &Store, request: &KeysRequest<'_>) -> (Page, SlotSet) {
+    let mut page = Page::default();
+    let mut with_keys = SlotSet::new();
+    for slots in store.by_shard(&request.slots) {
+        let Some(first) = slots.first() else { continue };
+        let shard = store.lock(*first);
+        for slot in slots {
+            let header = shard.header(slot);
+            let keys = header.keys_in(request.db);
+            if !serves(header, request) {
+                page.refused.insert(slot);
+            } else if keys > 0 {
+                page.count += u64::from(keys);
+                with_keys.insert(slot);
             }
         }
-        page
     }
-
-    /// Counts the keys of the requested slots, and returns the slots that have any. Does not yield,
-    /// because the cost does not depend on the number of keys.
-    fn count(&self, request: &KeysRequest<'_>) -> (Page, SlotSet) {
-        let mut page = Page::default();
-        let mut with_keys = SlotSet::new();
-        for slots in self.store.by_shard(&request.slots) {
-            let Some(first) = slots.first() else { continue };
-            let shard = self.store.lock(*first);
-            for slot in slots {
-                let header = shard.header(slot);
-                let keys = header.keys_in(request.db);
-                if !serves(header, request) {
-                    page.refused.insert(slot);
-                } else if keys > 0 {
-                    page.count += u64::from(keys);
-                    with_keys.insert(slot);
-                }
-            }
-        }
-        (page, with_keys)
-    }
+    (page, with_keys)
 }
 
 /// Returns whether this node may answer the request for a slot.

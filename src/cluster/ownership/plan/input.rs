@@ -40,7 +40,7 @@ impl ClusterState {
         if is_undecided {
             plan.syncs.clear();
         }
-        if self.declines_custody(view, view.me) {
+        if self.ownership.declines_custody(&self.figures, view, view.me) {
             for slots in plan.syncs.values_mut() {
                 *slots = slots.iter().filter(|slot| !view.has_custody(*slot)).collect();
             }

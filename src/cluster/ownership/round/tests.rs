@@ -189,9 +189,11 @@ impl Simulation {
 fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("it is understood") {
         Request::SlotReport { known, heard } => shared.answer_report(known, heard),
-        Request::Terms { slots, claims } => {
-            Response::Terms(shared.terms(&slots, claims.as_deref()))
-        }
+        Request::Terms { slots, claims } => Response::Terms(shared.ownership.describe_copies(
+            &shared.store,
+            &slots,
+            claims.as_deref(),
+        )),
         other => panic!("nobody asks {other:?}"),
     }
     .encode()

@@ -19,6 +19,7 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::field_expiry::index::is_visible;
 use crate::cluster::recovery::watermarks;
 use crate::cluster::replication::group::Group;
+use crate::cluster::transaction::snapshot_read::ledger_age;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
@@ -456,7 +457,7 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn ledger_age(&self) -> Option<u64> {
-        self.shared.ledger_age(self.shard, self.slot, self.now)
+        ledger_age(&self.shared.options, self.shard, self.slot, self.now)
     }
 
     fn is_full(&self) -> bool {

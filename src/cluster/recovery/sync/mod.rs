@@ -36,11 +36,13 @@ use crate::cluster::replication::link::Link;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::metrics::GaugeGuard;
+use crate::metrics::Metrics;
 use crate::peer::wire::message::{ApplyOutcome, PrimaryHint};
 use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::peer::{BulkMessage, BulkStream, CallError, Caller};
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::store::SlotHeader;
+use crate::store::Store;
 use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 
 use super::chunked::TransferPurpose;
@@ -350,7 +352,9 @@ impl<'a> SyncSender<'a> {
         let mut large = Vec::new();
         while let Some(hash) = from {
             self.mark_read_time();
-            from = self.cache.shared.walk_step(
+            from = walk_step(
+                &self.cache.shared.store,
+                &self.cache.shared.metrics,
                 WalkPosition { slot, from: hash, part },
                 term,
                 &mut self.buffer,
@@ -448,37 +452,6 @@ impl ClusterState {
         had.collect()
     }
 
-    /// Encodes the next entries of a slot under one acquisition of its lock, and returns the next
-    /// hash. The keys of large values are added to `large` instead.
-    fn walk_step(
-        &self,
-        WalkPosition { slot, from, part }: WalkPosition,
-        term: Term,
-        buffer: &mut Vec<u8>,
-        large: &mut Vec<Vec<u8>>,
-    ) -> Option<u64> {
-        let since = match part {
-            SyncScope::Since(clock) | SyncScope::Tombstones(clock) => clock,
-            SyncScope::All | SyncScope::AllThenRepair(_) | SyncScope::Nothing => 0,
-        };
-        let only_tombstones = matches!(part, SyncScope::Tombstones(_));
-        let mut keys = 0;
-        let next = self.store.lock(slot).scan_while(slot, from, WALK_STEP, &mut |_, entry| {
-            if entry.record().version.clock < since || only_tombstones && !entry.is_tombstone() {
-                return true;
-            }
-            if is_large(entry.body()) {
-                large.push(entry.record().key.to_vec());
-            } else {
-                put_item(buffer, &Item { slot, term, op: ReplicationOp::Record(entry.record()) });
-            }
-            keys += 1;
-            buffer.len() < SYNC_MESSAGE_BYTES
-        });
-        self.metrics.cluster.sync_keys_sent.increment(keys);
-        next
-    }
-
     /// Applies one message of a sync to the slots that are `left`.
     fn receive_sync(
         &self,
@@ -514,6 +487,38 @@ impl ClusterState {
         self.metrics.store.writes_sync.increment(keys);
         Ok(())
     }
+}
+
+/// Encodes the next entries of a slot under one acquisition of its lock, and returns the next
+/// hash. The keys of large values are added to `large` instead.
+fn walk_step(
+    store: &Store,
+    metrics: &Metrics,
+    WalkPosition { slot, from, part }: WalkPosition,
+    term: Term,
+    buffer: &mut Vec<u8>,
+    large: &mut Vec<Vec<u8>>,
+) -> Option<u64> {
+    let since = match part {
+        SyncScope::Since(clock) | SyncScope::Tombstones(clock) => clock,
+        SyncScope::All | SyncScope::AllThenRepair(_) | SyncScope::Nothing => 0,
+    };
+    let only_tombstones = matches!(part, SyncScope::Tombstones(_));
+    let mut keys = 0;
+    let next = store.lock(slot).scan_while(slot, from, WALK_STEP, &mut |_, entry| {
+        if entry.record().version.clock < since || only_tombstones && !entry.is_tombstone() {
+            return true;
+        }
+        if is_large(entry.body()) {
+            large.push(entry.record().key.to_vec());
+        } else {
+            put_item(buffer, &Item { slot, term, op: ReplicationOp::Record(entry.record()) });
+        }
+        keys += 1;
+        buffer.len() < SYNC_MESSAGE_BYTES
+    });
+    metrics.cluster.sync_keys_sent.increment(keys);
+    next
 }
 
 #[cfg(test)]
