@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn the_oldest_connection_of_the_busiest_source_is_displaced() {
         let mut places = PendingConnections::default();
-        let (crowd, other) = (from("10.0.0.1"), from("10.0.0.2"));
+        let crowd = from("10.0.0.1");
+        let other = from("10.0.0.2");
         places.insert(other, at(0), "first of all");
         for (second, name) in (1..).zip(["a", "b", "c", "d"]) {
             places.insert(crowd, at(second), name);
@@ -170,7 +171,8 @@ mod tests {
     #[test]
     fn a_source_displaces_its_own_connections_only_after_the_grace_period() {
         let mut places = PendingConnections::default();
-        let (crowd, other) = (from("10.0.0.1"), from("10.0.0.2"));
+        let crowd = from("10.0.0.1");
+        let other = from("10.0.0.2");
         for name in ["a", "b", "c"] {
             places.insert(crowd, at(1), name);
         }

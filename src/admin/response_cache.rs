@@ -60,7 +60,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn responses_are_fresh_except_under_overload() {
-        let (large, clock) = (ResponseCache::default(), SystemClock::new());
+        let large = ResponseCache::default();
+        let clock = SystemClock::new();
         let answer = |question, content: u8| {
             large.get(question, &clock, || vec![content]).map(|answer| answer[0])
         };
@@ -74,7 +75,8 @@ mod tests {
 
     #[tokio::test]
     async fn answers_that_nobody_reads_are_bounded() {
-        let (large, clock) = (ResponseCache::default(), SystemClock::new());
+        let large = ResponseCache::default();
+        let clock = SystemClock::new();
         let answer = |question| large.get(question, &clock, || vec![0; ADMIN_RESPONSES_MAX / 4]);
         let mut unread: Vec<_> = (0..100).filter_map(|_| answer("a")).collect();
         assert_eq!(unread.len(), 100, "the last one is given again");

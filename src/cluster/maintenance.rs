@@ -154,7 +154,8 @@ impl ClusterState {
     /// Updates the metrics about this node's slots. This visits every slot, so it is skipped if
     /// neither the slot report nor the view has changed since `shown`.
     fn update_slot_gauges(&self, shown: &mut Option<(u64, Arc<View>)>) {
-        let (revision, view) = (self.ownership.reports().revision(), self.view());
+        let revision = self.ownership.reports().revision();
+        let view = self.view();
         if let Some((last, of)) = shown
             && *last == revision
             && Arc::ptr_eq(of, &view)
@@ -258,8 +259,8 @@ mod tests {
         shared.store.lock(slot).merge(slot, record);
         shared.ownership.reports().changed();
         let item = Item { slot, term: Term::default(), op: ReplicationOp::Record(record) };
-        let (link, queue) =
-            (shared.replication.link(NodeId(1)).unwrap(), shared.store.shard_index(slot));
+        let link = shared.replication.link(NodeId(1)).unwrap();
+        let queue = shared.store.shard_index(slot);
         link.push(queue, OutgoingGroup::unawaited(slot, &Group::of(&item)));
         fate(&link, queue);
         shared.sweep().await;

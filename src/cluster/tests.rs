@@ -270,7 +270,8 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
 #[test]
 fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     use Phase::Active;
-    let (member, former) = (NodeId(1), NodeId(2));
+    let member = NodeId(1);
+    let former = NodeId(2);
     let members = [(0, Active), (1, Active), (2, Active)];
     let shared = node(table(&members));
     shared.publish(table(&members));

@@ -124,8 +124,8 @@ impl MemoryPermit {
     /// Reserves `more` additional bytes. Returns `false` if they are not available.
     pub(super) fn grow(&mut self, more: usize) -> bool {
         let fits = |taken: usize| {
-            let (bytes, others) =
-                (self.bytes.saturating_add(more), taken.saturating_sub(self.bytes));
+            let bytes = self.bytes.saturating_add(more);
+            let others = taken.saturating_sub(self.bytes);
             self.workspace.fits(bytes, others).then(|| taken.saturating_add(more))
         };
         let taken = &self.workspace.reserved;

@@ -109,7 +109,8 @@ mod tests {
         let cluster: ClusterName = "c".parse().unwrap();
         let file = |secret: &Secret| KeyFile::new(secret, &cluster, Randomness::from_seed(1));
         let read = |secret: &Secret| file(secret).read(&storage, secret).unwrap();
-        let (one, other) = (Secret::from_random([1; 32]), Secret::from_random([2; 32]));
+        let one = Secret::from_random([1; 32]);
+        let other = Secret::from_random([2; 32]);
         assert_eq!(read(&one).revision, 0);
         let keys = vec![(4, KeyBytes([4; 32])), (5, KeyBytes([5; 32]))];
         let record = KeyRingRecord { revision: 7, origin: 9, primary: 5, keys };

@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_higher_level_is_kept_in_version_2() {
-        let (storage, file) = (MemoryStorage::default(), NodeFile { level: 2, ..sample() });
+        let storage = MemoryStorage::default();
+        let file = NodeFile { level: 2, ..sample() };
         let fields = &GOLDEN[16..GOLDEN.len() - 2 * CHECKSUM_BYTES];
         let bytes = file.encode();
         assert_eq!(

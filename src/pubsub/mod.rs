@@ -246,10 +246,12 @@ mod tests {
 
     #[test]
     fn subscribers_get_messages_in_order() {
-        let (channels, all) = (Channels::default(), usize::MAX);
+        let channels = Channels::default();
+        let all = usize::MAX;
         let [one, other] = [1, 2].map(|client| Arc::new(Mailbox::new(client, all)));
         other.set_proto(Proto::Resp3);
-        let (name, pattern) = (Bytes::from("news"), Bytes::from("n*"));
+        let name = Bytes::from("news");
+        let pattern = Bytes::from("n*");
         channels.listen(ChannelKind::Plain, &name, &one);
         channels.listen(ChannelKind::Plain, &name, &other);
         channels.listen(ChannelKind::Pattern, &pattern, &other);

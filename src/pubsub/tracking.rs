@@ -322,7 +322,8 @@ mod tests {
     #[test]
     fn invalidations_can_be_redirected() {
         let tracked = TrackingTable::default();
-        let (own, other) = (Arc::new(Mailbox::new(1, usize::MAX)), Mailbox::new(2, usize::MAX));
+        let own = Arc::new(Mailbox::new(1, usize::MAX));
+        let other = Mailbox::new(2, usize::MAX);
         own.set_proto(Proto::Resp3);
         let alive = Arc::new(Mailbox::new(2, usize::MAX));
         let mailbox = Arc::downgrade(&alive);

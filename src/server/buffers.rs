@@ -170,7 +170,8 @@ mod tests {
         let server = Server::new(config, Admission::default(), clock, rng, metrics);
         let most = AtomicUsize::new(0);
         let connection = async |_| {
-            let (address, now) = ("127.0.0.1:1".parse().unwrap(), server.clock.now());
+            let address = "127.0.0.1:1".parse().unwrap();
+            let now = server.clock.now();
             let entrance = ListenerKind::plain(Port::Client);
             let registered = server.clients.register(address, address, entrance, now, 99);
             let client = &registered.as_ref().unwrap().client;

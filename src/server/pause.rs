@@ -78,7 +78,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn commands_wait_until_the_pause_is_over() {
-        let (pause, clock) = (Pause::default(), SystemClock::new());
+        let pause = Pause::default();
+        let clock = SystemClock::new();
         let [get, set] = ["get", "set"].map(|name| lookup(name.as_bytes()).unwrap());
         let after = |millis| Instant::from_origin(Duration::from_millis(millis));
         pause.begin(after(300), true);

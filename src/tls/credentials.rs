@@ -295,7 +295,8 @@ mod tests {
         let files = folder.write("n1", &pair);
         let credentials = read(&files, &ca, NOW).unwrap();
         assert_eq!(credentials.end(), Some(NOW.saturating_add(30 * 86_400_000)));
-        let (own, node) = (&credentials.chain[0], NodeId(7));
+        let own = &credentials.chain[0];
+        let node = NodeId(7);
         assert_eq!(Proof::Cluster.node(own, &cluster("c"), node), Some(node));
         assert_eq!(Proof::Cluster.node(own, &cluster("d"), node), None);
         assert_eq!(Proof::Node.node(own, &cluster("c"), node), None, "it names no node");
@@ -319,7 +320,8 @@ mod tests {
             let validity = Validity { now: NOW, lasts: DAY };
             folder.write(name, &signer.issue(&cluster(of), name, &[], validity).unwrap())
         };
-        let (good, foreign) = (issue("good", "c"), issue("foreign", "d"));
+        let good = issue("good", "c");
+        let foreign = issue("foreign", "d");
         let late = NOW.saturating_add(2 * 86_400_000);
         let early = WallMillis(NOW.0 - 2 * 86_400_000);
         let cases = [

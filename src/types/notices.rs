@@ -108,7 +108,8 @@ mod tests {
             let all = all.into_iter().map(|(name, message)| text(name) + " " + &text(message));
             all.collect::<Vec<_>>()
         };
-        let (space, event) = ("__keyspace@3__:user:7 expired", "__keyevent@3__:expired user:7");
+        let space = "__keyspace@3__:user:7 expired";
+        let event = "__keyevent@3__:expired user:7";
         assert_eq!(notices("KEA"), [space, event]);
         assert_eq!(notices("Ex"), [event]);
         assert!(notices("K$").is_empty() && notices("A").is_empty());

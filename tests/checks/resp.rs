@@ -363,10 +363,8 @@ async fn an_idle_connection_is_closed() {
 #[tokio::test]
 async fn clients_are_listed_named_and_killed() {
     let node = FrontEnd::start(settings(), None);
-    let (mut one, mut two) = (
-        Connection::open(node.address(Port::Client)).await,
-        Connection::open(node.address(Port::Client)).await,
-    );
+    let mut one = Connection::open(node.address(Port::Client)).await;
+    let mut two = Connection::open(node.address(Port::Client)).await;
     assert_eq!(one.ask("client setname first").await, "OK");
     assert_eq!(one.ask("client setinfo lib-name test").await, "OK");
     assert!(one.ask("client setinfo foo bar").await.starts_with("-ERR Unrecognized option"));
@@ -425,8 +423,8 @@ async fn cluster_commands_reply_in_the_redis_format() {
     let mut client = Connection::open(node.address(Port::Cluster)).await;
     let id = |number: u128| chickadee::types::NodeId(number).to_redis_hex();
     let slots = client.ask("cluster slots").await;
-    let (one, two) =
-        (format!("[127.0.0.1 7001 {} []]", id(1)), format!("[127.0.0.1 7002 {} []]", id(2)));
+    let one = format!("[127.0.0.1 7001 {} []]", id(1));
+    let two = format!("[127.0.0.1 7002 {} []]", id(2));
     // Every node appears as a master before it appears as a replica.
     let expected =
         format!("[[0 99 {one}] [8192 12287 {two}] [100 8191 {one}] [12288 16383 {two} {one}]]");

@@ -96,7 +96,8 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
         nodes.push(started(name, folder.path(), OLD, seed(&nodes[0])).await?);
     }
     ready(&nodes).await?;
-    let (cache, mut counted) = (nodes[0].cache(), 0);
+    let cache = nodes[0].cache();
+    let mut counted = 0;
     for key in 0..KEYS {
         cache.set(format!("key:{key}"), key.to_string()).await?;
     }

@@ -259,7 +259,8 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
             args: Args::Own(args.into_iter().collect()),
         })
     };
-    let (slot, slots) = (slot_of(b"k"), SlotSet::full);
+    let slot = slot_of(b"k");
+    let slots = SlotSet::full;
     let keys = |names| KeysRequest {
         db: Db::default(),
         slots: slots(),

@@ -25,7 +25,8 @@ pub(crate) fn requests(input: &[u8]) {
 
 fn parsed(bytes: &[u8], step: usize, limits: RequestLimits) -> (Requests, Option<ProtocolError>) {
     let mut parser = RequestParser::new(limits);
-    let (mut buffer, mut found) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut found = Vec::new();
     for piece in bytes.chunks(step.max(1)) {
         buffer.extend_from_slice(piece);
         loop {

@@ -105,7 +105,8 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
         purpose: Purpose::Bulk,
         code: [7; 32],
     };
-    let (node, generation) = (NodeId(5), Generation(300));
+    let node = NodeId(5);
+    let generation = Generation(300);
     let ack = HelloAck { protocol: 1, node, generation, code: [8; 32] };
     let with = |format: u8, bytes: &[u8]| [&[format], bytes].concat();
     vec![
@@ -118,7 +119,8 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
 
 /// Returns a batch with an item of every kind, except a part.
 pub(crate) fn replicated() -> Vec<u8> {
-    let (slot, term) = (Slot::from_hash(77), Term { counter: 3, node: 9 });
+    let slot = Slot::from_hash(77);
+    let term = Term { counter: 3, node: 9 };
     let version = Version { term: 3, clock: 1000, origin: 9 };
     let record = |expires_at, body| {
         ReplicationOp::Record(RecordRef { key: b"\0key", version, expires_at, body })

@@ -87,7 +87,8 @@ fn a_replica_without_the_base_value_gets_the_full_value() {
 #[test]
 fn a_large_value_is_changed_through_either_node() {
     let cluster = Cluster::started(2, &[]);
-    let (mut clients, value) = ([cluster.client(0), cluster.client(1)], vec![7; 40_000_000]);
+    let mut clients = [cluster.client(0), cluster.client(1)];
+    let value = vec![7; 40_000_000];
     for name in ["a", "b", "c"] {
         assert_eq!(clients[0].run(&[b"SET", name.as_bytes(), &value]), ok());
         for client in &mut clients {

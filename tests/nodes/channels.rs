@@ -67,7 +67,8 @@ fn messages_reach_every_node_in_their_order() {
 #[test]
 fn subscriptions_are_visible_at_every_node() {
     let cluster = Cluster::started(2, &[]);
-    let (mut one, mut other) = (cluster.client(0), cluster.client(1));
+    let mut one = cluster.client(0);
+    let mut other = cluster.client(1);
     let mut asked = cluster.client(1);
     one.send(&words("SUBSCRIBE a b")).unwrap();
     assert_eq!(one.receive().unwrap(), confirmation("subscribe", "a", 1));
@@ -108,7 +109,8 @@ fn subscriptions_are_visible_at_every_node() {
 #[test]
 fn no_message_follows_the_unsubscribe_reply() {
     let cluster = Cluster::started(1, &[]);
-    let (mut listener, mut publisher) = (cluster.client(0), cluster.client(0));
+    let mut listener = cluster.client(0);
+    let mut publisher = cluster.client(0);
     let is_over = AtomicBool::new(false);
     let heard = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -134,7 +136,8 @@ fn no_message_follows_the_unsubscribe_reply() {
 #[test]
 fn messages_follow_the_protocol_that_a_transaction_chose() {
     let cluster = Cluster::started(1, &[]);
-    let (mut listener, mut other) = (cluster.client(0), cluster.client(0));
+    let mut listener = cluster.client(0);
+    let mut other = cluster.client(0);
     listener.send_raw(b"HELLO 3\r\nSUBSCRIBE news\r\nMULTI\r\nHELLO 2\r\nEXEC\r\n").unwrap();
     wait_for("it speaks RESP2 again", || {
         let clients = other.run(&["CLIENT", "LIST", "TYPE", "pubsub"]).text()?;
@@ -150,7 +153,8 @@ fn messages_follow_the_protocol_that_a_transaction_chose() {
 fn a_slow_subscriber_is_closed_and_others_miss_nothing() {
     let cluster =
         Cluster::started(2, &["client.max_value_size=1MiB", "client.output_buffer_limit=1MiB"]);
-    let (mut slow, mut quick) = (cluster.client(0), cluster.client(0));
+    let mut slow = cluster.client(0);
+    let mut quick = cluster.client(0);
     for client in [&mut slow, &mut quick] {
         client.run(&["SUBSCRIBE", "news"]);
     }
@@ -184,7 +188,8 @@ fn users_are_limited_to_their_channels() {
         assert_eq!(client.run(&["AUTH", "app", "a"]), ok());
         client
     };
-    let (mut app, mut other) = (log_in(), log_in());
+    let mut app = log_in();
+    let mut other = log_in();
     let denied = |reply: Reply| {
         let text = reply.text().unwrap();
         assert!(text.starts_with("NOPERM") && text.contains("channels"), "{text}");

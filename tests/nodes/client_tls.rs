@@ -282,7 +282,8 @@ fn ports_of_slots(client: &mut TlsClient) -> BTreeSet<u16> {
     let integer = |line: &str| line.strip_prefix(':').unwrap().parse::<u16>().unwrap();
     let header = client.ask("CLUSTER SLOTS").unwrap();
     let ranges: usize = header.strip_prefix('*').unwrap().parse().unwrap();
-    let (mut ports, mut slots) = (BTreeSet::new(), 0);
+    let mut ports = BTreeSet::new();
+    let mut slots = 0;
     for _range in 0..ranges {
         // *n :first :last, then for each node *4 $n host :port $40 id *0
         let lines: Vec<String> = (0..3).map(|_| client.line().unwrap()).collect();

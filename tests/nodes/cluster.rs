@@ -116,7 +116,8 @@ fn a_command_over_many_slots_is_not_overtaken() {
 fn a_pipeline_may_be_written_before_any_reply_is_read() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
-    let (count, value) = (40_000, "v".repeat(1_000));
+    let count = 40_000;
+    let value = "v".repeat(1_000);
     let mut pipeline = Vec::new();
     for number in 0..count {
         let key = key(number % 100);
@@ -154,7 +155,8 @@ fn total_client_buffer_memory_is_bounded() {
     let settings =
         ["memory.limit=64MiB", "client.max_value_size=4MiB", "client.buffers_limit=16MiB"];
     let cluster = Cluster::started(1, &settings);
-    let (node, mut client) = (&cluster.nodes[0], cluster.client(0));
+    let node = &cluster.nodes[0];
+    let mut client = cluster.client(0);
     let value = "v".repeat(4_000_000);
     assert_eq!(client.run(&["SET", "large", &value]), ok());
     let before = peak_memory(node);
@@ -195,7 +197,8 @@ fn total_client_buffer_memory_is_bounded() {
 #[test]
 fn values_of_any_size_and_byte_cross_nodes() {
     let cluster = Cluster::started(3, &[]);
-    let (mut one, mut other) = (cluster.client(0), cluster.client(2));
+    let mut one = cluster.client(0);
+    let mut other = cluster.client(2);
     for size in [0, 1, 1_000, 31_000, 32_768, 33_000, 100_000, 1_048_576, 40_000_000] {
         let value: Vec<u8> =
             (0..=250).map(|byte: u8| byte.wrapping_mul(31)).cycle().take(size).collect();
@@ -222,7 +225,8 @@ fn a_large_value_evicts_many_small_ones() {
     assert!(cluster.nodes[0].metric("chickadee_evictions_total", "memory") > 0.0);
     // Memory that a failed attempt frees is available to the next one, so a few attempts suffice.
     for size in [300_000, 1_000_000] {
-        let (key, value) = (format!("large:{size}"), "x".repeat(size));
+        let key = format!("large:{size}");
+        let value = "x".repeat(size);
         let tries = (0..3).map(|_| client.run(&["SET", &key, &value]));
         assert!(tries.into_iter().any(|reply| reply == ok()), "{size}");
     }
@@ -240,7 +244,8 @@ fn growth_past_the_memory_limit_is_refused() {
         assert_eq!(client.run(&["EXISTS", "new"]), Reply::Int(0));
     }
     let cluster = Cluster::started(1, &["memory.limit=16MiB", "memory.policy=refuse"]);
-    let (mut client, part) = (cluster.client(0), "v".repeat(1 << 20));
+    let mut client = cluster.client(0);
+    let part = "v".repeat(1 << 20);
     let mut length = 0;
     let last = loop {
         match client.run(&["APPEND", "long", &part]) {
@@ -268,7 +273,8 @@ fn limits_are_checked_before_memory_is_allocated() {
     let settings = ["memory.limit=128MiB", "client.output_buffer_limit=64MiB"];
     let cluster = Cluster::started(2, &settings);
     let mut clients = [cluster.client(0), cluster.client(1)];
-    let (value, mut request) = ("v".repeat(1_000_000), vec!["MGET"]);
+    let value = "v".repeat(1_000_000);
+    let mut request = vec!["MGET"];
     for name in ["one", "two", "three"] {
         assert_eq!(clients[0].run(&["SET", name, &value]), ok());
     }
@@ -480,7 +486,8 @@ fn metrics_count_the_operations() {
     let sum = |name: &str, label: &str| {
         cluster.nodes.iter().map(|node| node.metric(name, label)).sum::<f64>()
     };
-    let (hits, misses) = ("result=\"hit\"", "result=\"miss\"");
+    let hits = "result=\"hit\"";
+    let misses = "result=\"miss\"";
     let before = (sum("chickadee_reads_total", hits), sum("chickadee_reads_total", misses));
     for number in 0..100 {
         client.run(&["SET", &key(number), "value"]);
@@ -498,7 +505,8 @@ fn placement(node: &Node) -> String {
 }
 
 fn scan_all(client: &mut Client) -> BTreeSet<String> {
-    let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+    let mut cursor = "0".to_owned();
+    let mut found = BTreeSet::new();
     loop {
         let Reply::Array(Some(page)) = client.run(&["SCAN", &cursor, "COUNT", "50"]) else {
             panic!("SCAN answers an array");
@@ -524,10 +532,12 @@ impl Writer {
         let address = cluster.nodes[node].address("client");
         let stop = Arc::new(AtomicBool::new(false));
         let count = Arc::new(std::sync::atomic::AtomicUsize::new(0));
-        let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&count));
+        let stopped = Arc::clone(&stop);
+        let counted = Arc::clone(&count);
         let thread = std::thread::spawn(move || {
             let mut client = Client::connect(address);
-            let (mut number, mut written) = (first, Vec::new());
+            let mut number = first;
+            let mut written = Vec::new();
             let deadline = now() + Duration::from_mins(2);
             while !stopped.load(Ordering::Relaxed) && now() < deadline {
                 if client.run(&["SET", &key(number), "written"]) == ok() {
@@ -640,7 +650,8 @@ fn nodes_that_were_started_from_one_folder_say_so_and_form_no_clusters() {
 fn a_wait_for_all_members_asks_each_of_them_though_none_serves_http() {
     let settings = ["admin.listen=", "peer.sync_rate=64KiB"];
     let mut cluster = Cluster::started(2, &settings);
-    let (mut client, value) = (cluster.client(0), "v".repeat(10_000));
+    let mut client = cluster.client(0);
+    let value = "v".repeat(10_000);
     for number in 0..500 {
         assert_eq!(client.run(&["SET", &key(number), &value]), ok());
     }

@@ -82,7 +82,8 @@ fn commands_take_keys_of_any_slots_on_the_client_port() {
 
 /// Runs a blocking command on its own thread, and returns once the client is blocked.
 fn spawn_blocked(cluster: &Cluster, number: usize, line: &str) -> std::thread::JoinHandle<Reply> {
-    let (mut client, line) = (cluster.client(number), line.to_owned());
+    let mut client = cluster.client(number);
+    let line = line.to_owned();
     let before = blocked_clients(&cluster.nodes[number]);
     let waits = std::thread::spawn(move || client.run(&words(&line)));
     wait_for("it waits", || (blocked_clients(&cluster.nodes[number]) > before).then_some(()));
@@ -246,7 +247,8 @@ fn expired_fields_leave_no_key_behind() {
 #[test]
 fn a_command_with_many_empty_arguments_keeps_its_pipeline_order() {
     let cluster = Cluster::started(2, &[]);
-    let (mut client, elements) = (cluster.client(0), "$0\r\n\r\n".repeat(70_000));
+    let mut client = cluster.client(0);
+    let elements = "$0\r\n\r\n".repeat(70_000);
     for key in 'a'..='l' {
         // From now on the node knows the primary's term.
         assert_eq!(run(&mut client, &format!("LLEN {key}")), Reply::Int(0));
@@ -273,7 +275,8 @@ fn a_read_of_several_slots_sees_the_writes_before_it() {
 #[test]
 fn a_blocked_move_fails_if_its_target_is_not_a_list() {
     let cluster = Cluster::started(1, &[]);
-    let (mut client, mut other) = (cluster.client(0), cluster.client(0));
+    let mut client = cluster.client(0);
+    let mut other = cluster.client(0);
     client.send(&words("blmove a {a}b left left 0")).unwrap();
     wait_for("it waits", || {
         run(&mut other, "info clients").text()?.contains("blocked_clients:1").then_some(())

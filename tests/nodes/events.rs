@@ -13,7 +13,8 @@ fn words(line: &str) -> Vec<&str> {
 /// Returns a tracking client and the connection that receives its invalidations. Waits until their
 /// node receives the key events of all nodes.
 fn tracking_clients(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
-    let (mut reader, mut listener) = (cluster.client(node), cluster.client(node));
+    let mut reader = cluster.client(node);
+    let mut listener = cluster.client(node);
     let id = listener.run(&words("CLIENT ID")).int().expect("a client has a number");
     listener.run(&words("SUBSCRIBE __redis__:invalidate"));
     let switch = format!("CLIENT TRACKING ON REDIRECT {id}{options}");
@@ -152,7 +153,8 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
     assert_eq!(listener.run(&words("CONFIG SET notify-keyspace-events EA")), ok());
     listener.run(&words("PSUBSCRIBE __keyevent@0__:*"));
     let mut writer = cluster.client(1);
-    let (mut first, mut known) = ((0..64).map(|n| format!("first{n}")).collect::<Vec<_>>(), 0);
+    let mut first = (0..64).map(|n| format!("first{n}")).collect::<Vec<_>>();
+    let mut known = 0;
     wait_for("the events of all nodes are told", || {
         for name in &first {
             writer.run(&["SET", name, "v"]);
@@ -178,7 +180,8 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
         heard.join(" ")
     };
     for node in 0..3 {
-        let (name, mut writer) = (format!("counter{node}"), cluster.client(node));
+        let name = format!("counter{node}");
+        let mut writer = cluster.client(node);
         for command in
             ["SET _ 1 EX 100", "INCR _", "PERSIST _", "INCRBYFLOAT _ 1.5", "APPEND _ 0", "DEL _"]
         {
@@ -204,7 +207,8 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
 fn every_key_of_a_mass_expiry_is_reported_once() {
     const KEYS: usize = 12_000;
     let cluster = Cluster::started(2, &["client.notify_keyspace_events=Ex"]);
-    let (mut listener, mut writer) = (cluster.client(0), cluster.client(0));
+    let mut listener = cluster.client(0);
+    let mut writer = cluster.client(0);
     // Once this returns, the node reads both logs.
     let _tracking = tracking_clients(&cluster, 0, "");
     listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
@@ -255,7 +259,8 @@ fn by_default_a_node_that_stops_names_no_address() {
 #[test]
 fn clients_get_a_new_address_before_their_node_stops() {
     let mut cluster = Cluster::started(2, &["client.moving_address=true"]);
-    let (mut client, mut other) = (cluster.client(0), cluster.client(0));
+    let mut client = cluster.client(0);
+    let mut other = cluster.client(0);
     for line in ["HELLO 3", "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip"] {
         client.send(&words(line)).unwrap();
     }

@@ -10,7 +10,8 @@ use crate::support::{Cluster, Node, wait_for};
 
 /// Sets keys of 5,000 bytes, with an expiry if `ttl` is given. Returns how many were accepted.
 fn fill(client: &mut Client, prefix: &str, numbers: Range<usize>, ttl: Option<u32>) -> usize {
-    let (value, mut accepted) = ("x".repeat(5_000), 0);
+    let value = "x".repeat(5_000);
+    let mut accepted = 0;
     let ttl = ttl.map_or_else(String::new, |seconds| format!(" EX {seconds}"));
     for batch in numbers.collect::<Vec<_>>().chunks(50) {
         let mut pipeline = Vec::new();
@@ -77,7 +78,8 @@ fn values_of_all_types_grow_in_a_full_cache_and_reach_their_replicas() {
 #[test]
 fn a_transaction_evicts_none_of_its_keys_and_a_value_can_take_most_of_the_budget() {
     let cluster = Cluster::started(1, &["memory.limit=16MiB"]);
-    let (mut client, large) = (cluster.client(0), "v".repeat(10 << 20));
+    let mut client = cluster.client(0);
+    let large = "v".repeat(10 << 20);
     assert_eq!(client.run(&["SET", "{t}oldest", "unread"]), ok());
     assert_eq!(fill(&mut client, "cold:", 0..2_500, None), 2_500);
     assert_eq!(client.run(&["MULTI"]), ok());

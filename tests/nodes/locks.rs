@@ -39,7 +39,8 @@ fn a_long_script_has_its_turn_beside_a_writer_whose_commands_keep_their_order() 
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for number in 0..3 {
-                let (mut client, is_over) = (cluster.client(number), &is_over);
+                let mut client = cluster.client(number);
+                let is_over = &is_over;
                 scope.spawn(move || {
                     let member = format!("writer {number}");
                     for score in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
@@ -186,7 +187,8 @@ fn a_transaction_that_does_not_fit_writes_nothing() {
         2,
         &["memory.policy=refuse", "memory.limit=16MiB", "peer.call_timeout=1s"],
     );
-    let (mut client, value) = (cluster.client(0), "v".repeat(100_000));
+    let mut client = cluster.client(0);
+    let value = "v".repeat(100_000);
     let is_stored = |key: &usize| client.run(&["set", &key.to_string(), &value]) == ok();
     assert!((0..1_000).take_while(is_stored).count() < 1_000, "the memory is full");
     let script = "redis.call('del', KEYS[1]) redis.call('set', KEYS[2], string.rep('v', 8e6))";

@@ -68,7 +68,8 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     assert_eq!(cluster.client(1).run(&["GET", "key"]), bulk("value"));
 
     // Rotate the authority: all nodes first trust both, then each presents a new certificate.
-    let (next, before) = (folder.join("next"), certificate_expiry(&cluster.nodes[0]));
+    let next = folder.join("next");
+    let before = certificate_expiry(&cluster.nodes[0]);
     let next_at = next.to_str().unwrap();
     run_cert(&["ca", "--out", next_at]);
     let both = [folder.join("ca.pem"), next.join("ca.pem")].map(|file| fs::read(file).unwrap());
@@ -109,7 +110,8 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
 #[test]
 fn a_node_with_a_certificate_of_another_authority_is_kept_out() {
     let folder = tempfile::tempdir().unwrap();
-    let (ours, theirs) = (folder.path().join("ours"), folder.path().join("theirs"));
+    let ours = folder.path().join("ours");
+    let theirs = folder.path().join("theirs");
     for (place, name) in [(&ours, "n0"), (&theirs, "n1")] {
         let at = place.to_str().unwrap();
         run_cert(&["ca", "--out", at]);
@@ -140,7 +142,8 @@ fn a_node_with_another_secret_is_kept_out_despite_its_certificate() {
     for name in ["n0", "n1"] {
         run_cert(&["issue", name, "--ca", at, "--out", at]);
     }
-    let (mut cluster, other) = (Cluster::new(&[]), Cluster::new(&[]));
+    let mut cluster = Cluster::new(&[]);
+    let other = Cluster::new(&[]);
     add(&mut cluster, folder.path(), "n0");
     cluster.wait_settled(1);
     let mut settings = settings(folder.path(), "n1");

@@ -87,10 +87,12 @@ fn a_script_can_list_and_delete_all_keys() {
 #[test]
 fn a_limiter_lets_no_more_through_while_a_node_is_killed() {
     let mut cluster = Cluster::started(3, &[]);
-    let (stop, passed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicI64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let passed = Arc::new(AtomicI64::new(0));
     let calls = [0, 1, 0, 1].map(|number| {
         let mut client = cluster.client(number);
-        let (stop, passed) = (Arc::clone(&stop), Arc::clone(&passed));
+        let stop = Arc::clone(&stop);
+        let passed = Arc::clone(&passed);
         std::thread::spawn(move || {
             while !stop.load(Ordering::Relaxed) {
                 for key in ["a", "b", "c", "d", "e", "f"] {
@@ -210,7 +212,8 @@ fn a_script_deletes_thousands_of_keys_of_any_slots_one_by_one() {
     let mut client = cluster.client(0);
     for part in 0..80 {
         let names: Vec<String> = (0..100).map(|number| format!("key:{part}:{number}")).collect();
-        let (mut tag, mut set) = (vec!["SADD", "tag"], vec!["MSET"]);
+        let mut tag = vec!["SADD", "tag"];
+        let mut set = vec!["MSET"];
         tag.extend(names.iter().map(String::as_str));
         set.extend(names.iter().step_by(2).flat_map(|name| [name, "v"]));
         assert_eq!((client.run(&tag), client.run(&set)), (Reply::Int(100), ok()));

@@ -52,7 +52,8 @@ impl Service {
         let mut child = command.spawn().unwrap();
         let errors = BufReader::new(child.stderr.take().unwrap());
         let errors = std::thread::spawn(move || errors.lines().map_while(Result::ok).collect());
-        let (told, errors) = (String::new(), Some(errors));
+        let told = String::new();
+        let errors = Some(errors);
         Self { child, notifications: told, manager, client_port, folder, errors }
     }
 

@@ -34,7 +34,8 @@ fn a_cluster_is_scaled_down_to_one_node_by_sigterm() {
 #[test]
 fn a_full_node_evicts_nothing_for_a_stopping_one_and_the_newest_snapshot_wins() {
     let mut cluster = Cluster::started(3, &["memory.limit=32MiB"]);
-    let (old, new) = ("o".repeat(64_000), "n".repeat(64_000));
+    let old = "o".repeat(64_000);
+    let new = "n".repeat(64_000);
     let mut client = cluster.client(1);
     write(&mut client, &old);
     assert_eq!(cluster.nodes[0].terminate(), Some(0));

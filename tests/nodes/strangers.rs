@@ -36,7 +36,8 @@ fn a_node_has_as_many_clients_as_its_open_files_allow() {
     cluster.wait_settled(1);
     let node = &cluster.nodes[0];
     assert!(node.log().contains("fewer clients than set"), "{}", node.log());
-    let (address, admin) = (node.address("client"), node.address("admin"));
+    let address = node.address("client");
+    let admin = node.address("admin");
     let mut served = Vec::new();
     let refused = loop {
         let mut client = Client::connect(address);
@@ -60,7 +61,8 @@ fn admin_readers_do_not_stall_the_node() {
     let cluster = Cluster::started(1, &[]);
     let node = &cluster.nodes[0];
     let admin = node.address("admin");
-    let (enough, answers) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let enough = AtomicBool::new(false);
+    let answers = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for _reader in 0..READERS {
             scope.spawn(|| {
@@ -147,7 +149,8 @@ fn many_long_values_of_zeros_do_not_stall_the_node() {
 #[test]
 fn replies_that_were_read_cost_no_client_its_connection() {
     let settings = ["client.max_value_size=1MiB", "client.buffers_limit=16MiB"];
-    let (cluster, value) = (Cluster::started(1, &settings), "v".repeat(200_000));
+    let cluster = Cluster::started(1, &settings);
+    let value = "v".repeat(200_000);
     assert_eq!(cluster.client(0).run(&["SET", "k", &value]), ok());
     let mut pool: Vec<_> = (0..150).map(|_| cluster.client(0)).collect();
     for client in &mut pool {

@@ -48,7 +48,8 @@ fn a_transaction_runs_at_any_node_over_any_keys() {
 #[test]
 fn a_transaction_does_not_run_once_a_watched_key_has_changed() {
     let cluster = Cluster::started(2, &[]);
-    let (mut client, mut other) = (cluster.client(0), cluster.client(1));
+    let mut client = cluster.client(0);
+    let mut other = cluster.client(1);
     let nothing = Reply::Array(None);
     for (before, change) in [
         ("set k v", "set k v"),
@@ -83,7 +84,8 @@ fn a_transaction_does_not_run_once_a_watched_key_has_changed() {
 
 /// Attempts one transfer between two accounts. After an error the caller must reconnect.
 fn transfer(client: &mut Client, from: usize, to: usize) -> std::io::Result<()> {
-    let (from, to) = (format!("account:{from}"), format!("account:{to}"));
+    let from = format!("account:{from}");
+    let to = format!("account:{to}");
     client.try_run(&["watch", &from, &to])?;
     let balances = [client.try_run(&["get", &from])?, client.try_run(&["get", &to])?];
     let [Some(less), Some(more)] = balances.map(|it| it.text().and_then(|it| it.parse().ok()))
@@ -136,10 +138,12 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address("client")).collect();
     let threads: Vec<_> = (0..6)
         .map(|thread: usize| {
-            let (over, address) = (Arc::clone(&over), addresses[thread % 3]);
+            let over = Arc::clone(&over);
+            let address = addresses[thread % 3];
             let completed = Arc::clone(&completed);
             std::thread::spawn(move || {
-                let (mut client, mut round) = (None, thread);
+                let mut client = None;
+                let mut round = thread;
                 while !over.load(Ordering::Relaxed) {
                     let Some(open) = &mut client else {
                         client = Client::try_connect(address).ok();
@@ -148,7 +152,8 @@ fn transfers_keep_their_sum_at_every_node_through_a_kill() {
                     };
                     round += 1;
                     if thread < 3 {
-                        let (from, to) = (round % ACCOUNTS, (round / 3 + 1) % ACCOUNTS);
+                        let from = round % ACCOUNTS;
+                        let to = (round / 3 + 1) % ACCOUNTS;
                         if from != to && transfer(open, from, to).is_err() {
                             client = None;
                         }
@@ -200,7 +205,8 @@ fn watch_and_select_keep_to_their_databases() {
 fn at_all_nodes(cluster: &Cluster, work: impl Fn(&mut Client) + Sync) {
     std::thread::scope(|scope| {
         for number in 0..3 {
-            let (mut client, work) = (cluster.client(number), &work);
+            let mut client = cluster.client(number);
+            let work = &work;
             scope.spawn(move || work(&mut client));
         }
     });
@@ -221,7 +227,8 @@ fn a_message_does_not_split_a_transaction() {
 #[test]
 fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
     let cluster = Cluster::started(3, &["peer.call_timeout=1s"]);
-    let (mut worker, mut client) = (cluster.client(0), cluster.client(1));
+    let mut worker = cluster.client(0);
+    let mut client = cluster.client(1);
     // Extra reads, so that the worker often finishes a job while they run.
     let between: Vec<String> = (0..20).map(|number| format!("get other{number}")).collect();
     for job in 0..100 {
@@ -244,7 +251,8 @@ fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
 #[test]
 fn a_transaction_that_only_reads_answers_null_if_a_watched_key_changes_meanwhile() {
     let cluster = Cluster::started(2, &["peer.call_timeout=1s"]);
-    let (mut writer, mut client) = (cluster.client(0), cluster.client(1));
+    let mut writer = cluster.client(0);
+    let mut client = cluster.client(1);
     let before: Vec<String> = (0..20).map(|number| format!("get other{number}")).collect();
     let lines = format!("watch b\nmulti\n{}\nget b\nget c", before.join("\n"));
     for _ in 0..100 {
@@ -285,7 +293,8 @@ fn a_script_validates_its_reads_of_several_slots() {
 fn watched_keys_count_for_the_buffers_of_clients() {
     let settings = ["client.max_value_size=4MiB", "client.buffers_limit=16MiB"];
     let cluster = Cluster::started(1, &settings);
-    let (mut client, key) = (cluster.client(0), "k".repeat(30_000));
+    let mut client = cluster.client(0);
+    let key = "k".repeat(30_000);
     let is_watched = |_: &usize| client.try_run(&["watch", &key]).is_ok_and(|reply| reply == ok());
     let watched = (0..10_000).take_while(is_watched).count();
     assert!((100..10_000).contains(&watched), "{watched}");

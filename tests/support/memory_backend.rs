@@ -143,7 +143,10 @@ impl Backend for Memory {
             self.run(call.row, call.args, call.db, call.proto, out);
             return StartResult::Done;
         };
-        let (memory, row, db, proto) = (self.clone(), call.row, call.db, call.proto);
+        let memory = self.clone();
+        let row = call.row;
+        let db = call.db;
+        let proto = call.proto;
         let args: Vec<Vec<u8>> = call.args.iter().map(|arg| arg.to_vec()).collect();
         StartResult::Waiting(Box::pin(async move {
             tokio::time::sleep(late * times).await;
@@ -175,7 +178,8 @@ impl Backend for Memory {
         let Transaction { commands, watched, proto, port, reply_limit: room, .. } = transaction;
         let memory = self.clone();
         Box::pin(async move {
-            let (mut out, turns) = (Vec::new(), Arc::default());
+            let mut out = Vec::new();
+            let turns = Arc::default();
             let has_changed = |key: &WatchedKey| {
                 let is_live = memory.keys(key.db).iter().any(|known| *known == *key.key);
                 is_live != key.seen.is_live
@@ -367,20 +371,23 @@ impl FrontEnd {
         let listen = |port| {
             let listener = Net::Os.bind_tcp(address(0)).unwrap();
             let bound = listener.local_addr().unwrap();
-            let (serving, memory, group) =
-                (Arc::clone(&server), Arc::clone(&memory), tasks.clone());
+            let serving = Arc::clone(&server);
+            let memory = Arc::clone(&memory);
+            let group = tasks.clone();
             let stops = Arc::clone(&memory.stops);
             let wake = move |_| stops.load(Ordering::Relaxed);
             let give = move |accepted| {
                 let serve = Arc::clone(&serving).serve(Arc::clone(&memory), accepted);
                 group.spawn("connection", serve);
             };
-            let (entrance, stop) = (ListenerKind::plain(port), tasks.stop_signal());
+            let entrance = ListenerKind::plain(port);
+            let stop = tasks.stop_signal();
             let accept = Arc::clone(&server).listen(listener, entrance, stop, wake, give);
             tasks.spawn("listener", accept);
             bound
         };
-        let (client, cluster) = (listen(Port::Client), listen(Port::Cluster));
+        let client = listen(Port::Client);
+        let cluster = listen(Port::Cluster);
         Self { server, client, cluster, tasks }
     }
 

@@ -183,7 +183,9 @@ impl Cluster {
         for setting in own.into_iter().chain(self.settings.iter().cloned()).chain(given) {
             args.extend(["--set".into(), setting]);
         }
-        let (child, variables, open_files) = (None, Vec::new(), None);
+        let child = None;
+        let variables = Vec::new();
+        let open_files = None;
         let program = self.program.clone();
         let mut node =
             Node { name, folder, child, peer_port, args, program, variables, open_files };

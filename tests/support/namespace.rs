@@ -71,7 +71,8 @@ pub(crate) fn make_ready() {
 /// Returns the ports of all UDP sockets of a process, both listening and outgoing.
 pub(crate) fn ports_of(process: u32) -> Vec<u16> {
     let listed = Command::new("ss").arg("-Hunap").output().expect("ss runs").stdout;
-    let (listed, owner) = (String::from_utf8_lossy(&listed), format!("pid={process},"));
+    let listed = String::from_utf8_lossy(&listed);
+    let owner = format!("pid={process},");
     let port = |line: &str| line.split_whitespace().nth(3)?.rsplit(':').next()?.parse().ok();
     listed.lines().filter(|line| line.contains(&owner)).filter_map(port).collect()
 }

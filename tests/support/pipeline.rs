@@ -153,9 +153,11 @@ impl Model {
                 self.unsure.contains(key) || self.append(*key, more, length)
             }
             Step::Del(keys) => {
-                let (mut least, mut most) = (0, 0);
+                let mut least = 0;
+                let mut most = 0;
                 for key in keys {
-                    let (values, unsure) = (self.of(*key), self.unsure.contains(key));
+                    let values = self.of(*key);
+                    let unsure = self.unsure.contains(key);
                     least += i64::from(!unsure && !values.contains(&None));
                     most += i64::from(unsure || values.iter().any(Option::is_some));
                     self.set(*key, None);

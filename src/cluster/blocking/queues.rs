@@ -414,7 +414,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_waiter_that_finds_nothing_keeps_its_position() {
         let waits = waits();
-        let (mut first, mut second) = (join(&waits, 1, &["a", "b"]), join(&waits, 2, &["a"]));
+        let mut first = join(&waits, 1, &["a", "b"]);
+        let mut second = join(&waits, 2, &["a"]);
         waits.key_changed(&stored("b"), LIST, false);
         assert!(is_woken(&mut first));
         let mut first = join(&waits, 1, &["a", "b"]);
@@ -425,7 +426,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_dropped_waiter_is_skipped() {
         let waits = waits();
-        let (first, mut second) = (join(&waits, 1, &["a"]), join(&waits, 2, &["a"]));
+        let first = join(&waits, 1, &["a"]);
+        let mut second = join(&waits, 2, &["a"]);
         waits.key_changed(&stored("a"), LIST, false);
         drop(first);
         assert!(is_woken(&mut second), "the first was called and has gone");
@@ -439,11 +441,13 @@ mod tests {
     async fn a_command_waits_at_several_slots_and_leaves_nothing() {
         let waits = waits();
         let join = |key: &str| {
-            let (slot, key) = (slot_of(key.as_bytes()), [b"\0", key.as_bytes()].concat());
+            let slot = slot_of(key.as_bytes());
+            let key = [b"\0", key.as_bytes()].concat();
             let wanted = WaitCondition::new(slot, Kind::List, [(&key[..], &b""[..])].into_iter());
             waits.join(ticket(1), wanted, 9).expect("there is room")
         };
-        let (mut one, mut other) = (join("a"), join("b"));
+        let mut one = join("a");
+        let mut other = join("b");
         waits.key_changed(b"\0a", LIST, false);
         assert!(is_woken(&mut one) && !is_woken(&mut other), "it waits there still");
         drop(other);
@@ -457,7 +461,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_waiter_for_another_type_is_skipped() {
         let waits = waits();
-        let (first, mut last) = (join(&waits, 1, &["a"]), join(&waits, 3, &["a"]));
+        let first = join(&waits, 1, &["a"]);
+        let mut last = join(&waits, 3, &["a"]);
         let mut sorted = join_for(&waits, 2, Kind::Sorted, &[stored("a")], b"");
         waits.key_changed(&stored("a"), LIST, false);
         drop(first);
@@ -470,7 +475,8 @@ mod tests {
             join_for(&waits, since, Kind::Stream, &[stored("a"), stored("b")], mark)
         };
         let mut readers = [join(1, b"5-1"), join(2, b"0-0")];
-        let (mut first, mut second) = (join(3, b"gone"), join(4, b"gone"));
+        let mut first = join(3, b"gone");
+        let mut second = join(4, b"gone");
         let mut other = join(5, b"gother");
         waits.key_changed(&stored("a"), Some(Kind::Stream), false);
         assert!(readers.iter_mut().all(is_woken) && is_woken(&mut first));

@@ -55,10 +55,12 @@ impl ClusterHandle {
         let mut parts = CommandSplitter::of(call.row, call.args);
         let total = keys(call.row, call.args).count();
         let mut merged = ReplyMerger::new(merge, total, call.proto, call.reply_limit);
-        let (in_flight, mut written) = (FuturesUnordered::new(), Vec::new());
+        let in_flight = FuturesUnordered::new();
+        let mut written = Vec::new();
         let aged =
             ledger_age::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
-        let (row, began) = (aged.unwrap_or(call.row), aged.map(|_| self.shared.clock.now()));
+        let row = aged.unwrap_or(call.row);
+        let began = aged.map(|_| self.shared.clock.now());
         if aged.is_some() {
             merged.expect_ages();
         }
@@ -121,7 +123,8 @@ impl ClusterHandle {
         let mut permit =
             later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {
-            let (mut turns, mut looked_at) = (turns.into_iter(), 0);
+            let mut turns = turns.into_iter();
+            let mut looked_at = 0;
             while !can_skip_rest(row, &merged) {
                 if under_way.len() < FAN_OUT_MAX
                     && let Some((turn, args)) = turns.next().zip(later.as_ref())
@@ -130,8 +133,9 @@ impl ClusterHandle {
                     if let Some(held) = &mut permit {
                         held.release(part.args.iter().map(|arg| arg.len()).sum());
                     }
-                    let (args, room, now) =
-                        (&*part.args, merged.reply_limit(), cache.shared.clock.wall());
+                    let args = &*part.args;
+                    let room = merged.reply_limit();
+                    let now = cache.shared.clock.wall();
                     let turns = &Arc::default();
                     let alone = CommandCall::standalone(row, args, turns, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };

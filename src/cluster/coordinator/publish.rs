@@ -31,7 +31,8 @@ impl ClusterHandle {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let (shared, proto) = (&self.shared, call.proto);
+        let shared = &self.shared;
+        let proto = call.proto;
         let mut reply = Encoder::within(out, proto, call.reply_limit);
         let command = match ChannelCommand::parse(call.row, call.args) {
             Ok(command) => command,
@@ -53,7 +54,9 @@ impl ClusterHandle {
             own.write(&command, &mut reply);
             return StartResult::Done;
         }
-        let (cache, row, room) = (self.clone(), call.row, call.reply_limit);
+        let cache = self.clone();
+        let row = call.row;
+        let room = call.reply_limit;
         // The request occupies this memory until it is answered.
         let permit = shared.workspace.charge(args_len(call.args));
         let args: Vec<Bytes> = match command {

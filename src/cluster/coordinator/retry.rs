@@ -163,7 +163,8 @@ impl ProxiedCommand {
         mut self,
         mut last: Option<(Target, AttemptResult)>,
     ) -> Bytes {
-        let (mut has_turn, mut needs_primary) = (false, false);
+        let mut has_turn = false;
+        let mut needs_primary = false;
         loop {
             if let Some((asked, AttemptResult::Parked(ticket))) = last {
                 last = Some((asked, self.collect(asked, ticket).await));
@@ -486,7 +487,9 @@ mod tests {
     /// Otherwise `EXEC` could find the watched version although the client had read an older value.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
-        let (network, primary, slot) = (MemoryNetwork::new(), NodeId(1), slot_of(b"k"));
+        let network = MemoryNetwork::new();
+        let primary = NodeId(1);
+        let slot = slot_of(b"k");
         let members = table(&[0, 1].map(|node| (node, Phase::Active)));
         let cache = cache_beside(node(Arc::clone(&members)), &network);
         cache.shared.publish(members);
@@ -495,7 +498,9 @@ mod tests {
         // From the second round on, the primary is known to be unresponsive.
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
             cache.shared.ownership.hints().set(slot, primary, 1);
-            let (args, turns, mut out) = ([&b"get"[..], b"k"], Arc::default(), Vec::new());
+            let args = [&b"get"[..], b"k"];
+            let turns = Arc::default();
+            let mut out = Vec::new();
             let call = CommandCall::standalone(
                 resolve(&args).unwrap(),
                 &args,
@@ -525,7 +530,9 @@ mod tests {
             |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);
         let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
 
-        let (args, turns, began) = ([&b"incr"[..], &key], Arc::default(), cache.shared.clock.now());
+        let args = [&b"incr"[..], &key];
+        let turns = Arc::default();
+        let began = cache.shared.clock.now();
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
         let started = cache.start(&call, &mut Vec::new());

@@ -476,7 +476,8 @@ mod tests {
         let cache = cache_beside(node(table(&[(0, Phase::Active), (1, Phase::Active)])), &network);
         let primary = Primary(Mutex::new(vec!["*0\r\n", error, "*-1\r\n"]));
         let _its_peers = network.join(other, Arc::new(primary));
-        let (row, db) = (crate::command::table::lookup(b"incr").unwrap(), Db::default());
+        let row = crate::command::table::lookup(b"incr").unwrap();
+        let db = Db::default();
         let increment = |key: &'static str| {
             cache.shared.ownership.hints().set(slot_of(key.as_bytes()), other, 1);
             Queued::Command { row, db, args: vec!["incr".into(), key.into()] }

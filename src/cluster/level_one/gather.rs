@@ -63,8 +63,11 @@ impl ClusterHandle {
 
     /// Waits for the values, and runs the command on them.
     async fn run_gathered(&self, owned: OwnedCall, asked: Vec<PendingFetch>) -> Bytes {
-        let (shared, proto) = (&self.shared, owned.proto);
-        let (mut dumps, mut bytes, mut room) = (Vec::new(), 0, shared.workspace.empty_permit());
+        let shared = &self.shared;
+        let proto = owned.proto;
+        let mut dumps = Vec::new();
+        let mut bytes = 0;
+        let mut room = shared.workspace.empty_permit();
         for PendingFetch { key, started, out } in asked {
             let reply = self.finish(started, out, Proto::Resp2).await;
             let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {
@@ -80,11 +83,13 @@ impl ClusterHandle {
             }
             dumps.push((key, dump));
         }
-        let (now, max_value_size) = (shared.clock.wall(), shared.options.max_value());
+        let now = shared.clock.wall();
+        let max_value_size = shared.options.max_value();
         let seed = shared.store.hash_seed();
         let run = async move {
             let _is_held = room;
-            let (db, mut entries) = (owned.db, OwnedEntries::new());
+            let db = owned.db;
+            let mut entries = OwnedEntries::new();
             let mut keyspace =
                 MemoryKeyspace { entries: &mut entries, db, now, max_value_size, seed };
             for (key, dump) in &dumps {

@@ -108,7 +108,8 @@ impl ClusterHandle {
         start: StartFn,
     ) -> Bytes {
         let shared = &self.shared;
-        let (owned, mut steps) = (Arc::new(owned), Vec::new());
+        let owned = Arc::new(owned);
+        let mut steps = Vec::new();
         // A few scripts over all keys finish in time; many concurrent ones would not.
         let [of_all, of_slots] = &shared.scripts.wide;
         let is_of_all = owned.args.get(1).is_some_and(|text| may_scan_keyspace(text));
@@ -118,13 +119,16 @@ impl ClusterHandle {
             return error_reply(owned.proto, SCRIPTS_BUSY);
         };
         let _runs = CounterGuard::on(&shared.scripts.running);
-        let (limits, seed) = (shared.script_limits(), shared.scripts.next_seed());
+        let limits = shared.script_limits();
+        let seed = shared.scripts.next_seed();
         let mut left = shared.workspace.limit();
-        let (mut looked, mut tries) = (ReadSet::default(), 0);
+        let mut looked = ReadSet::default();
+        let mut tries = 0;
         loop {
             let (asks, mut asked) = tokio::sync::mpsc::channel(1);
             let (answers, replies) = mpsc::sync_channel(1);
-            let (there, script) = (Arc::clone(shared), Arc::clone(&owned));
+            let there = Arc::clone(shared);
+            let script = Arc::clone(&owned);
             let run = shared.scripts.thread.run("script", async move {
                 let line = StepChannel { steps: asks, replies };
                 (
@@ -139,7 +143,8 @@ impl ClusterHandle {
                 )
             });
             let serve = async {
-                let (answers, mut new) = (answers, Vec::new());
+                let answers = answers;
+                let mut new = Vec::new();
                 while let Some(mut step) = asked.recv().await {
                     step.reply = self.run_step(&owned, start, &step, &mut looked, left).await?;
                     let _it_may_have_stopped_waiting = answers.try_send(step.reply.clone());

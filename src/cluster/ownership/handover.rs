@@ -162,7 +162,8 @@ impl ClusterState {
         handed_over: &[SlotHandover],
         attempt: &mut Attempt,
     ) -> usize {
-        let (wall, link) = (self.clock.wall(), self.replication.link(from));
+        let wall = self.clock.wall();
+        let link = self.replication.link(from);
         let mut taken = 0;
         for given in handed_over {
             let in_sync = {

@@ -363,10 +363,13 @@ mod tests {
     /// the group and force a resend of the full value.
     #[test]
     fn a_replica_makes_no_room_within_a_group() {
-        let (shared, key, slot) = (one_of_two(), &b"\0k"[..], crate::ring::slot_of(b"k"));
+        let shared = one_of_two();
+        let key = &b"\0k"[..];
+        let slot = crate::ring::slot_of(b"k");
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         let [base, version] = [1, 2].map(|clock| Version { clock, ..Version::ZERO });
-        let (value, expires_at) = (vec![7; 2 << 20], None);
+        let value = vec![7; 2 << 20];
+        let expires_at = None;
         let record = RecordRef { key, version: base, expires_at, body: BodyRef::String(&value) };
         let change = ChangeRef { key, base, version, expires_at, at: 0, part: b"x" };
         let mut group = Group::default();
@@ -401,7 +404,8 @@ mod tests {
             transaction::put(&mut args, row, Db::default(), step);
         }
         let args = Args::Own(args.iter().map(|arg| &**arg).collect());
-        let (command, slot) = (Id::Exec.wire(), crate::ring::slot_of(b"k"));
+        let command = Id::Exec.wire();
+        let slot = crate::ring::slot_of(b"k");
         let db = Db::default();
         let room = u64::MAX;
         let run = SlotOperation {
@@ -428,7 +432,8 @@ mod tests {
     fn append_does_not_evict_its_own_value() {
         let shared = one_of_two();
         make_primary(&shared, b"k");
-        let (value, tail) = ([b'v'; 9_000], [b'v'; 9_000]);
+        let value = [b'v'; 9_000];
+        let tail = [b'v'; 9_000];
         let mut longest = 0;
         for round in 0..300 {
             let key = format!("{{k}}{}", round % 7);

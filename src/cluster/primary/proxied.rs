@@ -23,7 +23,8 @@ impl ClusterHandle {
         row: &CommandSpec,
         run: &SlotOperation<'_>,
     ) -> (ExecutionResult, Bytes) {
-        let (mut out, mut permit) = (Vec::with_capacity(REPLY_LEN), None);
+        let mut out = Vec::with_capacity(REPLY_LEN);
+        let mut permit = None;
         out.resize(HEAD_MAX, 0);
         let operation = Operation { row, run, now: self.shared.clock.wall(), place: None };
         let executed = self.execute_proxied(operation, &mut out, &mut permit);
@@ -47,7 +48,8 @@ impl ClusterHandle {
         out: &mut Vec<u8>,
         permit: &mut Option<MemoryPermit>,
     ) -> ExecutionResult {
-        let (is_exec, mut is_busy) = (operation.row.id == Id::Exec, false);
+        let is_exec = operation.row.id == Id::Exec;
+        let mut is_busy = false;
         let mut grows = |more| {
             if is_exec {
                 // Some of its commands have already run, so only the client's reply limit bounds

@@ -163,8 +163,11 @@ impl ClusterHandle {
     ) -> Result<usize, CallError> {
         let shared = &self.shared;
         let fetching = &Semaphore::new(1);
-        let (mut divergent, mut repairs, mut failed) = (0, FuturesUnordered::new(), None);
-        let (as_of, was_dirty) = (arrived_clock(&shared.clock), dirty.clone());
+        let mut divergent = 0;
+        let mut repairs = FuturesUnordered::new();
+        let mut failed = None;
+        let as_of = arrived_clock(&shared.clock);
+        let was_dirty = dirty.clone();
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
         let answer = self.ask(link.node, &request).await?;
         let Some(Response::Digests(theirs)) = Response::decode(&answer) else {
@@ -262,8 +265,8 @@ impl ClusterHandle {
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
             // A replica that gets a ledger without an intent must already have the intent's writes.
             let ledger = difference.send.extract_if(.., |hash| *hash == LEDGER_HASH).collect();
-            let (ledger, mut large) =
-                (Difference { send: ledger, ..Difference::default() }, vec![]);
+            let ledger = Difference { send: ledger, ..Difference::default() };
+            let mut large = vec![];
             let is_whole = self.send_to(link, slot, &difference, &mut large)
                 && self.send_large(link, slot, large, TransferPurpose::Repair).await
                 && (ledger.send.is_empty() || self.send_to(link, slot, &ledger, &mut Vec::new()));

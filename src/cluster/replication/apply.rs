@@ -20,8 +20,11 @@ impl ClusterState {
     /// Applies a batch from the primary `from`, group by group. An empty answer means that all
     /// items were applied to in-sync copies. No part of a corrupt batch is acknowledged.
     pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
-        let (mut outcomes, mut count, mut records) = (Vec::new(), 0, 0);
-        let (mut groups, wall) = (replication::groups(batch), self.clock.wall());
+        let mut outcomes = Vec::new();
+        let mut count = 0;
+        let mut records = 0;
+        let mut groups = replication::groups(batch);
+        let wall = self.clock.wall();
         let mut next: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
         loop {
             next.clear();
@@ -78,7 +81,8 @@ impl ClusterState {
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         if item.term < header.copy.lowest_accepted() {
-            let (term, primary) = (header.copy.lowest_accepted(), header.copy.is_primary());
+            let term = header.copy.lowest_accepted();
+            let primary = header.copy.is_primary();
             drop(shard);
             let others = || self.hint(slot).filter(|hint| hint.node != from);
             let primary = if primary { Some(self.own_hint(term)) } else { others() };

@@ -99,7 +99,8 @@ impl ClusterHandle {
     }
 
     async fn deliver(&self, link: &Arc<Link>, message: &Message) {
-        let (shared, timeout) = (&self.shared, self.shared.options.call_timeout);
+        let shared = &self.shared;
+        let timeout = self.shared.options.call_timeout;
         // A paused peer without a connection has exited. That must be detected while the
         // coordinators of these writes are still waiting.
         let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
@@ -229,7 +230,8 @@ impl ClusterState {
     /// Handles a replica's outcome for each item. `outcomes` is empty if all were applied in sync.
     /// `missed` is the change count of the link's dirty slots when the message was first sent.
     fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
-        let (metrics, node) = (&self.metrics.cluster, link.node);
+        let metrics = &self.metrics.cluster;
+        let node = link.node;
         // The `Equal` that ends a repair may follow the write with the gap in the same message.
         let is_repaired = |slot: Slot, behind: usize| {
             let mut rest = replication::items(items).flatten().skip(behind);

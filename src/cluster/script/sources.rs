@@ -27,7 +27,8 @@ impl ClusterHandle {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let (cache, proto) = (self.clone(), call.proto);
+        let cache = self.clone();
+        let proto = call.proto;
         match (call.row.id, call.args) {
             (Id::ScriptLoad, [_, _, text]) => {
                 let text = Bytes::copy_from_slice(text);

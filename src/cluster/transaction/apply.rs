@@ -173,7 +173,8 @@ impl ClusterHandle {
     ) -> Option<Result<ExecutionResult, &'static str>> {
         let mut to_drive = ToDrive::new();
         let mut commit = || {
-            let (shared, slot) = (&self.shared, run.slot);
+            let shared = &self.shared;
+            let slot = run.slot;
             if let Some(Err(error)) = writes.map(|it| shared.admit(slot, it, &mut to_drive)) {
                 return Some(Err(error));
             }

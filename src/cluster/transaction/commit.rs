@@ -33,7 +33,8 @@ impl Attempt<'_, '_> {
         mut locks: BTreeMap<Slot, LockRequest>,
         now: WallMillis,
     ) -> Result<(), Interruption> {
-        let (shared, leases) = (&self.cache.shared, self.leases().snapshot());
+        let shared = &self.cache.shared;
+        let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
         let _room = shared.workspace.charge(2 * bytes);
         // Large writes are applied sooner at the home, and a local home saves a round trip.
@@ -76,7 +77,8 @@ impl Attempt<'_, '_> {
             refusal => return Err(refusal.into()),
         }
 
-        let (mut written, mut read) = (Vec::new(), Vec::new());
+        let mut written = Vec::new();
+        let mut read = Vec::new();
         for (slot, node) in leases {
             if participants.binary_search(&slot).is_ok() || slot == home && has_record {
                 written.push(Envelope { slot, node, request: SlotRequest::Finish });

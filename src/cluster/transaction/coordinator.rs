@@ -369,7 +369,8 @@ impl<'c> Coordinator<'c> {
         if let Pace::Long(limits) = &mut self.pace {
             *limits = self.limits;
         }
-        let (program, history) = (Arc::clone(&self.program), Arc::clone(&self.history));
+        let program = Arc::clone(&self.program);
+        let history = Arc::clone(&self.history);
         let Self { now, random_seed, pace, scope, .. } = *self;
         let mut source = LockedSource { values: Arc::clone(attempt.values()), line: None };
         let run = move |shared: &crate::cluster::ClusterState, source: &mut LockedSource| {
@@ -417,7 +418,8 @@ impl<'c> Coordinator<'c> {
     async fn run_on_keyspace(&mut self, command: Program) -> Result<Record, Interruption> {
         let Program { row, db, args, proto, reply_limit: room } = command;
         let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-        let (scan, mut sent) = (as_scan(row, &borrowed), args.clone());
+        let scan = as_scan(row, &borrowed);
+        let mut sent = args.clone();
         if let Some(scan) = &scan {
             sent.extend(["count".into(), self.history.page_count(scan).to_string().into()]);
         }

@@ -199,7 +199,10 @@ impl Execution {
     /// Runs the commands of a piece, and returns their replies as an array.
     async fn reply_of(&self, piece: &mut Piece) -> Bytes {
         let Self { cache, proto, port, reply_limit: room, order: turns, .. } = self;
-        let (row, proto, port, room) = (Id::Exec.row(), *proto, *port, *room);
+        let row = Id::Exec.row();
+        let proto = *proto;
+        let port = *port;
+        let room = *room;
         if !cache.shared.workspace.has_capacity(piece.bytes) {
             return error_reply(proto, &errors::try_again(MEMORY_BUSY));
         }

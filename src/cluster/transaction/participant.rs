@@ -213,7 +213,8 @@ impl<'p> Participant<'p> {
         participants: &[Slot],
         encoded: &[u8],
     ) -> Result<SlotResponse, SlotResponse> {
-        let (shared, slot) = (self.shared, self.slot);
+        let shared = self.shared;
+        let slot = self.slot;
         let refused = |error: &str| SlotResponse::Refused(error.to_owned());
         let writes = Writes::decode(encoded).ok_or_else(|| refused("ERR the write is damaged"))?;
         let is_of_slot = |written: &WrittenKey<'_>| {

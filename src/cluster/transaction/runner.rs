@@ -349,7 +349,8 @@ impl Runner<'_> {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        let (history, db) = (self.options.history, self.draft.db());
+        let history = self.options.history;
+        let db = self.draft.db();
         if self.options.scope != Scope::Cluster {
             return self.interrupt(RunResult::OutOfScope(None));
         }

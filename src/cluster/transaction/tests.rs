@@ -112,7 +112,8 @@ const fn lost_if(is_lost: bool) -> Fate {
 
 impl Cluster {
     fn new() -> Self {
-        let (network, clock) = (MemoryNetwork::new(), clock());
+        let network = MemoryNetwork::new();
+        let clock = clock();
         let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));
         let members: Vec<_> = (0..NODES).map(|node| (node, Phase::Active)).collect();
         let start = |(to, (node, _)): (usize, &(u128, Phase))| {
@@ -465,8 +466,8 @@ async fn commands_keep_their_order_while_they_wait_longer_than_a_call() {
 async fn an_intent_replaces_a_dead_entry_that_only_the_next_primary_has() {
     let cluster = Cluster::new();
     cluster.run(0, &["del", "B"]).await;
-    let (slot, key) =
-        (cluster.slot(PARTICIPANT), Key::new(Db::default(), cluster.keys[1].as_bytes()));
+    let slot = cluster.slot(PARTICIPANT);
+    let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
     assert!(cluster.nodes[PARTICIPANT].shared.store.lock(slot).remove(
         slot,
         key.stored(),

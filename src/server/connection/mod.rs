@@ -401,7 +401,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if ran != GroupProgress::All {
                 break;
             }
-            let (room, pauses) = (self.wait_for_memory(request), self.is_paused(request));
+            let room = self.wait_for_memory(request);
+            let pauses = self.is_paused(request);
             let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
             if (room.is_some() || pauses || self.may_block(request)) && !is_first {
                 // Earlier requests may hold the memory that this one needs. And their replies must

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn only_a_client_with_a_map_is_redirected_and_rarely() {
-        let (mut redirects, now) = (Redirects::default(), Instant::default());
+        let mut redirects = Redirects::default();
+        let now = Instant::default();
         for number in 0..1_000 {
             redirects.record(if number % 3 == 0 { Route::Local } else { Route::Proxied });
             assert!(!redirects.are_due(now), "the client has no map");

@@ -298,7 +298,8 @@ mod tests {
         };
         let (within, ()) = tokio::join!(replies.await_all(5, |_| {}), late);
         assert_eq!(within, Ok(()));
-        let (mut outbox, mut out) = (Outbox::default(), Vec::new());
+        let mut outbox = Outbox::default();
+        let mut out = Vec::new();
         assert_eq!(replies.len(), 5);
         replies.move_to(&mut outbox);
         poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();

@@ -24,7 +24,8 @@ type Methods<'s> = BTreeMap<(String, String), &'s str>;
 pub(crate) fn call_faults(files: &[&Source]) -> Vec<String> {
     let calls = calls(files);
     let reaches = |from: &str| {
-        let (mut seen, mut next) = (BTreeSet::new(), vec![from.to_owned()]);
+        let mut seen = BTreeSet::new();
+        let mut next = vec![from.to_owned()];
         while let Some(file) = next.pop() {
             for called in calls.get(&file).into_iter().flat_map(BTreeMap::keys) {
                 if seen.insert(called.clone()) {

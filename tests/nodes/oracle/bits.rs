@@ -226,7 +226,8 @@ fn geo_search_finds_all_nearby_points() {
     }
     for (at, length) in (0..400).zip([1_u32, 30, 300, 900, 2_500, 7_000].into_iter().cycle()) {
         let place = [degree(179.0), degree(80.0)].map(|degree| format!("{degree:.6}"));
-        let (length, from) = (length.to_string(), [place[0].as_bytes(), place[1].as_bytes()]);
+        let length = length.to_string();
+        let from = [place[0].as_bytes(), place[1].as_bytes()];
         let mut args = vec![&b"geosearch"[..], b"g", b"fromlonlat", from[0], from[1]];
         if at % 2 == 0 {
             args.extend([&b"byradius"[..], length.as_bytes()]);

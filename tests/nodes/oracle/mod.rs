@@ -103,7 +103,8 @@ impl Oracle {
         let process = format!("process_id:{}\r\n", self.process.id());
         for _wait in 0..200 {
             if let Ok(mut stream) = TcpStream::connect(self.address) {
-                let (mut piece, mut text) = ([0; 4096], Vec::new());
+                let mut piece = [0; 4096];
+                let mut text = Vec::new();
                 stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
                 let _a_stranger_may_not_read = stream.write_all(b"INFO server\r\nQUIT\r\n");
                 while let Ok(read @ 1..) = stream.read(&mut piece) {
@@ -144,7 +145,8 @@ impl Side {
     /// Sends `bytes` and returns the raw bytes of the next `replies` replies.
     fn ask(&mut self, bytes: &[u8], replies: usize) -> Vec<u8> {
         self.stream.write_all(bytes).unwrap();
-        let (mut taken, mut piece) = (0, vec![0; 65536]);
+        let mut taken = 0;
+        let mut piece = vec![0; 65536];
         for _reply in 0..replies {
             loop {
                 if let Some((_, length)) = Reply::decode(&self.buf[taken..]).unwrap() {

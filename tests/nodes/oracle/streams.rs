@@ -219,13 +219,17 @@ fn timeless(command: &str, reply: &Reply) -> String {
 fn random_commands_on_groups() {
     let Some(mut pair) = Pair::start() else { return };
     for seed in 0..60 {
-        let (mut random, mut story) = (SeededRng(seed), String::new());
+        let mut random = SeededRng(seed);
+        let mut story = String::new();
         let below = |random: &mut SeededRng, bound: u64| random.next() % bound;
         pair.replies(&[b"flushall"]);
         for _ in 0..120 {
-            let (key, group) = (random.pick(&["s", "t"]), random.pick(&["g", "h"]));
-            let (consumer, id) = (random.pick(&["a", "b", "c"]), below(&mut random, 12));
-            let (other, count) = (below(&mut random, 12), below(&mut random, 4));
+            let key = random.pick(&["s", "t"]);
+            let group = random.pick(&["g", "h"]);
+            let consumer = random.pick(&["a", "b", "c"]);
+            let id = below(&mut random, 12);
+            let other = below(&mut random, 12);
+            let count = below(&mut random, 4);
             let line = match below(&mut random, 18) {
                 0..=3 => format!("xadd {key} {id}-{other} f {count}"),
                 4 => format!("xgroup create {key} {group} {id} mkstream"),

@@ -109,7 +109,8 @@ fn categories_hold_the_same_commands() {
     let known = names(&all);
     for category in ["string", "keyspace", "read", "write", "connection", "dangerous", "admin"] {
         let [chickadee, redis] = pair.replies(&[b"acl", b"cat", category.as_bytes()]);
-        let (ours, theirs) = (names(&chickadee), names(&redis));
+        let ours = names(&chickadee);
+        let theirs = names(&redis);
         let theirs: Vec<&String> = theirs.iter().filter(|name| known.contains(*name)).collect();
         assert!(theirs.iter().all(|name| ours.contains(*name)), "{category}: {theirs:?} {ours:?}");
         assert!(!theirs.is_empty(), "{category}");

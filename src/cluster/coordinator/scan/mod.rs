@@ -197,7 +197,8 @@ impl ClusterHandle {
     ) -> Result<(), String> {
         let wanted = usize::try_from(options.count).unwrap_or(usize::MAX).min(SCAN_COUNT_MAX);
         let pattern = options.pattern.unwrap_or(b"*");
-        let (mut looked_at, mut names) = (0, Vec::new());
+        let mut looked_at = 0;
+        let mut names = Vec::new();
         let start = Cursor::from_number(db, options.cursor);
         let mut next = start;
         for look in 0..SCAN_ROUNDS_MAX {
@@ -213,7 +214,8 @@ impl ClusterHandle {
                 walk.keep_next(expected_in.map_or(usize::MAX, |slots| slots + 1))
             };
             let look_at = u32::try_from(missing).unwrap_or(u32::MAX);
-            let (pattern, kind) = (Raw(pattern), options.kind_number());
+            let pattern = Raw(pattern);
+            let kind = options.kind_number();
             let asked = Some(KeyNameFilter { visit_limit: look_at, pattern, kind });
             // Slots that briefly have no server must not delay the keys already found.
             let pages =
@@ -228,7 +230,8 @@ impl ClusterHandle {
                 names.extend(page.names.into_iter().filter(is_before));
             }
         }
-        let (mut found, mut steps) = (Vec::new(), MATCH_STEP);
+        let mut found = Vec::new();
+        let mut steps = MATCH_STEP;
         for name in names {
             if matches(pattern, &name, &mut steps).await {
                 found.push(name);
@@ -361,7 +364,8 @@ impl<'a> KeyScan<'a> {
             }
         }
         self.refused.subtract(slots);
-        let (mut pages, mut progressed) = (Vec::new(), false);
+        let mut pages = Vec::new();
+        let mut progressed = false;
         // The peers build their pages meanwhile.
         for asked in own {
             let page = keys_page(&shared.store, &shared.clock, &asked).await;

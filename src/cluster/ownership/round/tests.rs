@@ -268,8 +268,8 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         let sim = Simulation::new(0);
         let other = NodeId(1);
         let shared = sim.of(NodeId(0));
-        let (link, mut round) =
-            (shared.replication.link(other).expect("it is known"), begin_round(shared));
+        let link = shared.replication.link(other).expect("it is known");
+        let mut round = begin_round(shared);
         round.answers.insert(other, link.health.answers());
         round.step = Step::Pings([(other, PingState::new(0, true))].into());
         if has_answered {

@@ -53,13 +53,15 @@ impl SlotKeyspace<'_> {
         if entry.kind() != Some(kind) {
             return Err(CommandError::WrongType);
         }
-        let (length, expires_at) = (entry.value_len(), entry.expires_at());
+        let length = entry.value_len();
+        let expires_at = entry.expires_at();
         let sends_whole =
             self.is_replicated && length < LARGE_COLLECTION && !self.can_send_delta(length, 0);
         if sends_whole {
             self.reserve_transient(length)?;
         }
-        let (mut splices, mut is_empty) = (Vec::new(), false);
+        let mut splices = Vec::new();
+        let mut is_empty = false;
         let notes = self.is_replicated && !sends_whole;
         let mut noting = |blocks: &mut dyn BlocksMut| {
             let splices = notes.then_some(&mut splices);
@@ -69,7 +71,8 @@ impl SlotKeyspace<'_> {
             noting.is_changed
         };
         // A command that removes data, or has already written, is not refused for lack of memory.
-        let (command, may_pass) = (self.command, self.wrote || self.may_exceed_limit(false, 0));
+        let command = self.command;
+        let may_pass = self.wrote || self.may_exceed_limit(false, 0);
         let takes = || !command.row().needs_memory();
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
@@ -88,7 +91,8 @@ impl SlotKeyspace<'_> {
                 let length = self.shard.look(place).map_or(0, EntryRef::value_len);
                 let is_small = splices.len() <= length / 2;
                 if notes && is_small && length >= DELTA_VALUE_MIN {
-                    let (key, part) = (place.stored(), &splices[..]);
+                    let key = place.stored();
+                    let part = &splices[..];
                     let change = ChangeRef { key, base, version, expires_at, at: 0, part };
                     self.record_write(ReplicationOp::Changed(change), part.len());
                     self.items.add_changed_bytes(length);
