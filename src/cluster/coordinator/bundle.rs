@@ -184,7 +184,8 @@ impl ClusterHandle {
                     continue;
                 }
                 (Ok(_), Some((&RESPONSE, response))) => Ok(Response::decode(response)),
-                (Ok(_), _) => Ok(None),
+                // The node may have refused the whole bundle.
+                (Ok(bytes), _) => Ok(Response::decode(bytes)),
                 (Err(error), _) => Err(error.clone()),
             };
             let tried = AttemptResult::without_reply(instead);
@@ -192,9 +193,9 @@ impl ClusterHandle {
                 replies.push(BundleReply::Reply(not_sent(Proto::Resp2)));
                 continue;
             };
-            let asked = Target { node: Some(to), term: run.term, failover: false };
-            let pursuit = self.proxied_command(member.row, run, |_| member.turn);
-            replies.push(BundleReply::Retry(Box::pin(pursuit.retry(Some((asked, tried))))));
+            let target = Target { node: Some(to), term: run.term, failover: false };
+            let command = self.proxied_command(member.row, run, |_| member.turn);
+            replies.push(BundleReply::Retry(Box::pin(command.retry(Some((target, tried))))));
         }
         self.shared.metrics.cluster.proxied_ok.increment(served);
         replies

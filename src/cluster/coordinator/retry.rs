@@ -89,7 +89,9 @@ impl AttemptResult {
             Ok(Some(Response::MemoryBusy)) | Err(CallError::Busy) => Self::MemoryBusy,
             Ok(Some(Response::Long)) => Self::Long,
             Ok(Some(Response::Parked(ticket))) => Self::Parked(ticket),
-            Ok(_) => Self::Failed(CallError::not_understood()),
+            Ok(Some(Response::Unsupported)) => Self::Failed(CallError::not_understood()),
+            // Any other answer leaves open whether the operation ran.
+            Ok(_) => Self::Failed(CallError::Lost),
             Err(error) => Self::Failed(error),
         }
     }
@@ -166,15 +168,15 @@ impl ProxiedCommand {
         let mut has_turn = false;
         let mut needs_primary = false;
         loop {
-            if let Some((asked, AttemptResult::Parked(ticket))) = last {
-                last = Some((asked, self.collect(asked, ticket).await));
+            if let Some((addressee, AttemptResult::Parked(ticket))) = last {
+                last = Some((addressee, self.collect(addressee, ticket).await));
             }
             let was_sent = last.is_some();
             let failed_at = match &last {
-                Some((asked, AttemptResult::Failed(_))) => asked.node,
+                Some((addressee, AttemptResult::Failed(_))) => addressee.node,
                 _ => None,
             };
-            let next = match last.map(|(asked, tried)| self.handle_attempt(asked, tried)) {
+            let next = match last.map(|(addressee, tried)| self.handle_attempt(addressee, tried)) {
                 Some(ControlFlow::Break(reply)) => return reply,
                 Some(ControlFlow::Continue(elsewhere)) => elsewhere,
                 None => None,
@@ -205,24 +207,24 @@ impl ProxiedCommand {
             if self.has_timed_out() {
                 return self.give_up();
             }
-            let mut asked = next.unwrap_or_else(|| self.cache.route(self.slot));
-            asked.failover &= !needs_primary;
-            if asked.node == Some(self.cache.shared.options.me) {
+            let mut addressee = next.unwrap_or_else(|| self.cache.route(self.slot));
+            addressee.failover &= !needs_primary;
+            if addressee.node == Some(self.cache.shared.options.me) {
                 // Release the permit, or the command would compete with itself for memory.
                 self.permit = None;
             }
-            last = Some((asked, self.try_at(asked).await));
+            last = Some((addressee, self.try_at(addressee).await));
         }
     }
 
     /// Waits for the response of a command that waits for a lock at another node.
-    async fn collect(&mut self, asked: Target, ticket: u64) -> AttemptResult {
-        let Some(node) = asked.node else { return AttemptResult::NotPrimary(None) };
+    async fn collect(&mut self, addressee: Target, ticket: u64) -> AttemptResult {
+        let Some(node) = addressee.node else { return AttemptResult::NotPrimary(None) };
         let since = self.cache.shared.clock.now();
         let answers = self.cache.shared.replication.answers_of(node);
         let answer = self.cache.collect(node, ticket).await;
         self.note_lock_wait(since);
-        self.read_answer(asked, answers, answer)
+        self.read_answer(addressee, answers, answer)
     }
 
     /// Records a wait for a lock, which does not count against the command's timeout.
@@ -238,17 +240,17 @@ impl ProxiedCommand {
     /// with the next target.
     fn handle_attempt(
         &mut self,
-        asked: Target,
+        addressee: Target,
         tried: AttemptResult,
     ) -> ControlFlow<Bytes, Option<Target>> {
         match tried {
             AttemptResult::Reply(reply) => return ControlFlow::Break(self.served(reply)),
             AttemptResult::NotPrimary(hint) => {
-                return ControlFlow::Continue(self.follow(asked, hint));
+                return ControlFlow::Continue(self.follow(addressee, hint));
             }
             AttemptResult::Long => {
                 self.is_long = true;
-                return ControlFlow::Continue(Some(asked));
+                return ControlFlow::Continue(Some(addressee));
             }
             AttemptResult::MemoryBusy => {
                 if !mem::replace(&mut self.was_busy, true) {
@@ -277,15 +279,15 @@ impl ProxiedCommand {
 
     /// Updates the routing hints after a refusal. Returns the hinted primary to try immediately,
     /// unless it is the same node under the same term.
-    fn follow(&self, asked: Target, hint: Option<PrimaryHint>) -> Option<Target> {
+    fn follow(&self, addressee: Target, hint: Option<PrimaryHint>) -> Option<Target> {
         let hints = self.cache.shared.ownership.hints();
         if let Some(PrimaryHint { node, term, .. }) = hint
-            && (Some(node), term) != (asked.node, asked.term)
+            && (Some(node), term) != (addressee.node, addressee.term)
         {
             hints.set(self.slot, node, term);
             return Some(Target { node: Some(node), term, failover: false });
         }
-        if let Some(node) = asked.node {
+        if let Some(node) = addressee.node {
             hints.clear_if(self.slot, node);
         }
         None
@@ -321,10 +323,10 @@ impl ProxiedCommand {
     }
 
     /// Tries a read on the other members of the replica set.
-    async fn try_replicas(&mut self, asked: NodeId) -> Option<Bytes> {
+    async fn try_replicas(&mut self, addressee: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
         let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);
-        let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != asked).collect();
+        let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != addressee).collect();
         for node in others {
             let target = Target { node: Some(node), term: 0, failover: true };
             if let AttemptResult::Reply(reply) = self.try_at(target).await {
@@ -470,6 +472,17 @@ mod tests {
     use crate::store::SlotCopy;
     use crate::types::Phase;
 
+    #[test]
+    fn only_a_refusal_proves_that_an_operation_did_not_run() {
+        let is_not_executed = |response| match AttemptResult::without_reply(Ok(response)) {
+            AttemptResult::Failed(error) => error.is_not_executed(),
+            _ => panic!("the attempt did not fail"),
+        };
+        assert!(is_not_executed(Some(Response::Unsupported)));
+        assert!(!is_not_executed(Some(Response::Present(true))));
+        assert!(!is_not_executed(None));
+    }
+
     /// A peer that always returns this reply, or never answers.
     struct FixedReplyPeer(Option<&'static [u8]>);
 
@@ -499,15 +512,15 @@ mod tests {
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
             cache.shared.ownership.hints().set(slot, primary, 1);
             let args = [&b"get"[..], b"k"];
-            let turns = Arc::default();
+            let order = Arc::default();
             let mut out = Vec::new();
             let call = CommandCall::standalone(
                 resolve(&args).unwrap(),
                 &args,
-                &turns,
+                &order,
                 cache.shared.wall(),
             );
-            turns.set_watching(watches);
+            order.set_watching(watches);
             let started = cache.start(&call, &mut out);
             let reply = cache.finish(started, out, Proto::Resp2).await;
             assert!(reply.starts_with(expected.as_bytes()), "{reply:?}");
@@ -531,10 +544,10 @@ mod tests {
         let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
 
         let args = [&b"incr"[..], &key];
-        let turns = Arc::default();
+        let order = Arc::default();
         let began = cache.shared.clock.now();
         let call =
-            CommandCall::standalone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+            CommandCall::standalone(resolve(&args).unwrap(), &args, &order, cache.shared.wall());
         let started = cache.start(&call, &mut Vec::new());
         assert_eq!(cache.finish(started, Vec::new(), Proto::Resp2).await, ":1\r\n");
         assert!(cache.shared.clock.now() < began + FAILOVER_TIMEOUT / 2);
