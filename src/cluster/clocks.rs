@@ -112,16 +112,17 @@ impl Clocks {
     /// that is not serving uses the clocks of `serving` if any of them answered, and otherwise all
     /// clocks.
     fn correction(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
-        let told = lock(&self.samples);
-        let heard = |node: &NodeId| told.get(node).filter(|told| told.fresh)?.clocks;
+        let samples = lock(&self.samples);
+        let offsets_of = |node: &NodeId| samples.get(node).filter(|sample| sample.fresh)?.clocks;
         let lead = self.lead();
         let middle = if serves {
-            let system = |node| heard(node).map_or(0, |clocks| clocks.system);
+            let system = |node| offsets_of(node).map_or(0, |clocks| clocks.system);
             median_offset(placed.iter().map(system).chain([lead]).collect())
         } else {
-            let mut own: Vec<i64> = serving.iter().filter_map(heard).map(|it| it.own).collect();
+            let mut own: Vec<i64> =
+                serving.iter().filter_map(offsets_of).map(|it| it.own).collect();
             if own.is_empty() {
-                own = told.keys().filter_map(heard).map(|it| it.own).chain([0]).collect();
+                own = samples.keys().filter_map(offsets_of).map(|it| it.own).chain([0]).collect();
             }
             median_offset(own)
         };
@@ -146,7 +147,7 @@ impl Clocks {
     /// Shifts the clock and adjusts the peers' offsets to match.
     fn shift(&self, millis: i64) {
         self.own.shift(millis);
-        for clocks in lock(&self.samples).values_mut().filter_map(|told| told.clocks.as_mut()) {
+        for clocks in lock(&self.samples).values_mut().filter_map(|sample| sample.clocks.as_mut()) {
             clocks.own = clocks.own.saturating_sub(millis);
             clocks.system = clocks.system.saturating_sub(millis);
         }
@@ -193,7 +194,7 @@ impl ClusterState {
 
     /// Returns the time of a peer's last slot report, or `None` if it has sent none or is gone.
     pub fn last_told(&self, node: NodeId) -> Option<WallMillis> {
-        lock(&self.clocks.samples).get(&node).map(|told| told.at)
+        lock(&self.clocks.samples).get(&node).map(|sample| sample.at)
     }
 
     /// Waits until the node clock has been compared with those of the other members.
@@ -237,8 +238,8 @@ impl ClusterState {
         if !clocks.set.is_open() && self.clocks.has_all_samples(&self.recovery, &self.clock, view) {
             clocks.set.open();
         }
-        for told in lock(&clocks.samples).values_mut() {
-            told.fresh = false;
+        for sample in lock(&clocks.samples).values_mut() {
+            sample.fresh = false;
         }
         clocks.log_lead();
         self.metrics.cluster.clock_lead.set(seconds(clocks.lead()));
@@ -251,9 +252,9 @@ impl Clocks {
     /// first node may be the one with the wrong clock.
     fn has_all_samples(&self, recovery: &Recovery, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
-        let told = lock(&self.samples);
+        let samples = lock(&self.samples);
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
-        let has_answered = |node| told.get(node).is_some_and(|told| told.fresh);
+        let has_answered = |node| samples.get(node).is_some_and(|sample| sample.fresh);
         recovery.warm_restart().has_waited(view, now)
             || !recovery.warm_restart().awaits_others(view, now)
                 && awaited.all(|member| has_answered(&member.identity.node))
@@ -282,8 +283,8 @@ mod tests {
             let system = Arc::new(SimulatedClock::new(WallMillis(1_795_000_000_000)));
             let clocks = Clocks::new(Arc::new(SteadyClock::new(Arc::clone(&system) as _)));
             let now = clocks.own.wall();
-            for (node, told) in (0..).map(NodeId).zip(others) {
-                if let Some((own, system)) = told {
+            for (node, offsets) in (0..).map(NodeId).zip(others) {
+                if let Some((own, system)) = offsets {
                     let wall = WallMillis(now.0.saturating_add_signed(*own));
                     clocks.record_sample(node, wall, system - own, now, now);
                 }

@@ -165,8 +165,8 @@ impl ClusterState {
     /// requests a reconciler round to refresh the peers' reports.
     pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
-        for word in self.ownership.reports().peers().values() {
-            unclaimed.subtract(&word.report.primary);
+        for peer in self.ownership.reports().peers().values() {
+            unclaimed.subtract(&peer.report.primary);
         }
         if !unclaimed.is_empty() {
             self.ownership.request_round();
@@ -176,7 +176,7 @@ impl ClusterState {
         let is_declined = |slot: Slot, node: NodeId| {
             view.placement.custodian(slot) == Some(node)
                 && self.ownership.declines_custody(&self.figures, &view, node)
-                && peers.get(&node).is_none_or(|word| !word.report.in_sync.contains(slot))
+                && peers.get(&node).is_none_or(|peer| !peer.report.in_sync.contains(slot))
         };
         let has_successor = |slot: &Slot| {
             view.replica_set(*slot).any(|placed| {
@@ -257,14 +257,14 @@ impl ClusterState {
         let own = self.own_report();
         let peers = self.ownership.reports().peers();
         let replicas = view.replica_set(slot).enumerate().map(|(place, placed)| {
-            let word = if placed.node == view.me {
+            let peer = if placed.node == view.me {
                 Some(&own)
             } else {
-                peers.get(&placed.node).map(|word| &word.report)
+                peers.get(&placed.node).map(|peer| &peer.report)
             };
             let preferred = place == 0;
-            let in_sync = word.is_some_and(|word| word.in_sync.contains(slot));
-            let primary = word.is_some_and(|word| word.primary.contains(slot));
+            let in_sync = peer.is_some_and(|peer| peer.in_sync.contains(slot));
+            let primary = peer.is_some_and(|peer| peer.primary.contains(slot));
             LocatedReplica {
                 node: placed.node,
                 preferred,

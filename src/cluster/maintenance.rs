@@ -84,8 +84,8 @@ impl ClusterState {
         // Rotate the first shard, so that a sweep that waits for event readers does not always stop
         // at the same shards.
         let shards = self.store.shards();
-        let turn = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
-        let first = usize::try_from(turn % shards as u128).unwrap_or(0);
+        let rotation = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
+        let first = usize::try_from(rotation % shards as u128).unwrap_or(0);
         for index in (first..shards).chain(0..first) {
             // Free flushed entries in small steps, releasing the lock in between.
             while self.store.lock_shard(index).free_garbage() {
@@ -132,9 +132,9 @@ impl ClusterState {
     ///   deleted entry. That replica drops it, because this copy lacks it.
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
-        let unseen = !self.is_fully_replicated();
-        self.replication.set_incomplete(unseen);
-        let grace = if unseen {
+        let is_incomplete = !self.is_fully_replicated();
+        self.replication.set_incomplete(is_incomplete);
+        let grace = if is_incomplete {
             let grace = self.view.load().table.facts.tombstone_grace.as_millis();
             let grace = u64::try_from(grace).unwrap_or(u64::MAX);
             effective_grace(grace, self.store.tombstone_bytes(), self.store.limit())
@@ -144,7 +144,7 @@ impl ClusterState {
         let older_than = hlc::reading_at(WallMillis(wall.0.saturating_sub(grace)));
         for index in 0..self.store.shards() {
             let reaped =
-                self.store.lock_shard(index).reap_tombstones(older_than, SWEEP_STEP, unseen);
+                self.store.lock_shard(index).reap_tombstones(older_than, SWEEP_STEP, is_incomplete);
             if reaped > 0 {
                 tokio::task::yield_now().await;
             }

@@ -82,15 +82,15 @@ impl ClusterState {
         let mut reports: BTreeMap<NodeId, &SlotReport> = BTreeMap::from([(view.me, &own)]);
         let answering =
             peers.iter().filter(|(node, _)| self.replication.is_answering(&view, **node));
-        reports.extend(answering.map(|(node, word)| (*node, &word.report)));
+        reports.extend(answering.map(|(node, peer)| (*node, &peer.report)));
         let copies = CopyCounts::count(reports.values().copied());
         let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();
-        let mut told = lock(&self.figures.0).clone();
-        told.insert(view.me, self.figures.own_figures(&self.ownership, &self.options));
+        let mut by_node = lock(&self.figures.0).clone();
+        by_node.insert(view.me, self.figures.own_figures(&self.ownership, &self.options));
         let mut members = Vec::new();
         for member in &view.table.members {
             let report = reports.get(&member.identity.node).copied();
-            let figures = told.remove(&member.identity.node);
+            let figures = by_node.remove(&member.identity.node);
             members.push(Member { figures, ..describe_member(&view, member, report, &copies) });
         }
         members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -113,8 +113,8 @@ impl ClusterState {
     /// nodes are a second or two old.
     pub fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
         let view = self.view.load();
-        let told = lock(&self.figures.0);
-        let others = told
+        let by_node = lock(&self.figures.0);
+        let others = by_node
             .iter()
             .filter(|(node, _)| **node != view.me && view.standing(**node) != Liveness::Gone);
         let mut all: BTreeMap<Db, (u64, u64)> = BTreeMap::new();

@@ -195,10 +195,10 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     assert_eq!(arrives(1), [false, true], "something was missed");
     let begun = link.dirty_slots().begin_repair(&[slot]);
     link.dirty_slots().end_repair(&begun, &SlotSet::new());
-    assert_eq!(arrives(1), [false, true], "and mended");
+    assert_eq!(arrives(1), [false, true], "and repaired");
 
-    let happened = crate::peer::wire::replication::ReplicationOp::Primary;
-    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op: happened };
+    let op = crate::peer::wire::replication::ReplicationOp::Primary;
+    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op };
     let group = group::Group::of(&item);
     assert!(link.push(0, link::OutgoingGroup::unawaited(slot, &group)), "it is to be driven");
     assert!(link.has_arrived(0, 1), "it was queued after the question");
@@ -223,8 +223,8 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     let slot = slot.expect("three nodes share some slot by two");
     let write = || {
         let term = Term { counter: 3, node: 9 };
-        let happened = crate::peer::wire::replication::ReplicationOp::Primary;
-        let item = crate::peer::wire::replication::Item { slot, term, op: happened };
+        let op = crate::peer::wire::replication::ReplicationOp::Primary;
+        let item = crate::peer::wire::replication::Item { slot, term, op };
         let group = group::Group::of(&item);
         let shard = shared.store.lock(slot);
         shared.replication.queue(
@@ -304,7 +304,7 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     assert_eq!(round(), (true, false));
     let begun = link.dirty_slots().begin_repair(&[slot]);
     link.dirty_slots().end_repair(&begun, &SlotSet::new());
-    assert_eq!(round(), (true, false), "what mends it may be on its way");
+    assert_eq!(round(), (true, false), "the missing write may be in flight");
     hear(former, &slots, placement + 1);
     assert_eq!(round(), (false, false), "it has another placement");
     hear(former, &slots, placement);
@@ -316,12 +316,9 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let dismissed = node(table_of(former, &members).into());
     dismissed.publish(table_of(former, &members).into());
     dismissed.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    let happened = crate::peer::wire::replication::ReplicationOp::Dismissed;
-    let group = group::Group::of(&crate::peer::wire::replication::Item {
-        slot,
-        term: Term::default(),
-        op: happened,
-    });
+    let op = crate::peer::wire::replication::ReplicationOp::Dismissed;
+    let group =
+        group::Group::of(&crate::peer::wire::replication::Item { slot, term: Term::default(), op });
     assert_eq!(dismissed.apply_batch(ME, group.items()), Response::Replicated(Vec::new()));
     assert!(!dismissed.store.lock(slot).header(slot).copy.is_in_sync());
 }
@@ -376,7 +373,7 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     use Phase::Active;
-    let mended = NodeId(1);
+    let repaired = NodeId(1);
     let late = NodeId(2);
     let members = [(0, Active), (1, Active), (2, Active)];
     let shared = node(table(&members));
@@ -384,14 +381,13 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     let slot = Slot::all().next().unwrap();
     let term = Term { counter: 3, node: 9 };
     let queues = [shared.store.shard_index(slot)];
-    let happened = crate::peer::wire::replication::ReplicationOp::Primary;
-    let group =
-        group::Group::of(&crate::peer::wire::replication::Item { slot, term, op: happened });
+    let op = crate::peer::wire::replication::ReplicationOp::Primary;
+    let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, op });
     let link = |node| shared.replication.link(node).expect("it is known");
     assert!(link(late).push(queues[0], link::OutgoingGroup::unawaited(slot, &group)));
 
-    for is_mended in [false, true] {
-        let followers = vec![(ME, false), (mended, false), (late, false)];
+    for is_repaired in [false, true] {
+        let followers = vec![(ME, false), (repaired, false), (late, false)];
         let mut handed_over =
             [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers }];
         let drain = shared.replication.drain_followers(
@@ -400,13 +396,13 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
             &mut handed_over,
             &queues,
         );
-        let mend = async {
-            if is_mended {
-                assert!(link(mended).dirty_slots().begin_slot_repair(slot));
+        let repair = async {
+            if is_repaired {
+                assert!(link(repaired).dirty_slots().begin_slot_repair(slot));
             }
         };
-        tokio::join!(drain, mend);
-        let followers = [(ME, true), (mended, !is_mended), (late, false)];
+        tokio::join!(drain, repair);
+        let followers = [(ME, true), (repaired, !is_repaired), (late, false)];
         assert_eq!(handed_over[0].followers, followers);
     }
 }
@@ -416,11 +412,11 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
 #[test]
 fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     use Phase::Active;
-    let asker = NodeId(1);
+    let requester = NodeId(1);
     let shared = node(table(&[(0, Active), (1, Active)]));
     shared.publish(table(&[(0, Active), (1, Active)]));
     let view = shared.view();
-    let is_askers = |slot: &Slot| view.replica_set(*slot).next().unwrap().node == asker;
+    let is_askers = |slot: &Slot| view.replica_set(*slot).next().unwrap().node == requester;
     let slot = Slot::all().find(is_askers).expect("it is preferred for some");
     {
         let mut shard = shared.store.lock(slot);
@@ -428,12 +424,15 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
         header.copy = SlotCopy::PRIMARY;
     }
     let slots = [slot].into_iter().collect();
-    let [first, second] = [0, 1].map(|_| shared.hand_over(&view, asker, &slots));
+    let [first, second] = [0, 1].map(|_| shared.hand_over(&view, requester, &slots));
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
-    assert!(is_handed_over(&shared.store, &second[0], asker));
-    shared.take_back(&first, asker, &mut shared.ownership.attempt());
-    assert!(!is_handed_over(&shared.store, &second[0], asker), "this node is the primary again");
-    let link = shared.replication.link(asker).expect("it is known");
+    assert!(is_handed_over(&shared.store, &second[0], requester));
+    shared.take_back(&first, requester, &mut shared.ownership.attempt());
+    assert!(
+        !is_handed_over(&shared.store, &second[0], requester),
+        "this node is the primary again"
+    );
+    let link = shared.replication.link(requester).expect("it is known");
     assert!(link.dirty_slots().contains(slot), "and the asker is repaired");
 }
 
@@ -461,8 +460,8 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
         }
         let mut followers = vec![(other, true)];
         followers.extend(follows.then_some((newcomer, true)));
-        let given = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
-        assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
+        let handover = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
+        assert_eq!(shared.accept(other, &[handover], &mut shared.ownership.attempt()), 1);
         let is_dirty =
             |node| shared.replication.link(node).expect("it is known").dirty_slots().contains(slot);
         assert_eq!((is_dirty(newcomer), is_dirty(other)), (!follows, false));
@@ -477,16 +476,16 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
     for slot in slots.iter() {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     }
-    let told = || shared.ownership.describe_copies(&shared.store, &slots, None);
-    let stale = || told().held.iter().flatten().filter(|copy| copy.is_stale).count();
-    assert!(stale() == 0 && told().held[0].is_some());
+    let describe = || shared.ownership.describe_copies(&shared.store, &slots, None);
+    let stale = || describe().held.iter().flatten().filter(|copy| copy.is_stale).count();
+    assert!(stale() == 0 && describe().held[0].is_some());
     for slot in slots.iter() {
         shared.store.lock(slot).header_mut(slot).copy = SlotCopy::STALE;
     }
     assert_eq!(stale(), 2);
     shared.promote(&shared.view(), mine, &mut shared.ownership.attempt());
     shared.ownership.drop_copy(&mut shared.store.lock(other), other);
-    assert!(stale() == 0 && told().held[0].is_some() && told().held[1].is_none());
+    assert!(stale() == 0 && describe().held[0].is_some() && describe().held[1].is_none());
     let is_stale = |slot| shared.store.lock(slot).header(slot).copy.is_stale();
     assert!(!is_stale(mine) && !is_stale(other));
 }
@@ -500,9 +499,9 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     let slot = Slot::all().next().expect("there are slots");
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     let term = Term { counter: 2, node: 1 };
-    let happened = ReplicationOp::Primary;
+    let op = ReplicationOp::Primary;
     let mut batch = Vec::new();
-    put_item(&mut batch, &Item { slot, term, op: happened });
+    put_item(&mut batch, &Item { slot, term, op });
     let applied = |batch: &[u8]| shared.apply_batch(NodeId(1), batch);
     assert_eq!(applied(&batch), Response::Replicated(Vec::new()));
     let whole = batch.clone();
@@ -523,19 +522,19 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
-    let happened = crate::peer::wire::replication::ReplicationOp::Primary;
-    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op: happened };
+    let op = crate::peer::wire::replication::ReplicationOp::Primary;
+    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op };
     let group = group::Group::of(&item);
-    let tally = quorum::AckCounter::new(1, 1);
-    let awaited = PendingWrite::new(Arc::clone(&tally), Duration::ZERO);
-    let outgoing = link::OutgoingGroup { slot, group: &group, acks: Some(&tally) };
+    let acks = quorum::AckCounter::new(1, 1);
+    let awaited = PendingWrite::new(Arc::clone(&acks), Duration::ZERO);
+    let outgoing = link::OutgoingGroup { slot, group: &group, acks: Some(&acks) };
     let link = shared.replication.link(NodeId(1)).expect("it is known");
     assert!(link.push(shared.store.shard_index(slot), outgoing));
     assert_eq!(awaited.verdict(), None, "it is waited for");
     shared.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(shared.store.lock(slot).header(slot).copy.is_doubtful());
-    tally.record_answer(crate::peer::wire::message::ApplyOutcome::InSync);
+    acks.record_answer(crate::peer::wire::message::ApplyOutcome::InSync);
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 

@@ -30,7 +30,7 @@ pub(super) const MEMORY_WAIT_FACTOR: u32 = 4;
 const LOW_USAGE_DIVISOR: usize = 4;
 
 /// The error text for a command that got no memory in time.
-pub(super) const MEMORY_BUSY: &str = "too many bytes of other commands are under way";
+pub(super) const MEMORY_BUSY: &str = "too many bytes of other commands are in flight";
 
 /// The error when other commands hold the memory that a command needs.
 #[derive(Debug)]

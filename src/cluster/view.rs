@@ -51,8 +51,8 @@ pub struct View {
 }
 
 fn live_members_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
-    let heard = |member: &&MemberInfo| liveness_of(member) != Liveness::Gone;
-    table.members.iter().filter(heard).map(|member| member.identity.node)
+    let is_present = |member: &&MemberInfo| liveness_of(member) != Liveness::Gone;
+    table.members.iter().filter(is_present).map(|member| member.identity.node)
 }
 
 /// Returns the liveness of a member.
@@ -144,9 +144,9 @@ impl View {
                 link: links.get(&member.node).cloned(),
             })
             .collect();
-        let mut heard = Xxh3Default::new();
-        live_members_in(&table).for_each(|node| heard.update(&node.0.to_le_bytes()));
-        let heard_fingerprint = heard.digest();
+        let mut is_present = Xxh3Default::new();
+        live_members_in(&table).for_each(|node| is_present.update(&node.0.to_le_bytes()));
+        let heard_fingerprint = is_present.digest();
         let changes =
             last.map_or(0, |last| last.changes + u64::from(last.placement.id() != placement.id()));
         Self {
@@ -198,8 +198,8 @@ impl View {
 
     /// Returns whether any of the members that a peer considers live is dead or unknown in this
     /// view. Such a member may be a primary.
-    pub(super) fn lacks_any_of(&self, heard: &[NodeId]) -> bool {
-        heard
+    pub(super) fn lacks_any_of(&self, is_present: &[NodeId]) -> bool {
+        is_present
             .iter()
             .any(|node| self.table.get(*node).is_none_or(|it| it.state == MemberState::Dead))
     }

@@ -19,15 +19,19 @@
 //!    write, because an error rolls nothing back. If the command returns data that it then changes,
 //!    call `Call::ensure_reply_fits` in between.
 //! 2. Add a row to `commands!` in `table/mod.rs`, which explains the columns. Routing, ACL checks,
-//!    `COMMAND` and the manual all read that row. Replication needs no code: it sends the resulting
+//!    `COMMAND` and the manual all read that row. Mark a write `REPEATABLE` only if running it
+//!    twice has the same result and reply. Replication needs no code: it sends the resulting
 //!    changes, not the command.
-//! 3. Give the row an unused number in the range of the cluster level that introduces it, and add
-//!    the number to the test `the_numbers_of_commands_that_travel_stay`. `NUMBERS` in
-//!    `table/lookup.rs` must stay above every number in the table.
-//! 4. If the command writes, check its keyspace notification: see `Id::event`.
-//! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`.
-//! 6. If it differs from Redis, add a note to `tests/checks/commands_page.rs`. Regenerate the
-//!    manual page with `UPDATE=1 cargo test --test checks commands_page`.
+//! 3. Give the row the next number after the highest one in `table/mod.rs`, and add it to the test
+//!    `the_numbers_of_commands_that_travel_stay`. The number's range determines the cluster level
+//!    that the command needs. A level is closed once `tests/releases/fixtures` has a release with
+//!    it. `table/lookup.rs` bounds the numbers, the rows and the length of a name.
+//! 4. If the command writes, choose its keyspace notification in
+//!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.
+//! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` lists the
+//!    commands that Redis 7.0 lacks.
+//! 6. Regenerate the manual page with `UPDATE=1 cargo test --test checks commands_page`. If the
+//!    command differs from Redis, first add a note to `tests/checks/commands_page.rs`.
 //!
 //! A command about the connection or the node has a row without a function, with `Connection` or
 //! `Node` as its route. Its implementation goes in `server/commands`.

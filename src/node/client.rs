@@ -206,8 +206,8 @@ async fn run(cache: &cluster::ClusterHandle, db: Db, args: &[Bytes]) -> Result<B
     }
     let proto = Proto::Resp3;
     let now = cache.shared().wall();
-    let turns = Arc::default();
-    let alone = CommandCall::standalone(row, &args, &turns, now);
+    let order = Arc::default();
+    let alone = CommandCall::standalone(row, &args, &order, now);
     let call = CommandCall { db, proto, ..alone };
     let mut out = Vec::new();
     let started = cache.start(&call, &mut out);

@@ -217,7 +217,7 @@ impl Channels {
 fn send_to_all(to: &Subscribers, parts: &[&[u8]]) -> usize {
     let mut resp2 = None;
     let mut resp3 = None;
-    let mut heard = 0;
+    let mut receivers = 0;
     for mailbox in to.values().filter(|mailbox| !mailbox.has_overflowed()) {
         let proto = mailbox.proto();
         let encoded = if proto == Proto::Resp2 { &mut resp2 } else { &mut resp3 };
@@ -230,9 +230,9 @@ fn send_to_all(to: &Subscribers, parts: &[&[u8]]) -> usize {
             }
             Bytes::from(out)
         });
-        heard += usize::from(mailbox.put(message.clone()));
+        receivers += usize::from(mailbox.put(message.clone()));
     }
-    heard
+    receivers
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ pub(crate) fn try_again(why: &str) -> String {
 
 /// The node has stalled since the connection was opened. The connection is closed with this error,
 /// because its requests may predate the stall.
-pub(crate) const NODE_STALLED: &str = "TRYAGAIN this node stood still for a while: connect anew";
+pub(crate) const NODE_STALLED: &str = "TRYAGAIN this node was stalled: reconnect";
 
 /// Returns the error for a script or `MULTI` that fails after a part of it was committed. It is
 /// never `TRYAGAIN`, which would tell the client that nothing was executed.

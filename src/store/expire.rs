@@ -221,9 +221,9 @@ impl Shard {
     }
 
     /// Removes tombstones whose clock is below `bound`, examining `limit` entries plus at most one
-    /// page. If they are `unseen` by a replica, the eviction watermarks of their slots rise.
+    /// page. If they are `is_incomplete` by a replica, the eviction watermarks of their slots rise.
     /// Returns the number removed.
-    pub fn reap_tombstones(&mut self, bound: u64, limit: usize, unseen: bool) -> usize {
+    pub fn reap_tombstones(&mut self, bound: u64, limit: usize, is_incomplete: bool) -> usize {
         if self.garbage.has_detached_entries() {
             return 0;
         }
@@ -245,7 +245,7 @@ impl Shard {
                     let hash = self.key_hash(key);
                     self.remove_entry(slot, hash, handle);
                     removed += 1;
-                    if unseen {
+                    if is_incomplete {
                         self.header_mut(slot).forget(clock);
                     }
                 } else {

@@ -112,20 +112,21 @@ impl ClusterHandle {
     /// Serves a peer's request to start or cancel the wait of one of its clients.
     pub(in crate::cluster) fn serve_waiting(&self, request: &Request<'_>) -> ServerAnswer {
         let unsupported = ServerAnswer::Now(Response::Unsupported.encode());
-        let asked = match request {
-            Request::Await(asked) => asked,
+        let wait_request = match request {
+            Request::Await(wait_request) => wait_request,
             Request::Leave(slot, ticket) => {
                 self.shared.waits.leave(*slot, *ticket);
                 return ServerAnswer::Now(Response::Present(true).encode());
             }
             _ => return unsupported,
         };
-        let Some(kind) = Kind::numbered(asked.kind) else { return unsupported };
-        let keys: Vec<_> = asked.keys.iter().copied().zip(asked.marks.iter().copied()).collect();
+        let Some(kind) = Kind::numbered(wait_request.kind) else { return unsupported };
+        let keys: Vec<_> =
+            wait_request.keys.iter().copied().zip(wait_request.marks.iter().copied()).collect();
         // Join before returning: the next request may cancel the wait.
-        let joined = self.shared.join(asked.ticket, asked.slot, kind, &keys);
+        let joined = self.shared.join(wait_request.ticket, wait_request.slot, kind, &keys);
         let shared = Arc::clone(&self.shared);
-        let slot = asked.slot;
+        let slot = wait_request.slot;
         ServerAnswer::Later(Box::pin(async move {
             shared.wait(slot, joined, Some(LONG_POLL_TIMEOUT)).await
         }))
@@ -154,7 +155,7 @@ impl ClusterState {
 
     /// Queues a waiter, unless one of the keys already has data for its mark.
     fn join(&self, ticket: Ticket, slot: Slot, kind: Kind, keys: &[(&[u8], &[u8])]) -> JoinResult {
-        let most = if ticket.node == self.options.me { BLOCKED_MAX } else { BLOCKED_REMOTE_MAX };
+        let limit = if ticket.node == self.options.me { BLOCKED_MAX } else { BLOCKED_REMOTE_MAX };
         let now = self.clock.wall();
         let shard = self.store.lock(slot);
         if !shard.header(slot).copy.is_primary() {
@@ -170,7 +171,7 @@ impl ClusterState {
         }
         let wanted = WaitCondition::new(slot, kind, keys.iter().copied());
         // The shard is still locked, so no write can come between the check and the join.
-        self.waits.join(ticket, wanted, most).map_or(JoinResult::Full, JoinResult::Queued)
+        self.waits.join(ticket, wanted, limit).map_or(JoinResult::Full, JoinResult::Queued)
     }
 }
 

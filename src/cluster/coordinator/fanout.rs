@@ -92,16 +92,16 @@ impl ClusterHandle {
             }
         }
         let slots = parts.slots().filter(|_| !can_skip_rest(call.row, &merged));
-        let turns: Vec<OrderGuard> = slots.map(|slot| call.order.join(slot, None)).collect();
+        let guards: Vec<OrderGuard> = slots.map(|slot| call.order.join(slot, None)).collect();
         if in_flight.is_empty()
             && written.is_empty()
-            && turns.is_empty()
+            && guards.is_empty()
             && !self.is_torn(began, &merged)
         {
             merged.encode(out);
             return StartResult::Done;
         }
-        self.end_fan_out(call, FanOut { parts, turns, merged, in_flight, written, row, began })
+        self.end_fan_out(call, FanOut { parts, guards, merged, in_flight, written, row, began })
     }
 
     /// Returns whether the parts of a read may have seen half of a transaction.
@@ -113,21 +113,21 @@ impl ClusterHandle {
 
     /// Starts the remaining parts as earlier ones finish, and waits for all.
     fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
-        let FanOut { mut parts, turns, mut merged, in_flight: mut under_way, written, row, began } =
+        let FanOut { mut parts, guards, mut merged, in_flight: mut under_way, written, row, began } =
             fan_out;
         let (cache, CommandCall { row: whole, db, proto, port, reply_limit: room, .. }) =
             (self.clone(), *call);
-        let later = (!turns.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
+        let later = (!guards.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
         let connection = Arc::clone(call.order);
         // Each part's arguments stay charged until the part starts.
         let mut permit =
             later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {
-            let mut turns = turns.into_iter();
+            let mut guards = guards.into_iter();
             let mut looked_at = 0;
             while !can_skip_rest(row, &merged) {
                 if under_way.len() < FAN_OUT_MAX
-                    && let Some((turn, args)) = turns.next().zip(later.as_ref())
+                    && let Some((guard, args)) = guards.next().zip(later.as_ref())
                     && let Some(part) = parts.next(|at| args.get(at))
                 {
                     if let Some(held) = &mut permit {
@@ -136,10 +136,10 @@ impl ClusterHandle {
                     let args = &*part.args;
                     let room = merged.reply_limit();
                     let now = cache.shared.clock.wall();
-                    let turns = &Arc::default();
-                    let alone = CommandCall::standalone(row, args, turns, now);
+                    let guards = &Arc::default();
+                    let alone = CommandCall::standalone(row, args, guards, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
-                    let reply = cache.run_in_turn(&call, part.slot, turn);
+                    let reply = cache.run_in_turn(&call, part.slot, guard);
                     under_way.push(join(ready(part.positions), reply));
                 } else if let Some((places, reply)) = under_way.next().await {
                     merged.add(&places, reply);

@@ -457,20 +457,20 @@ mod tests {
     const TO: Route = Route { node: NodeId(7), term: 3 };
     const GO: SendDecision = SendDecision::Go { served_before: true };
 
-    fn may(turn: &OrderGuard) -> Option<SendDecision> {
-        may_as(turn, Effect::Changes, false)
+    fn may(guard: &OrderGuard) -> Option<SendDecision> {
+        may_as(guard, Effect::Changes, false)
     }
 
-    fn may_as(turn: &OrderGuard, effect: Effect, perhaps_run: bool) -> Option<SendDecision> {
-        let coming = pin!(turn.wait_for_turn(effect, perhaps_run));
+    fn may_as(guard: &OrderGuard, effect: Effect, perhaps_run: bool) -> Option<SendDecision> {
+        let coming = pin!(guard.wait_for_turn(effect, perhaps_run));
         match coming.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(may) => Some(may),
             Poll::Pending => None,
         }
     }
 
-    fn over(mut turn: OrderGuard, end: CommandOutcome) {
-        turn.set_outcome(end);
+    fn over(mut guard: OrderGuard, end: CommandOutcome) {
+        guard.set_outcome(end);
     }
 
     fn slot(number: u16) -> Slot {
@@ -479,13 +479,13 @@ mod tests {
 
     #[test]
     fn a_command_waits_for_earlier_commands_on_its_slot() {
-        let turns = Arc::new(CommandOrder::default());
-        assert_eq!(turns.predecessors(slot(1)), Predecessors::Nothing);
-        let first = turns.join(slot(1), None);
-        let other = turns.join(slot(2), None);
-        assert_eq!(turns.predecessors(slot(1)), Predecessors::MustFinish);
-        let second = turns.join(slot(1), None);
-        let third = turns.join(slot(1), None);
+        let order = Arc::new(CommandOrder::default());
+        assert_eq!(order.predecessors(slot(1)), Predecessors::Nothing);
+        let first = order.join(slot(1), None);
+        let other = order.join(slot(2), None);
+        assert_eq!(order.predecessors(slot(1)), Predecessors::MustFinish);
+        let second = order.join(slot(1), None);
+        let third = order.join(slot(1), None);
         assert_eq!([&first, &second, &third, &other].map(may), [Some(GO), None, None, Some(GO)]);
         // The second is dropped before the first has finished: the third waits for both.
         over(second, CommandOutcome::NotRun);
@@ -493,17 +493,17 @@ mod tests {
         over(first, CommandOutcome::Served);
         assert_eq!(may(&third), Some(SendDecision::Go { served_before: false }));
         over(third, CommandOutcome::Served);
-        assert_eq!(turns.predecessors(slot(1)), Predecessors::Nothing);
-        assert_eq!(turns.predecessors(slot(2)), Predecessors::MustFinish);
+        assert_eq!(order.predecessors(slot(1)), Predecessors::Nothing);
+        assert_eq!(order.predecessors(slot(2)), Predecessors::MustFinish);
         over(other, CommandOutcome::Served);
-        assert!(turns.is_empty());
+        assert!(order.is_empty());
     }
 
     #[test]
     fn a_read_knows_of_an_answered_write_before_it() {
-        let turns = Arc::new(CommandOrder::default());
+        let order = Arc::new(CommandOrder::default());
         let [write, other, read, last] =
-            [1, 2, 1, 1].map(|number| turns.join(slot(number), Some(TO)));
+            [1, 2, 1, 1].map(|number| order.join(slot(number), Some(TO)));
         over(write, CommandOutcome::Served);
         over(read, CommandOutcome::Read);
         assert!(last.follows_write() && !other.follows_write());
@@ -511,10 +511,10 @@ mod tests {
 
     #[test]
     fn a_refused_command_is_retried_before_later_ones() {
-        let turns = Arc::new(CommandOrder::default());
-        let first = turns.join(slot(1), Some(TO));
-        assert_eq!(turns.predecessors(slot(1)), Predecessors::Sent(TO));
-        let second = turns.join(slot(1), Some(TO));
+        let order = Arc::new(CommandOrder::default());
+        let first = order.join(slot(1), Some(TO));
+        assert_eq!(order.predecessors(slot(1)), Predecessors::Sent(TO));
+        let second = order.join(slot(1), Some(TO));
         // The second is in flight, and may still be answered.
         assert_eq!(may(&first), None);
         assert_eq!(may(&second), None);
@@ -526,9 +526,9 @@ mod tests {
     #[test]
     fn an_overtaken_command_is_not_retried() {
         for end in [CommandOutcome::Served, CommandOutcome::Read, CommandOutcome::Unknown] {
-            let turns = Arc::new(CommandOrder::default());
-            let lost = turns.join(slot(1), Some(TO));
-            let behind = turns.join(slot(1), Some(TO));
+            let order = Arc::new(CommandOrder::default());
+            let lost = order.join(slot(1), Some(TO));
+            let behind = order.join(slot(1), Some(TO));
             assert_eq!(may(&lost), None);
             over(behind, end);
             assert_eq!(may(&lost), Some(SendDecision::Overtaken));
@@ -542,9 +542,9 @@ mod tests {
 
     #[test]
     fn a_command_does_not_run_behind_one_that_waits_to_be_sent_again() {
-        let turns = Arc::new(CommandOrder::default());
-        let lost = turns.join(slot(1), Some(TO));
-        let behind = turns.join(slot(1), Some(TO));
+        let order = Arc::new(CommandOrder::default());
+        let lost = order.join(slot(1), Some(TO));
+        let behind = order.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
         assert_eq!(may_as(&behind, Effect::Overwrites, false), None);
         assert_eq!(may_as(&lost, Effect::Reads, false), Some(GO), "nobody executed the other one");
@@ -557,13 +557,13 @@ mod tests {
 
     #[test]
     fn nothing_is_sent_behind_a_command_that_is_to_be_sent_again() {
-        let turns = Arc::new(CommandOrder::default());
-        let lost = turns.join(slot(1), Some(TO));
-        let refused = turns.join(slot(1), Some(TO));
+        let order = Arc::new(CommandOrder::default());
+        let lost = order.join(slot(1), Some(TO));
+        let refused = order.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
-        assert_eq!(turns.predecessors(slot(1)), Predecessors::MustFinish);
+        assert_eq!(order.predecessors(slot(1)), Predecessors::MustFinish);
         over(refused, CommandOutcome::NotRun);
         assert_eq!(may(&lost), Some(GO));
-        assert_eq!(turns.predecessors(slot(1)), Predecessors::MustFinish);
+        assert_eq!(order.predecessors(slot(1)), Predecessors::MustFinish);
     }
 }

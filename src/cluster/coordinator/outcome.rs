@@ -34,7 +34,7 @@ impl ClusterHandle {
                     AcksShortfall::Error => Err("too few copies acknowledged the write"),
                 }
             }
-            Some(Verdict::Deposed) => Err("another node took over while the write was under way"),
+            Some(Verdict::Deposed) => Err("another node took over while the write was in flight"),
             None => Err("the copies did not acknowledge the write in time"),
         }
     }

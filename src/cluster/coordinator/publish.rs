@@ -129,8 +129,8 @@ fn answer_locally(
     command: &ChannelCommand<'_, '_>,
 ) -> PubSubResult {
     let answers = channels.answer(command);
-    if let (ChannelCommand::Publish { .. }, [heard]) = (command, &*answers.counts) {
-        metrics.cluster.messages_delivered.increment(*heard);
+    if let (ChannelCommand::Publish { .. }, [receivers]) = (command, &*answers.counts) {
+        metrics.cluster.messages_delivered.increment(*receivers);
     }
     answers
 }

@@ -99,7 +99,7 @@ mod tests {
     async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
         let primary = NodeId(1);
         let replica = NodeId(2);
-        for (phase, in_sync, asked) in [
+        for (phase, in_sync, expected) in [
             (Phase::Active, SlotSet::full(), primary),
             (Phase::Paused, SlotSet::new(), primary),
             (Phase::Paused, SlotSet::full(), replica),
@@ -111,7 +111,7 @@ mod tests {
             let report = SlotReport { in_sync, ..SlotReport::default() };
             shared.ownership.reports().record(replica, Some(report), false);
             let target = cache_beside(shared, &MemoryNetwork::default()).route(slot);
-            assert_eq!((target.node, target.failover), (Some(asked), false));
+            assert_eq!((target.node, target.failover), (Some(expected), false));
         }
     }
 }

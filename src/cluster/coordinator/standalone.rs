@@ -20,9 +20,9 @@ impl ClusterHandle {
         start: impl FnOnce(&Self, &CommandCall<'_>, &mut Vec<u8>) -> StartResult,
     ) -> Bytes {
         let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-        let turns = Arc::default();
+        let order = Arc::default();
         let mut out = Vec::new();
-        let alone = CommandCall::standalone(row, &args, &turns, self.shared.clock.wall());
+        let alone = CommandCall::standalone(row, &args, &order, self.shared.clock.wall());
         let started =
             start(self, &CommandCall { db, proto, port, reply_limit: room, ..alone }, &mut out);
         self.finish(started, out, proto).await

@@ -267,12 +267,15 @@ mod tests {
         assert!(!first.is_whole && first.events.is_empty(), "it did not hear the beginning");
         events.note(Event::Set, b"\0a");
         events.note(Event::Del, b"\0b");
-        let told = events.read(READER, first.next, now);
-        let heard: Vec<&[u8]> = parts(&told.events).collect();
-        assert!(told.is_whole);
-        assert_eq!(heard, [&[Event::Set.number(), 0, b'a'][..], &[Event::Del.number(), 0, b'b']]);
-        let rest = events.read(READER, told.next, now);
-        assert_eq!((rest.next, rest.is_whole, rest.events.len()), (told.next, true, 0));
+        let batch = events.read(READER, first.next, now);
+        let delivered: Vec<&[u8]> = parts(&batch.events).collect();
+        assert!(batch.is_whole);
+        assert_eq!(
+            delivered,
+            [&[Event::Set.number(), 0, b'a'][..], &[Event::Del.number(), 0, b'b']]
+        );
+        let rest = events.read(READER, batch.next, now);
+        assert_eq!((rest.next, rest.is_whole, rest.events.len()), (batch.next, true, 0));
     }
 
     #[test]
@@ -302,9 +305,9 @@ mod tests {
         }
         let later = now + READER_TIMEOUT / 2;
         for _ in 0..2 {
-            let told = events.read(READER, place, later);
-            assert!(told.is_whole, "nothing was dropped");
-            place = told.next;
+            let batch = events.read(READER, place, later);
+            assert!(batch.is_whole, "nothing was dropped");
+            place = batch.next;
         }
         assert!(!events.has_capacity(later), "the other reader has read nothing");
         assert!(events.has_capacity(now + READER_TIMEOUT), "it has stopped asking");
@@ -318,8 +321,8 @@ mod tests {
         let place = events.read(READER, EventCursor::default(), now).next;
         events.note_expired(slot, b"\0before", WallMillis(99));
         events.note_expired(slot, b"\0after", WallMillis(101));
-        let told = events.read(READER, place, now);
-        let keys: Vec<&[u8]> = parts(&told.events).map(|event| &event[2..]).collect();
+        let batch = events.read(READER, place, now);
+        let keys: Vec<&[u8]> = parts(&batch.events).map(|event| &event[2..]).collect();
         assert_eq!((keys, events.take_withheld()), (vec![&b"after"[..]], 1));
     }
 }

@@ -63,20 +63,21 @@ impl ClusterHandle {
     /// Polls all nodes for events as long as any local client needs them.
     async fn poll_all_nodes(&self) {
         let channels = self.shared.channels();
-        let mut asked = BTreeSet::new();
+        let mut polled = BTreeSet::new();
         let mut answers = FuturesUnordered::new();
         let mut warnings = LogThrottle::default();
         while channels.want_events() {
             let view = self.view();
             let is_there = |node| view.standing(node) != Liveness::Gone;
             for node in view.peers().chain([view.me]).filter(|node| is_there(*node)) {
-                if asked.insert(node) {
+                if polled.insert(node) {
                     answers.push(self.poll_events(node, EventCursor::default(), Duration::ZERO));
                 }
             }
             let Some((node, from, answer)) = answers.next().await else { return };
-            let heard = deliver_events(&self.shared.metrics, &self.shared.channels, &answer).await;
-            if let Some(ReadProgress { next, is_whole: false }) = heard {
+            let progress =
+                deliver_events(&self.shared.metrics, &self.shared.channels, &answer).await;
+            if let Some(ReadProgress { next, is_whole: false }) = progress {
                 count_gap(
                     &self.shared.clock,
                     &self.shared.metrics,
@@ -88,10 +89,10 @@ impl ClusterHandle {
                 );
             }
             if self.view().standing(node) == Liveness::Gone {
-                asked.remove(&node);
+                polled.remove(&node);
             } else {
                 // A request that failed is repeated: the log still has its events.
-                let (next, pause) = heard.map_or((from, PAUSE), |it| (it.next, Duration::ZERO));
+                let (next, pause) = progress.map_or((from, PAUSE), |it| (it.next, Duration::ZERO));
                 answers.push(self.poll_events(node, next, pause));
             }
         }
@@ -171,13 +172,13 @@ async fn deliver_events(
     channels: &Channels,
     answer: &[u8],
 ) -> Option<ReadProgress> {
-    let (heard, encoded) = match Response::decode(answer) {
+    let (progress, encoded) = match Response::decode(answer) {
         Some(Response::Events { next, is_whole, events }) => {
             (Some(ReadProgress { next, is_whole }), events.0)
         }
         _ => (None, &[][..]),
     };
-    let mut is_missing = heard.is_none_or(|heard| !heard.is_whole);
+    let mut is_missing = progress.is_none_or(|progress| !progress.is_whole);
     for (number, event) in parts(encoded).enumerate() {
         if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
             tokio::task::yield_now().await;
@@ -194,5 +195,5 @@ async fn deliver_events(
         metrics.cluster.events_missed.increment(1);
         channels.miss_events();
     }
-    heard
+    progress
 }

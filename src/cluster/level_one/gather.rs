@@ -55,20 +55,22 @@ impl ClusterHandle {
             let started = self.route_operation(&one, run_of(&one, slot_of(name)), &mut out);
             PendingFetch { key, started, out }
         };
-        let asked: Vec<PendingFetch> = names.into_iter().map(ask).collect();
+        let fetches: Vec<PendingFetch> = names.into_iter().map(ask).collect();
         let cache = self.clone();
         let owned = OwnedCall::of(call);
-        Some(StartResult::Waiting(Box::pin(async move { cache.run_gathered(owned, asked).await })))
+        Some(StartResult::Waiting(Box::pin(
+            async move { cache.run_gathered(owned, fetches).await },
+        )))
     }
 
     /// Waits for the values, and runs the command on them.
-    async fn run_gathered(&self, owned: OwnedCall, asked: Vec<PendingFetch>) -> Bytes {
+    async fn run_gathered(&self, owned: OwnedCall, fetches: Vec<PendingFetch>) -> Bytes {
         let shared = &self.shared;
         let proto = owned.proto;
         let mut dumps = Vec::new();
         let mut bytes = 0;
         let mut room = shared.workspace.empty_permit();
-        for PendingFetch { key, started, out } in asked {
+        for PendingFetch { key, started, out } in fetches {
             let reply = self.finish(started, out, Proto::Resp2).await;
             let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {
                 return reply;

@@ -113,9 +113,9 @@ impl ClusterHandle {
         // A few scripts over all keys finish in time; many concurrent ones would not.
         let [of_all, of_slots] = &shared.scripts.wide;
         let is_of_all = owned.args.get(1).is_some_and(|text| may_scan_keyspace(text));
-        let turns = if is_of_all { of_all } else { of_slots };
-        let turn = within(shared.scripts.time_limit, turns.acquire()).await;
-        let Some(Ok(_turn)) = turn else {
+        let permits = if is_of_all { of_all } else { of_slots };
+        let permit = within(shared.scripts.time_limit, permits.acquire()).await;
+        let Some(Ok(_turn)) = permit else {
             return error_reply(owned.proto, SCRIPTS_BUSY);
         };
         let _runs = CounterGuard::on(&shared.scripts.running);
@@ -125,12 +125,12 @@ impl ClusterHandle {
         let mut looked = ReadSet::default();
         let mut tries = 0;
         loop {
-            let (asks, mut asked) = tokio::sync::mpsc::channel(1);
+            let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
             let (answers, replies) = mpsc::sync_channel(1);
             let there = Arc::clone(shared);
             let script = Arc::clone(&owned);
             let run = shared.scripts.thread.run("script", async move {
-                let line = StepChannel { steps: asks, replies };
+                let line = StepChannel { steps: sender, replies };
                 (
                     there.replay_script(
                         &script,
@@ -145,7 +145,7 @@ impl ClusterHandle {
             let serve = async {
                 let answers = answers;
                 let mut new = Vec::new();
-                while let Some(mut step) = asked.recv().await {
+                while let Some(mut step) = receiver.recv().await {
                     step.reply = self.run_step(&owned, start, &step, &mut looked, left).await?;
                     let _it_may_have_stopped_waiting = answers.try_send(step.reply.clone());
                     left = left.saturating_sub(step.bytes());
@@ -385,13 +385,13 @@ impl Commands for Replayer<'_> {
             ScriptStep { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
         // The receiver is dropped if the client has disconnected.
         self.channel.steps.try_send(step).map_err(|_| Stop::Restart)?;
-        let came =
+        let received =
             self.should_wait().then(|| self.channel.replies.recv_timeout(REPLY_TIMEOUT).ok());
-        let came = came.flatten().ok_or(Stop::Restart)?;
+        let received = received.flatten().ok_or(Stop::Restart)?;
         self.is_reply_pending = false;
-        self.left = self.left.saturating_sub(args_len(args) + came.len());
+        self.left = self.left.saturating_sub(args_len(args) + received.len());
         self.db = selected(row, args).unwrap_or(self.db);
-        reply.encoded(&came);
+        reply.encoded(&received);
         Ok(())
     }
 }

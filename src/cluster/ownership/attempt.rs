@@ -13,7 +13,7 @@ use crate::store::Moment;
 /// The start of an attempt. The attempt fails for a slot that another node has claimed since, and
 /// for all slots if this node was fenced since.
 #[derive(Debug)]
-pub(in crate::cluster) struct Attempt {
+pub(in crate::cluster) struct ClaimAttempt {
     pub(super) since: Moment,
     fences: u64,
     /// The replication queues that hold the new terms. The attempt's owner must start sending them.
@@ -33,13 +33,13 @@ impl ClaimCounter {
 
 impl Ownership {
     /// Starts an attempt. Must be called before any node is asked.
-    pub(in crate::cluster) fn attempt(&self) -> Attempt {
+    pub(in crate::cluster) fn attempt(&self) -> ClaimAttempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
-        Attempt { since, fences: self.fence.count(), to_drive: ToDrive::new() }
+        ClaimAttempt { since, fences: self.fence.count(), to_drive: ToDrive::new() }
     }
 
     /// Returns whether this node is fenced, or has been since the attempt started.
-    pub(super) fn is_fenced_since(&self, attempt: &Attempt) -> bool {
+    pub(super) fn is_fenced_since(&self, attempt: &ClaimAttempt) -> bool {
         self.fence.reason().is_some() || self.fence.count() != attempt.fences
     }
 }

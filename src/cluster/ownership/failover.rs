@@ -1,8 +1,8 @@
 //! Failover from the perspective of a write, which waits until its slot has a primary again. `plan`
 //! decides which node that is.
 //!
-//! 1. The coordinator suspects the primary, or gets no answer from it. It sends the write to the
-//!    next member of the replica set, and requests a failover.
+//! 1. The coordinator suspects the primary, or gets no answer from it. If the write is safe to
+//!    send, it goes to the next member of the replica set, with a request for a failover.
 //! 2. That replica marks the primary as unresponsive, so the reconciler's next round pings it.
 //! 3. The replica waits for the result. Either it becomes the primary, or the primary is healthy
 //!    and the coordinator is redirected to it.

@@ -16,7 +16,7 @@ use crate::runtime::clock::within;
 use crate::store::Store;
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
-use super::attempt::Attempt;
+use super::attempt::ClaimAttempt;
 
 /// The time that a handover waits for earlier writes to reach the requester.
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
@@ -57,19 +57,19 @@ impl ClusterHandle {
     /// Answers a node's request to hand over `slots`.
     pub(in crate::cluster) fn serve_handover(
         &self,
-        asker: NodeId,
+        requester: NodeId,
         slots: &SlotSet,
     ) -> ServerAnswer {
         let shared = Arc::clone(&self.shared);
-        let Some(link) = shared.replication.link(asker) else {
+        let Some(link) = shared.replication.link(requester) else {
             return ServerAnswer::Now(Response::HandedOver(Vec::new()).encode());
         };
         let cache = self.clone();
         let drops = link.drops();
         let mut attempt = shared.ownership.attempt();
-        let mut handed_over = shared.hand_over(&shared.view(), asker, slots);
+        let mut handed_over = shared.hand_over(&shared.view(), requester, slots);
         let mut queues: Vec<usize> =
-            handed_over.iter().map(|given| shared.store.shard_index(given.slot)).collect();
+            handed_over.iter().map(|handover| shared.store.shard_index(handover.slot)).collect();
         queues.sort_unstable();
         queues.dedup();
         let ends = link.ends(&queues);
@@ -84,18 +84,18 @@ impl ClusterHandle {
             // A slot is incomplete at the requester if it has become dirty since, or is being
             // repaired.
             let has_all =
-                |given: &SlotHandover| drained && !link.dirty_slots().contains(given.slot);
-            let (mut given, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
-            shared.take_back(&kept, asker, &mut attempt);
+                |handover: &SlotHandover| drained && !link.dirty_slots().contains(handover.slot);
+            let (mut handover, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
+            shared.take_back(&kept, requester, &mut attempt);
             cache.drive(attempt.to_drive);
-            given.retain(|given| is_handed_over(&shared.store, given, asker));
-            Response::HandedOver(given).encode()
+            handover.retain(|handover| is_handed_over(&shared.store, handover, requester));
+            Response::HandedOver(handover).encode()
         }))
     }
 }
 
 impl ClusterState {
-    /// Hands the primary role to `asker`, for each of `slots` that meets all these conditions:
+    /// Hands the primary role to `requester`, for each of `slots` that meets all these conditions:
     ///
     /// - this node has the role;
     /// - the requester precedes this node in this node's view, and has missed nothing.
@@ -104,32 +104,33 @@ impl ClusterState {
     pub(in crate::cluster) fn hand_over(
         &self,
         view: &View,
-        asker: NodeId,
+        requester: NodeId,
         slots: &SlotSet,
     ) -> Vec<SlotHandover> {
         let wall = self.clock.wall();
-        let link = self.replication.link(asker);
+        let link = self.replication.link(requester);
         let missed = link.map_or_else(SlotSet::new, |link| link.dirty_slots().all());
-        let may_have = |slot: &Slot| comes_before(view, asker, *slot) && !missed.contains(*slot);
+        let may_have =
+            |slot: &Slot| comes_before(view, requester, *slot) && !missed.contains(*slot);
         let mut handed_over = Vec::new();
         for slot in slots.iter().filter(may_have) {
             let mut shard = self.store.lock(slot);
             let clock = shard.clock_mut().last(wall);
             let header = shard.header_mut(slot);
-            if !header.copy.hand_over(asker) {
+            if !header.copy.hand_over(requester) {
                 continue;
             }
             debug_assert!(!header.copy.is_primary(), "the role ends before it is handed over");
             let term = header.copy.term();
             let watermarks = header.watermarks.to_vec();
-            let followers = followers(view, slot, &header.followers, asker);
+            let followers = followers(view, slot, &header.followers, requester);
             drop(shard);
-            self.ownership.hints.set(slot, asker, 0);
+            self.ownership.hints.set(slot, requester, 0);
             handed_over.push(SlotHandover { slot, term, clock, watermarks, followers });
         }
         if !handed_over.is_empty() {
-            for given in &handed_over {
-                self.waits.wake_for_lost_slots(given.slot..=given.slot);
+            for handover in &handed_over {
+                self.waits.wake_for_lost_slots(handover.slot..=handover.slot);
             }
             self.ownership.reports.changed();
             self.metrics.cluster.handovers_given.increment(handed_over.len() as u64);
@@ -141,12 +142,14 @@ impl ClusterState {
     pub(in crate::cluster) fn take_back(
         &self,
         handed_over: &[SlotHandover],
-        asker: NodeId,
-        attempt: &mut Attempt,
+        requester: NodeId,
+        attempt: &mut ClaimAttempt,
     ) {
-        for given in handed_over.iter().filter(|given| is_handed_over(&self.store, given, asker)) {
+        for handover in
+            handed_over.iter().filter(|handover| is_handed_over(&self.store, handover, requester))
+        {
             // This node was not the primary when new members of the set were last marked dirty.
-            self.take_and_repair(given.slot, attempt, |_| true);
+            self.take_and_repair(handover.slot, attempt, |_| true);
         }
     }
 
@@ -160,45 +163,45 @@ impl ClusterState {
         &self,
         from: NodeId,
         handed_over: &[SlotHandover],
-        attempt: &mut Attempt,
+        attempt: &mut ClaimAttempt,
     ) -> usize {
         let wall = self.clock.wall();
         let link = self.replication.link(from);
         let mut taken = 0;
-        for given in handed_over {
+        for handover in handed_over {
             let in_sync = {
-                let mut shard = self.store.lock(given.slot);
-                shard.clock_mut().observe(wall, given.clock);
-                let header = shard.header_mut(given.slot);
-                let followed = header.copy.term() == given.term;
-                header.copy.catch_up_with(given.term);
-                watermarks::inherit(header, &given.watermarks);
+                let mut shard = self.store.lock(handover.slot);
+                shard.clock_mut().observe(wall, handover.clock);
+                let header = shard.header_mut(handover.slot);
+                let followed = header.copy.term() == handover.term;
+                header.copy.catch_up_with(handover.term);
+                watermarks::inherit(header, &handover.watermarks);
                 if followed {
-                    watermarks::raise(header, from, given.clock);
+                    watermarks::raise(header, from, handover.clock);
                 } else if let Some(link) = &link {
-                    link.set_dirty(given.slot);
+                    link.set_dirty(handover.slot);
                 }
                 if !header.copy.is_primary() {
                     header.followers.clear();
                 }
                 // An unknown node has no link to send on. It is repaired later.
                 let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
-                for node in given.followers.iter().map(|(node, _)| *node).filter(can_follow) {
+                for node in handover.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
                 }
                 header.copy.is_in_sync()
             };
-            for (node, _) in given.followers.iter().filter(|(_, arrived)| !arrived) {
+            for (node, _) in handover.followers.iter().filter(|(_, arrived)| !arrived) {
                 if let Some(link) = self.replication.link(*node) {
-                    link.set_dirty(given.slot);
+                    link.set_dirty(handover.slot);
                 }
             }
             if in_sync {
                 // In this node's placement, the set may have members that `from` did not replicate
                 // to.
-                let is_follower = |node| given.followers.iter().any(|(known, _)| *known == node);
+                let is_follower = |node| handover.followers.iter().any(|(known, _)| *known == node);
                 let lacks = |node| node != from && !is_follower(node);
-                self.take_and_repair(given.slot, attempt, lacks);
+                self.take_and_repair(handover.slot, attempt, lacks);
                 taken += 1;
             }
         }
@@ -218,8 +221,10 @@ impl Replication {
         queues: &[usize],
     ) {
         let me = options.me;
-        let nodes: BTreeSet<NodeId> =
-            handed_over.iter().flat_map(|given| given.followers.iter().map(|(n, _)| *n)).collect();
+        let nodes: BTreeSet<NodeId> = handed_over
+            .iter()
+            .flat_map(|handover| handover.followers.iter().map(|(n, _)| *n))
+            .collect();
         let deadline = clock.now() + FOLLOWERS_DRAIN;
         let mut arrived = vec![me];
         for node in nodes.into_iter().filter(|node| *node != me) {
@@ -230,45 +235,54 @@ impl Replication {
                 arrived.push(node);
             }
         }
-        for given in handed_over {
-            for (node, all) in &mut given.followers {
+        for handover in handed_over {
+            for (node, all) in &mut handover.followers {
                 let dirty =
-                    self.link(*node).is_some_and(|link| link.dirty_slots().contains(given.slot));
+                    self.link(*node).is_some_and(|link| link.dirty_slots().contains(handover.slot));
                 *all = arrived.contains(node) && !dirty;
             }
         }
     }
 }
 
-/// Returns whether a slot that was handed to `asker` is still handed over. This node may have
+/// Returns whether a slot that was handed to `requester` is still handed over. This node may have
 /// taken it back, because an earlier request from the same node failed.
 pub(in crate::cluster) fn is_handed_over(
     store: &Store,
-    given: &SlotHandover,
-    asker: NodeId,
+    handover: &SlotHandover,
+    requester: NodeId,
 ) -> bool {
-    let shard = store.lock(given.slot);
-    let copy = &shard.header(given.slot).copy;
-    !copy.is_primary() && copy.successor() == Some(asker) && copy.term() == given.term
+    let shard = store.lock(handover.slot);
+    let copy = &shard.header(handover.slot).copy;
+    !copy.is_primary() && copy.successor() == Some(requester) && copy.term() == handover.term
 }
 
-/// Returns the nodes other than `asker` to which the next primary must replicate the slot: this
+/// Returns the nodes other than `requester` to which the next primary must replicate the slot: this
 /// node's replicas and followers, and this node until it has dropped its copy.
 ///
 /// The flag says whether a node has all writes. So far that is known only for this node.
-fn followers(view: &View, slot: Slot, followers: &[NodeId], asker: NodeId) -> Vec<(NodeId, bool)> {
+fn followers(
+    view: &View,
+    slot: Slot,
+    followers: &[NodeId],
+    requester: NodeId,
+) -> Vec<(NodeId, bool)> {
     let set = view.replica_set(slot).map(|placed| placed.node);
     let nodes: BTreeSet<NodeId> = set.chain(followers.iter().copied()).chain([view.me]).collect();
-    nodes.into_iter().filter(|node| *node != asker).map(|node| (node, node == view.me)).collect()
+    nodes
+        .into_iter()
+        .filter(|node| *node != requester)
+        .map(|node| (node, node == view.me))
+        .collect()
 }
 
-/// Returns whether `asker` is entitled to the role in this node's view: it precedes this node in
-/// the replica set. A paused node gives its roles to any member of the set.
-fn comes_before(view: &View, asker: NodeId, slot: Slot) -> bool {
+/// Returns whether `requester` is entitled to the role in this node's view: it precedes this node
+/// in the replica set. A paused node gives its roles to any member of the set.
+fn comes_before(view: &View, requester: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
-    match set.find(|placed| placed.node == asker || placed.node == view.me) {
-        Some(first) if first.node == asker => first.standing != Liveness::Gone,
-        Some(_) => view.phase == Phase::Paused && set.any(|later| later.node == asker),
+    match set.find(|placed| placed.node == requester || placed.node == view.me) {
+        Some(first) if first.node == requester => first.standing != Liveness::Gone,
+        Some(_) => view.phase == Phase::Paused && set.any(|later| later.node == requester),
         None => false,
     }
 }

@@ -55,14 +55,17 @@ mod tests {
     /// Otherwise a killed primary's slots could not be claimed until the request timed out.
     #[test]
     fn slots_asked_of_an_unreachable_node_are_free() {
-        let asked = PendingHandovers::default();
+        let pending = PendingHandovers::default();
         let of = |slots: &[u16]| slots.iter().filter_map(|slot| Slot::new(*slot)).collect();
-        let dead = asked.begin(NodeId(1), of(&[1, 2]));
-        let well = asked.begin(NodeId(2), of(&[3]));
-        asked.give_up(&BTreeSet::from([NodeId(1)]));
-        assert_eq!(asked.slots(), of(&[3]));
-        assert!(!asked.contains(&dead) && asked.contains(&well), "a late answer does not count");
-        asked.end(&well);
-        assert!(asked.is_empty());
+        let dead = pending.begin(NodeId(1), of(&[1, 2]));
+        let well = pending.begin(NodeId(2), of(&[3]));
+        pending.give_up(&BTreeSet::from([NodeId(1)]));
+        assert_eq!(pending.slots(), of(&[3]));
+        assert!(
+            !pending.contains(&dead) && pending.contains(&well),
+            "a late answer does not count"
+        );
+        pending.end(&well);
+        assert!(pending.is_empty());
     }
 }

@@ -17,7 +17,7 @@ use crate::runtime::tasks::lock;
 use crate::store::Shard;
 use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
 
-use super::attempt::Attempt;
+use super::attempt::ClaimAttempt;
 
 impl ClusterState {
     /// Makes this node the primary under a new term, if it is in sync and its attempt is still
@@ -25,7 +25,7 @@ impl ClusterState {
     ///
     /// The term is sent to the replicas at once, because the next failover must exceed it even if
     /// nothing was written under it.
-    fn take(&self, slot: Slot, attempt: &mut Attempt) {
+    fn take(&self, slot: Slot, attempt: &mut ClaimAttempt) {
         let mut shard = self.store.lock(slot);
         let header = shard.header_mut(slot);
         let me = self.options.me;
@@ -79,7 +79,7 @@ impl ClusterState {
     ///
     /// The term advances by two: the last primary may have handed the role to a node that took the
     /// next term and is now isolated.
-    pub(in crate::cluster) fn take_free(&self, slot: Slot, attempt: &mut Attempt) {
+    pub(in crate::cluster) fn take_free(&self, slot: Slot, attempt: &mut ClaimAttempt) {
         {
             let mut shard = self.store.lock(slot);
             let header = shard.header_mut(slot);
@@ -94,7 +94,7 @@ impl ClusterState {
     pub(super) fn take_and_repair(
         &self,
         slot: Slot,
-        attempt: &mut Attempt,
+        attempt: &mut ClaimAttempt,
         lacks: impl Fn(NodeId) -> bool,
     ) {
         let mark_dirty = |view: &View| {
@@ -120,7 +120,7 @@ impl ClusterState {
         &self,
         view: &View,
         slot: Slot,
-        attempt: &mut Attempt,
+        attempt: &mut ClaimAttempt,
     ) -> bool {
         let some_are_dead =
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
@@ -145,7 +145,7 @@ impl ClusterState {
     }
 
     /// Declares copies in sync, and takes the primary role of their slots.
-    pub(super) fn promote_all(&self, view: &View, slots: &SlotSet, attempt: &mut Attempt) {
+    pub(super) fn promote_all(&self, view: &View, slots: &SlotSet, attempt: &mut ClaimAttempt) {
         let is_empty = |slot: &Slot| self.promote(view, *slot, attempt);
         let lost = slots.iter().filter(is_empty).count();
         if slots.is_empty() || view.table.members.len() == 1 {
@@ -166,7 +166,7 @@ impl ClusterState {
         &self,
         takes: &SlotSet,
         unreachable: &BTreeSet<NodeId>,
-        attempt: &mut Attempt,
+        attempt: &mut ClaimAttempt,
     ) {
         if takes.is_empty() {
             return;

@@ -28,8 +28,8 @@ impl Ownership {
             let header = shard.header_mut(slot);
             if awaited.contains(slot) || header.copy.is_primary() {
                 taken.insert(slot);
-            } else if let Some(asked) = claims {
-                header.copy.give_way(now, |tag| asked.contains(&tag));
+            } else if let Some(tags) = claims {
+                header.copy.give_way(now, |tag| tags.contains(&tag));
             }
             let is_stale = header.copy.is_stale();
             let term = if is_stale { header.copy.highest_term() } else { header.copy.term() };

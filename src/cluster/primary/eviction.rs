@@ -50,8 +50,8 @@ impl EvictionSink for Notifier<'_> {
         waits.key_removed(gone.key);
         let has_replicas = || self.shared.view.load().links(gone.slot).next().is_some();
         if !gone.header.followers.is_empty() || has_replicas() {
-            let happened = ReplicationOp::Evicted { key: gone.key, version: gone.version };
-            let item = Item { slot: gone.slot, term: gone.header.copy.term(), op: happened };
+            let op = ReplicationOp::Evicted { key: gone.key, version: gone.version };
+            let item = Item { slot: gone.slot, term: gone.header.copy.term(), op };
             self.notices.push((gone.slot, Group::of(&item)));
         }
         Remains::Nothing
@@ -373,8 +373,8 @@ mod tests {
         let record = RecordRef { key, version: base, expires_at, body: BodyRef::String(&value) };
         let change = ChangeRef { key, base, version, expires_at, at: 0, part: b"x" };
         let mut group = Group::default();
-        for happened in [ReplicationOp::Record(record), ReplicationOp::Changed(change)] {
-            group.put(&Item { slot, term: Term::default(), op: happened });
+        for op in [ReplicationOp::Record(record), ReplicationOp::Changed(change)] {
+            group.put(&Item { slot, term: Term::default(), op });
         }
         let answer = shared.apply_batch(NodeId(1), group.items());
         assert!(matches!(&answer, Response::Replicated(odd) if odd.is_empty()), "{answer:?}");

@@ -66,19 +66,19 @@ impl ClusterHandle {
     /// Sends the values that writes are waiting for. Never returns.
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
-            let WaitingWrite { link, slot, term, keys, acks: tally } =
+            let WaitingWrite { link, slot, term, keys, acks } =
                 self.shared.recovery.chunk_waiters.next_write().await;
             let have_arrived = self.send_large(&link, slot, keys, TransferPurpose::Repair).await;
             let shard = self.shared.store.lock(slot);
             let copy = &shard.header(slot).copy;
             if !copy.is_primary() || copy.term() != term {
-                tally.disown();
+                acks.disown();
             } else if have_arrived {
                 // The answer shows whether the replica is in sync.
                 let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
-                self.replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&tally) });
+                self.replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
             } else {
-                tally.give_up_one();
+                acks.give_up_one();
             }
         }
     }
@@ -123,13 +123,13 @@ impl ClusterHandle {
         let copy = &shard.header(slot).copy;
         let mut bytes = Vec::new();
         let record = shard.find(slot, key).filter(|_| copy.is_primary())?.record();
-        let (happened, behind) = match (record.body, next) {
+        let (op, behind) = match (record.body, next) {
             (body, _) if !is_large(body) => (ReplicationOp::Record(record), TransferStep::Done),
             (BodyRef::Collection(kind, blocks), TransferStep::Part { first, length }) => {
                 // The transfer must outpace a growing value.
-                let most = CHUNK_BYTES + 2 * blocks.bytes().saturating_sub(length);
+                let max_bytes = CHUNK_BYTES + 2 * blocks.bytes().saturating_sub(length);
                 let mut end = first;
-                while end < blocks.count() && bytes.len() < most {
+                while end < blocks.count() && bytes.len() < max_bytes {
                     put_block(&mut bytes, blocks.block(end));
                     end += 1;
                 }
@@ -142,11 +142,11 @@ impl ClusterHandle {
             }
             _ => (ReplicationOp::Part(PartRef::naming(record)), TransferStep::Done),
         };
-        let mut group = Group::of(&Item { slot, term: copy.term(), op: happened });
+        let mut group = Group::of(&Item { slot, term: copy.term(), op });
         group.make_standalone(self.shared.workspace.charge(group.bytes()));
-        let tally = AckCounter::for_any_copy();
-        self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&tally) });
-        Some((PendingWrite::new(tally, self.shared.op_timeout_for(group.bytes())), behind))
+        let acks = AckCounter::for_any_copy();
+        self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
+        Some((PendingWrite::new(acks, self.shared.op_timeout_for(group.bytes())), behind))
     }
 
     /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.

@@ -318,9 +318,9 @@ impl ClusterHandle {
     }
 
     /// Sends all replicas an operation that this primary learned from one of them.
-    fn forward_to_replicas(&self, shard: &Shard, slot: Slot, happened: ReplicationOp<'_>) {
+    fn forward_to_replicas(&self, shard: &Shard, slot: Slot, op: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
-        self.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op: happened }));
+        self.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op }));
     }
 
     /// Fetches records and merges them. A primary forwards the new ones to all replicas.
@@ -402,8 +402,7 @@ impl ClusterHandle {
             }
             true
         };
-        let send_item =
-            |happened| send(&mut |_, term| Group::of(&Item { slot, term, op: happened }));
+        let send_item = |op| send(&mut |_, term| Group::of(&Item { slot, term, op }));
         let send_records = |hash: &u64| {
             shared.metrics.cluster.repaired_pushed.increment(1);
             send(&mut |shard, term| {
@@ -412,8 +411,8 @@ impl ClusterHandle {
                     if is_large(entry.body()) {
                         large.push(entry.record().key.to_vec());
                     } else {
-                        let happened = ReplicationOp::Record(entry.record());
-                        group.put(&Item { slot, term, op: happened });
+                        let op = ReplicationOp::Record(entry.record());
+                        group.put(&Item { slot, term, op });
                     }
                 });
                 group

@@ -136,8 +136,8 @@ impl ClusterState {
     /// Applies only a group's changes to large values. Otherwise two large values that always
     /// change together could never both finish their transfers.
     fn apply_large_changes(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
-        for Item { slot, op: happened, .. } in items {
-            let is_of_large = match happened {
+        for Item { slot, op, .. } in items {
+            let is_of_large = match op {
                 ReplicationOp::Record(record) => is_large(record.body),
                 ReplicationOp::Changed(change) => {
                     shard.is_arriving(change)
@@ -146,7 +146,7 @@ impl ClusterState {
                 _ => false,
             };
             if is_of_large {
-                self.apply_op(shard, wall, *slot, *happened);
+                self.apply_op(shard, wall, *slot, *op);
             }
         }
     }
@@ -167,9 +167,9 @@ impl ClusterState {
         shard: &mut Shard,
         wall: WallMillis,
         slot: Slot,
-        happened: ReplicationOp<'_>,
+        op: ReplicationOp<'_>,
     ) -> Option<ApplyOutcome> {
-        match happened {
+        match op {
             ReplicationOp::Record(record @ RecordRef { key, version, .. }) => {
                 shard.clock_mut().observe(wall, version.clock);
                 let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();

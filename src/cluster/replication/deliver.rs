@@ -154,36 +154,36 @@ impl ClusterHandle {
         let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
         let shared = &self.shared;
         let mut sent = BTreeSet::new();
-        for UnappliedGroup { items: range, is_partial, acks: tally } in lacking {
+        for UnappliedGroup { items: range, is_partial, acks } in lacking {
             let changed = items.get(range).unwrap_or_default();
             if is_partial {
-                if let Some(tally) = tally {
+                if let Some(acks) = acks {
                     shared.recovery.await_parts(
                         &shared.ownership,
                         &shared.metrics,
                         link,
                         changed,
-                        tally,
+                        acks,
                     );
                 }
                 continue;
             }
             let Some(&Item { slot, .. }) = changed.first() else { continue };
-            let tally = tally.as_ref();
+            let acks = acks.as_ref();
             let shard = shared.store.lock(slot);
             if !shard.header(slot).copy.is_primary() {
-                tally.inspect(|tally| tally.disown());
+                acks.inspect(|acks| acks.disown());
                 continue;
             }
             let mut group = full_values(&shard, slot, changed, &mut sent);
             let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else {
                 // A repair will send the value.
                 link.set_dirty(slot);
-                tally.inspect(|tally| tally.give_up_one());
+                acks.inspect(|acks| acks.give_up_one());
                 continue;
             };
             group.make_standalone(room);
-            self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: tally });
+            self.replicate_to(link, OutgoingGroup { slot, group: &group, acks });
         }
     }
 }
@@ -206,7 +206,7 @@ fn full_values<'i>(
             _ => continue,
         };
         let is_new = sent.insert((slot, key));
-        let happened = match shard.find(slot, key).map(EntryRef::record) {
+        let op = match shard.find(slot, key).map(EntryRef::record) {
             // It was evicted since.
             None => ReplicationOp::Evicted { key, version },
             // The value follows in parts, if the replica lacks this version.
@@ -221,7 +221,7 @@ fn full_values<'i>(
             }
             Some(record) => ReplicationOp::Record(record),
         };
-        group.put(&Item { slot, term: shard.header(slot).copy.term(), op: happened });
+        group.put(&Item { slot, term: shard.header(slot).copy.term(), op });
     }
     group
 }
@@ -292,15 +292,15 @@ mod tests {
         ReplicationOp::Changed(ChangeRef { key, base, version, expires_at: None, at, part: b"+" })
     }
 
-    fn group(slot: Slot, happened: &[ReplicationOp<'_>]) -> Vec<u8> {
+    fn group(slot: Slot, op: &[ReplicationOp<'_>]) -> Vec<u8> {
         let mut batch = Vec::new();
         let mut last = None;
-        for happened in happened {
+        for op in op {
             if let Some(last) = last {
                 join(&mut batch, last);
             }
             last = Some(batch.len());
-            put_item(&mut batch, &Item { slot, term: TERM, op: *happened });
+            put_item(&mut batch, &Item { slot, term: TERM, op: *op });
         }
         batch
     }
@@ -316,8 +316,8 @@ mod tests {
             shared
         });
         let slot = Slot::from_hash(0);
-        let hear = |happened: &[ReplicationOp<'_>]| {
-            let response = replica.apply_batch(NodeId(1), &group(slot, happened));
+        let hear = |op: &[ReplicationOp<'_>]| {
+            let response = replica.apply_batch(NodeId(1), &group(slot, op));
             let Response::Replicated(outcomes) = response else { panic!("{response:?}") };
             outcomes
         };
@@ -361,8 +361,8 @@ mod tests {
         let [replica, primary] = [0, 1].map(|_| node(Arc::clone(&members)));
         let slot = Slot::from_hash(0);
         replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-        let hear = |happened, number| {
-            let mut batch = group(slot, &[happened]);
+        let hear = |op, number| {
+            let mut batch = group(slot, &[op]);
             put_number(&mut batch, 0, number);
             match replica.apply_batch(NodeId(1), &batch) {
                 Response::Replicated(outcomes) => outcomes,

@@ -132,7 +132,7 @@ mod tests {
         assert_eq!((begun.len(), missed.dirty().len(), missed.all().len()), (2, 0, 2));
         missed.set(slots[0]);
         missed.end_repair(&begun, &[slots[1]].into_iter().collect());
-        assert_eq!(missed.dirty().len(), 2, "one was dropped meanwhile, one not mended");
+        assert_eq!(missed.dirty().len(), 2, "one was dropped meanwhile, one not repaired");
         let begun = missed.begin_repair(&slots);
         missed.end_repair(&begun, &SlotSet::new());
         assert!(missed.is_empty() && !missed.contains(slots[0]));

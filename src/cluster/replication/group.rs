@@ -40,9 +40,9 @@ impl Group {
     pub(in crate::cluster) fn of_primary(
         slot: Slot,
         header: &SlotHeader,
-        happened: ReplicationOp<'_>,
+        op: ReplicationOp<'_>,
     ) -> Self {
-        let mut group = Self::of(&Item { slot, term: header.copy.term(), op: happened });
+        let mut group = Self::of(&Item { slot, term: header.copy.term(), op });
         group.end(header.copy.writes());
         group
     }

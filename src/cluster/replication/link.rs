@@ -205,11 +205,11 @@ impl Link {
     /// Queues a group. Called under the slot's shard lock. Returns whether the caller must start
     /// sending the queue.
     pub(in crate::cluster) fn push(&self, index: usize, outgoing: OutgoingGroup<'_>) -> bool {
-        let OutgoingGroup { slot, group, acks: tally } = outgoing;
-        let tally = tally.filter(|tally| {
+        let OutgoingGroup { slot, group, acks } = outgoing;
+        let acks = acks.filter(|acks| {
             let waited_for = self.health.is_waited_for();
             if !waited_for {
-                tally.give_up_one();
+                acks.give_up_one();
             }
             waited_for
         });
@@ -220,8 +220,8 @@ impl Link {
             drop(queue);
             self.set_dirty(slot);
             self.drops.fetch_add(1, Ordering::SeqCst);
-            if let Some(tally) = tally {
-                tally.give_up_one();
+            if let Some(acks) = acks {
+                acks.give_up_one();
             }
             if full {
                 self.drop_queue(index);
@@ -232,12 +232,7 @@ impl Link {
         let end = queue.waiting.len();
         let alone = group.alone.clone();
         queue.queued += 1;
-        queue.groups.push_back(QueuedGroup {
-            end,
-            alone,
-            count: group.count,
-            acks: tally.cloned(),
-        });
+        queue.groups.push_back(QueuedGroup { end, alone, count: group.count, acks: acks.cloned() });
         self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
         !std::mem::replace(&mut queue.sending, true)
     }
@@ -321,15 +316,15 @@ impl Link {
             self.queued_bytes.fetch_sub(items.len(), Ordering::Relaxed);
             self.mark_dirty(items);
         }
-        for tally in groups.into_iter().filter_map(|group| group.acks) {
-            tally.give_up_one();
+        for acks in groups.into_iter().filter_map(|group| group.acks) {
+            acks.give_up_one();
         }
     }
 
     /// Marks the outcome of all queued writes as unknown, because this node is fenced.
     pub(in crate::cluster) fn disown(&self) {
         for queue in &self.queues {
-            lock(queue).take_counters().for_each(|tally| tally.disown());
+            lock(queue).take_counters().for_each(|acks| acks.disown());
         }
     }
 
@@ -373,20 +368,16 @@ impl Link {
         self.queued_bytes.fetch_sub(message.items.len(), Ordering::Relaxed);
         let mut items = 0;
         let mut lacking = Vec::new();
-        for QueuedGroup { count, acks: tally, .. } in ended {
+        for QueuedGroup { count, acks, .. } in ended {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
-            match (outcome, tally) {
-                (Some(outcome @ (ApplyOutcome::MissingBase | ApplyOutcome::Partial)), tally) => {
+            match (outcome, acks) {
+                (Some(outcome @ (ApplyOutcome::MissingBase | ApplyOutcome::Partial)), acks) => {
                     let is_partial = outcome == ApplyOutcome::Partial;
-                    lacking.push(UnappliedGroup {
-                        items: items - count..items,
-                        is_partial,
-                        acks: tally,
-                    });
+                    lacking.push(UnappliedGroup { items: items - count..items, is_partial, acks });
                 }
-                (Some(outcome), Some(tally)) => tally.record_answer(outcome),
-                (None, Some(tally)) => tally.give_up_one(),
+                (Some(outcome), Some(acks)) => acks.record_answer(outcome),
+                (None, Some(acks)) => acks.give_up_one(),
                 (_, None) => {}
             }
         }
@@ -464,7 +455,7 @@ impl Queue {
     }
 
     fn give_up_waiting(&mut self) {
-        self.take_counters().for_each(|tally| tally.give_up_one());
+        self.take_counters().for_each(|acks| acks.give_up_one());
     }
 }
 

@@ -66,16 +66,16 @@ impl ClusterState {
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
         let followers: Vec<Arc<Link>> = self.replication.followers(view, shard, slot).collect();
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
-        let tally = AckCounter::new(needed, count(waiting));
-        let outgoing = OutgoingGroup { slot, group: items, acks: Some(&tally) };
+        let acks = AckCounter::new(needed, count(waiting));
+        let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
         view.links(slot).for_each(|link| queue_for(&self.store, link, outgoing, to_drive));
         if !followers.is_empty() {
-            let tally = Some(&tally.for_followers(count(followers.len())));
+            let acks = Some(&acks.for_followers(count(followers.len())));
             for link in &followers {
-                queue_for(&self.store, link, OutgoingGroup { acks: tally, ..outgoing }, to_drive);
+                queue_for(&self.store, link, OutgoingGroup { acks, ..outgoing }, to_drive);
             }
         }
-        Some(PendingWrite::new(tally, self.op_timeout_for(items.max_bytes())))
+        Some(PendingWrite::new(acks, self.op_timeout_for(items.max_bytes())))
     }
 }
 

@@ -135,9 +135,9 @@ impl AckCounter {
 
     /// Creates a counter that needs the answer of one copy, in sync or not.
     pub(in crate::cluster) fn for_any_copy() -> Arc<Self> {
-        let tally = Self::new(1, 1);
-        lock(&tally.0).accepts_any_copy = true;
-        tally
+        let counter = Self::new(1, 1);
+        lock(&counter.0).accepts_any_copy = true;
+        counter
     }
 
     /// Returns whether the answer of an out-of-sync copy counts.
@@ -150,9 +150,9 @@ impl AckCounter {
     /// The followers' answers are not acknowledgements. But a write with too few acknowledgements
     /// waits for them, because a former replica may have the only other in-sync copy.
     pub(in crate::cluster) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
-        let tally = Self::new(followers, followers);
-        lock(&tally.0).parent = Some(Arc::clone(self));
-        tally
+        let counter = Self::new(followers, followers);
+        lock(&counter.0).parent = Some(Arc::clone(self));
+        counter
     }
 
     /// Counts a replica's answer.
@@ -207,8 +207,8 @@ impl AckState {
                 waker.wake();
             }
             match self.parent.take() {
-                Some(tally) if verdict == Verdict::Deposed => tally.disown(),
-                Some(tally) => tally.give_up_one(),
+                Some(counter) if verdict == Verdict::Deposed => counter.disown(),
+                Some(counter) => counter.give_up_one(),
                 None => {}
             }
         }
@@ -222,14 +222,14 @@ mod tests {
     use crate::types::{Instant, Term};
 
     fn verdict(needed: u8, waiting: u8, steps: &[Option<ApplyOutcome>]) -> Option<Verdict> {
-        let tally = AckCounter::new(needed, waiting);
+        let counter = AckCounter::new(needed, waiting);
         for step in steps {
             match step {
-                Some(applied) => tally.record_answer(*applied),
-                None => tally.give_up_one(),
+                Some(applied) => counter.record_answer(*applied),
+                None => counter.give_up_one(),
             }
         }
-        PendingWrite::new(tally, Duration::ZERO).verdict()
+        PendingWrite::new(counter, Duration::ZERO).verdict()
     }
 
     #[test]
@@ -242,11 +242,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_writes_are_waited_for_at_once() {
         let tallies = [1, 2, 1].map(|needed| AckCounter::new(needed, 2));
-        let all = tallies.clone().map(|tally| PendingWrite::new(tally, Duration::from_secs(2)));
+        let all = tallies.clone().map(|counter| PendingWrite::new(counter, Duration::from_secs(2)));
         let answers = async {
-            for tally in [2, 0, 1, 1].map(|number: usize| &tallies[number]) {
+            for counter in [2, 0, 1, 1].map(|number: usize| &tallies[number]) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                tally.record_answer(ApplyOutcome::InSync);
+                counter.record_answer(ApplyOutcome::InSync);
             }
         };
         let clock = SystemClock::new();

@@ -172,7 +172,7 @@ pub(super) const fn stop_error(stop: Stop) -> &'static str {
         Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
         Stop::Memory => errors::SCRIPT_TOO_LARGE,
         Stop::Killed => errors::SCRIPT_KILLED,
-        Stop::Restart => "ERR BUG: a script was to begin anew",
+        Stop::Restart => "ERR BUG: a script asked for a restart",
     }
 }
 

@@ -326,9 +326,12 @@ impl<'a, 'c> Attempt<'a, 'c> {
             return Err(Interruption::Retry(MEMORY_BUSY));
         }
         // A traced command may read the whole value.
-        let most = bases.iter().map(|base| base.bytes()).sum();
-        let round =
-            self.cache.send_round(self.id, envelopes, crate::cluster::state::transfer_time(most));
+        let max_bytes = bases.iter().map(|base| base.bytes()).sum();
+        let round = self.cache.send_round(
+            self.id,
+            envelopes,
+            crate::cluster::state::transfer_time(max_bytes),
+        );
         for (base, response) in bases.into_iter().zip(round.responses().await) {
             let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };
             for (number, block) in blocks {

@@ -122,13 +122,13 @@ impl ClusterHandle {
     pub(in crate::cluster) async fn run_transaction(
         &self,
         program: Program,
-        turns: &CommandOrder,
+        order: &CommandOrder,
     ) -> Bytes {
         let deadline = self.shared.clock.now() + self.shared.transaction_timeout();
         let mut coordinator = Box::new(Coordinator::new(self, program, Scope::Cluster, deadline));
         let result = Box::pin(coordinator.run()).await;
         let program = &coordinator.program;
-        program.with_step(|step| turns.note_lock_wait(coordinator.waited, step.row, step.args));
+        program.with_step(|step| order.note_lock_wait(coordinator.waited, step.row, step.args));
         result.unwrap_or_else(|failure| failure.reply(program.proto))
     }
 
@@ -398,13 +398,13 @@ impl<'c> Coordinator<'c> {
         };
 
         // A script that stops at each missing key would need as many runs as it has keys.
-        let (requests, mut asked) = tokio::sync::mpsc::channel(1);
+        let (requests, mut receiver) = tokio::sync::mpsc::channel(1);
         let (answers, values) = mpsc::sync_channel(1);
         let waits = self.short_runs >= SHORT_RUNS_MAX && shared.scripts.has_own_thread();
         source.line = waits.then_some(KeyChannel { requests, values });
         let serve_keys = async {
             let answers = answers;
-            while let Some((key, wants_value)) = asked.recv().await {
+            while let Some((key, wants_value)) = receiver.recv().await {
                 self.wanted.insert(key.clone(), wants_value);
                 let _the_run_may_have_gone_on =
                     answers.try_send(attempt.extend(key, wants_value).await);

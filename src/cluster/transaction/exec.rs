@@ -68,15 +68,14 @@ impl ClusterHandle {
         if !self.shared.has_transactions() {
             return self.transact_by_slot(transaction);
         }
-        let Transaction { commands, watched, proto, port, reply_limit: room, order: turns } =
-            transaction;
+        let Transaction { commands, watched, proto, port, reply_limit, order } = transaction;
         let replies = vec![Bytes::new(); commands.len()];
         let mut execution = Execution {
             cache: self.clone(),
             proto,
             port,
-            reply_limit: room,
-            order: turns,
+            reply_limit,
+            order,
             replies,
             has_begun: false,
         };
@@ -198,18 +197,18 @@ impl Execution {
 
     /// Runs the commands of a piece, and returns their replies as an array.
     async fn reply_of(&self, piece: &mut Piece) -> Bytes {
-        let Self { cache, proto, port, reply_limit: room, order: turns, .. } = self;
+        let Self { cache, proto, port, reply_limit, order, .. } = self;
         let row = Id::Exec.row();
         let proto = *proto;
         let port = *port;
-        let room = *room;
+        let reply_limit = *reply_limit;
         if !cache.shared.workspace.has_capacity(piece.bytes) {
             return error_reply(proto, &errors::try_again(MEMORY_BUSY));
         }
         if let Some(slot) = piece.slot.filter(|_| !piece.is_spread) {
             let args: Vec<&[u8]> = piece.args.iter().map(|arg| &**arg).collect();
-            let alone = CommandCall::standalone(row, &args, turns, cache.shared.wall());
-            let call = CommandCall { proto, port, reply_limit: room, ..alone };
+            let alone = CommandCall::standalone(row, &args, order, cache.shared.wall());
+            let call = CommandCall { proto, port, reply_limit, ..alone };
             let mut out = Vec::new();
             let started = cache.route_operation(&call, run_of(&call, slot), &mut out);
             let reply = cache.finish(started, out, proto).await;
@@ -220,7 +219,7 @@ impl Execution {
         }
         let db = Db::default();
         let args = std::mem::take(&mut piece.args);
-        cache.run_transaction(Program { row, db, args, proto, reply_limit: room }, turns).await
+        cache.run_transaction(Program { row, db, args, proto, reply_limit }, order).await
     }
 
     /// Runs a command that is part of no piece.

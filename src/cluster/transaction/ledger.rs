@@ -47,8 +47,8 @@ impl ClusterState {
         let term = shard.header(slot).copy.term();
         let ledger = value(shard, slot).map(<[u8]>::to_vec);
         shard.set_floor(slot, db, floor);
-        let happened = ReplicationOp::Floor { db, version: floor };
-        let mut group = Group::of(&Item { slot, term, op: happened });
+        let op = ReplicationOp::Floor { db, version: floor };
+        let mut group = Group::of(&Item { slot, term, op });
         if let Some(ledger) = ledger.filter(|_| !shard.header(slot).has_ledger()) {
             let clock = shard.clock_mut().tick(self.clock.wall(), floor.clock);
             let record = RecordRef {

@@ -1,7 +1,7 @@
 //! Transactions over keys of several slots: key locks, drafts and a two-phase commit.
 //!
-//! A *program* is a command, a script or the commands of a `MULTI`. Its coordinator runs it in
-//! these steps:
+//! A *program* is a command, a script or the commands of a `MULTI`. A `MULTI` enters through
+//! `exec`, and a single command through `start`. The coordinator runs the program in these steps:
 //!
 //! 1. **Lock** the declared keys at their primaries. The answers carry the values, or the first
 //!    blocks of large ones (`attempt`).

@@ -1,8 +1,11 @@
 //! The requests of a transaction, at the primary of a slot.
 //!
-//! Every request after `Lock` needs the lease. Every answer that decides an outcome is sent only
-//! when the replicas have acknowledged a write of the ledger, even an unchanged one: that proves
-//! that this node is still the primary, and that the next one would give the same answer.
+//! The requests from `Lock` to `Commit` need the lease. `Finish`, `Abort`, `Resolve` and `Forget`
+//! do not, because recovery sends them after it has expired.
+//!
+//! An answer that decides an outcome waits for a write of the ledger, even an unchanged one, to be
+//! acknowledged like any other write. A replica's acknowledgement shows that this node is still the
+//! primary, and that the next one would give the same answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -206,7 +206,7 @@ impl<'c> Messenger<'c> {
         let cache = self.cache;
         let view = self.cache.view();
         let mut nodes = Vec::with_capacity(slots.len());
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for slot in slots {
             if let Some(node) = self.redirects.remove(slot) {
                 nodes.push(node);
@@ -215,8 +215,8 @@ impl<'c> Messenger<'c> {
             let target = cache.route_to_primary(&view, *slot);
             // Without any candidate this node answers `NotPrimary` itself.
             let node = target.node.unwrap_or(view.me);
-            if target.failover && !asked.contains(&node) {
-                asked.push(node);
+            if target.failover && !requests.contains(&node) {
+                requests.push(node);
                 if node == view.me {
                     cache.failover(*slot, FAILOVER_TIMEOUT).await;
                 } else if cache.answers_ping(node).await {

@@ -24,13 +24,13 @@ impl ClusterHandle {
         let mut places: Vec<_> = slots.iter().map(|slot| call.order.join(*slot, None)).collect();
         let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
         let cache = self.clone();
-        let turns = Arc::clone(call.order);
+        let order = Arc::clone(call.order);
         StartResult::Waiting(Box::pin(async move {
             for place in &places {
                 // Nothing is sent behind these positions, so nothing can overtake them.
                 place.wait_for_turn(Effect::Changes, false).await;
             }
-            let reply = cache.run_transaction(program, &turns).await;
+            let reply = cache.run_transaction(program, &order).await;
             for place in &mut places {
                 place.set_outcome(CommandOutcome::Served);
             }

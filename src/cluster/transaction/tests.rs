@@ -209,10 +209,10 @@ impl Cluster {
         let words: Vec<String> = command.iter().map(word).collect();
         let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
         let cache = self.nodes[node].clone();
-        let turns = Arc::default();
+        let order = Arc::default();
         let mut out = Vec::new();
         let call =
-            CommandCall::standalone(resolve(&args).unwrap(), &args, &turns, cache.shared.wall());
+            CommandCall::standalone(resolve(&args).unwrap(), &args, &order, cache.shared.wall());
         let started = cache.start(&call, &mut out);
         async move { cache.finish(started, out, Proto::Resp2).await }
     }
@@ -433,12 +433,12 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
     let value = "v".repeat(4_000);
     for number in 0..1_000 {
         let key = format!("{{{}}}{number}", cluster.keys[1]);
-        let turns = Arc::default();
+        let order = Arc::default();
         let args = ["set", &key, &value].map(str::as_bytes);
         let call = CommandCall::standalone(
             resolve(&args).unwrap(),
             &args,
-            &turns,
+            &order,
             participant.shared.wall(),
         );
         drop(participant.execute_for_peer(call.row, &run_of(&call, slot)));

@@ -52,7 +52,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let from = self.replies.ready.len();
         let limit = self.readings.reply_limit.saturating_sub(from);
         match row.runs {
-            Runs::Transaction => self.run_transaction(row, args, wanted),
+            Runs::Transaction => self.execute_queued(row, args, wanted),
             Runs::Connection | Runs::Node => {
                 let mut out = mem::take(&mut self.replies.ready);
                 let after = self.run_local(row, args, limit, &mut out);

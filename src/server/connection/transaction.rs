@@ -20,7 +20,7 @@ use crate::server::{Backend, Queued, Transaction, WatchedKey};
 
 impl<B: Backend> RequestContext<'_, B> {
     /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
-    pub(super) fn run_transaction(
+    pub(super) fn execute_queued(
         &mut self,
         row: &'static CommandSpec,
         args: &[&[u8]],

@@ -1,26 +1,26 @@
-//! Who calls whom among the files of a module: a circle of calls has no beginning to read from.
+//! Finds call cycles among the files of a module. Files in a cycle have no reading order.
 //!
-//! Imports do not show it where one object has its methods in many files. So calls are read from
-//! the text: `self.name(…)` within an object's own methods, `Self::name`, `object.name(…)` where
+//! Imports miss these cycles if a type has its methods in many files. So calls are read from the
+//! source text: `self.name(…)` within a type's own methods, `Self::name`, `object.name(…)` where
 //! the variable is named after the type, and functions that are imported from another file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::source::{Source, is_word, word_positions};
 
-/// Files that call others, by their paths below `src/`.
+/// The functions that each file calls in each other file. Paths are relative to `src/`.
 type Calls = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
-/// Stands for a field that is looked at: no source has this word.
+/// A placeholder for a field access. It occurs in no source file.
 const FIELD: &str = "FIELD_OF_THAT_TYPE";
 
 /// Types whose variables and fields usually have another name than the type.
 const USUAL_NAMES: [(&str, &str); 2] = [("ClusterState", "shared"), ("ClusterHandle", "cache")];
 
-/// A method, and the file that has it.
+/// The file that defines each method, by type and name.
 type Methods<'s> = BTreeMap<(String, String), &'s str>;
 
-/// Circles of calls within one top-level module.
+/// Returns the call cycles within each top-level module.
 pub(crate) fn call_faults(files: &[&Source]) -> Vec<String> {
     let calls = calls(files);
     let reaches = |from: &str| {
@@ -59,7 +59,7 @@ fn calls(files: &[&Source]) -> Calls {
             }
         }
     }
-    // Two types of one name are told apart by nobody here.
+    // Two types of the same name cannot be distinguished here.
     let mut unique: BTreeSet<String> = methods.keys().map(|(object, _)| object.clone()).collect();
     unique.retain(|object| {
         let kinds = ["struct", "enum"].map(|kind| format!("{kind} {object}"));
@@ -119,7 +119,7 @@ fn variable_names(object: &str) -> BTreeSet<String> {
     usual.chain([object.to_lowercase(), snake_case]).collect()
 }
 
-/// The types of inherent `impl` blocks at the top of a file, with what stands in the blocks.
+/// Returns the type and the body of each top-level inherent `impl` block.
 fn objects(code: &str) -> impl Iterator<Item = (&str, &str)> {
     let blocks = code.split("\nimpl").skip(1).filter_map(|block| {
         let (head, body) = block.split_once('{')?;
@@ -131,12 +131,12 @@ fn objects(code: &str) -> impl Iterator<Item = (&str, &str)> {
     blocks.filter(|(name, _)| name.starts_with(char::is_uppercase))
 }
 
-/// The names of functions that are defined in a text.
+/// Returns the names of the functions that a text defines.
 fn functions(text: &str) -> impl Iterator<Item = String> {
     word_positions(text, "fn ").map(|at| word(&text[at + 3..]))
 }
 
-/// What is called on something of this name: `name.f(` or `name::f`, on one line or the next.
+/// Returns the functions that are called as `name.f(` or `name::f`, also across a line break.
 fn called<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = String> + 'a {
     word_positions(text, name).filter_map(move |at| {
         let rest = text[at + name.len()..].trim_start();
@@ -152,7 +152,7 @@ fn word(text: &str) -> String {
     text.chars().take_while(|c| is_word(*c)).collect()
 }
 
-/// Functions of other files that this one imports and calls.
+/// Returns the functions that a file imports from other files and calls.
 fn imported(file: &Source, defined: &[(&Source, BTreeSet<String>)]) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let imports: Vec<&str> =

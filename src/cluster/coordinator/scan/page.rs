@@ -74,11 +74,11 @@ impl ClusterState {
         let shared = Arc::clone(self);
         let request = Bytes::copy_from_slice(request);
         ServerAnswer::Later(Box::pin(async move {
-            let Some(Request::Keys(asked)) = Request::decode(&request) else {
+            let Some(Request::Keys(keys_request)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
             let Page { names, count, next, refused, .. } =
-                keys_page(&shared.store, &shared.clock, &asked).await;
+                keys_page(&shared.store, &shared.clock, &keys_request).await;
             let names = Args::Own(names.iter().map(Vec::as_slice).collect());
             Response::Keys(KeysPage { names, count, next, refused }).encode()
         }))

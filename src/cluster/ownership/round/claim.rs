@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ownership::attempt::Attempt;
+use crate::cluster::ownership::attempt::ClaimAttempt;
 use crate::limits::PULLS_PER_ROUND_MAX;
 use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::types::{NodeId, Slot, SlotSet};
@@ -17,7 +17,7 @@ use super::effect::{ClaimedRoles, CopyComparison, PeerCopy};
 /// The slots that this node claims in a round.
 #[derive(Debug)]
 pub(super) struct Claim {
-    attempt: Attempt,
+    attempt: ClaimAttempt,
     /// The slots of which this node has an in-sync copy.
     takes: SlotSet,
     /// The slots of which no copy is in sync.
@@ -33,7 +33,7 @@ pub(super) struct Claim {
 impl Claim {
     /// Claims slots: `takes`, of which this node has a copy in sync, and `promotes`, of which no
     /// node has one.
-    pub(super) fn new(attempt: Attempt, takes: SlotSet, promotes: SlotSet) -> Self {
+    pub(super) fn new(attempt: ClaimAttempt, takes: SlotSet, promotes: SlotSet) -> Self {
         let copies = BTreeMap::new();
         let lone = SlotSet::full();
         let pulling = SlotSet::new();

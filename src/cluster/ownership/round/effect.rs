@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::ownership::attempt::Attempt;
+use crate::cluster::ownership::attempt::ClaimAttempt;
 use crate::cluster::ownership::plan::Plan;
 use crate::cluster::ownership::reports::PeerReport;
 use crate::cluster::replication::link::ToDrive;
@@ -90,7 +90,7 @@ pub(in crate::cluster) struct PlanStart {
     /// Whether this node turns active.
     pub(in crate::cluster) turns_active: bool,
     /// The attempt to take the slots that have no primary.
-    pub(in crate::cluster) attempt: Attempt,
+    pub(in crate::cluster) attempt: ClaimAttempt,
 }
 
 /// Another node's copy of a claimed slot.
@@ -114,7 +114,7 @@ pub(in crate::cluster) struct CopyComparison {
 /// The slots whose primary this node is about to become.
 #[derive(Debug)]
 pub(in crate::cluster) struct ClaimedRoles {
-    pub(in crate::cluster) attempt: Attempt,
+    pub(in crate::cluster) attempt: ClaimAttempt,
     /// The slots of which it has a copy in sync.
     pub(in crate::cluster) takes: SlotSet,
     /// The slots of which no copy is in sync.

@@ -190,12 +190,12 @@ impl Round {
                 self.end_pings();
             }
             (Step::Pings(pinged), Subject::PresenceOf(other)) => {
-                let heard = match answer.as_deref().map(Response::decode) {
-                    Ok(Some(Response::Present(heard))) => Some(heard),
+                let decoded = match answer.as_deref().map(Response::decode) {
+                    Ok(Some(Response::Present(decoded))) => Some(decoded),
                     _ => None,
                 };
                 if let Some(pinged) = pinged.get_mut(&other) {
-                    pinged.handle_witness(heard);
+                    pinged.handle_witness(decoded);
                 }
                 self.end_pings();
             }
@@ -318,7 +318,7 @@ impl Round {
         self.step = Step::Reports(now);
         self.outstanding = known.len();
         for (node, known) in known {
-            let request = Request::SlotReport { known, heard: self.view.live_fingerprint() };
+            let request = Request::SlotReport { known, decoded: self.view.live_fingerprint() };
             self.ask(node, Subject::Report, &request, REPORT_TIMEOUT);
         }
         self.end_step();

@@ -2,7 +2,7 @@
 //! answers each request, and a seed determines the order of delivery.
 
 use crate::cluster::ClusterState;
-use crate::cluster::ownership::attempt::Attempt;
+use crate::cluster::ownership::attempt::ClaimAttempt;
 use crate::cluster::ownership::round_effects::{
     begin_round, compare_copies, differing_slots, run_effects,
 };
@@ -35,13 +35,13 @@ enum Message {
         of: NodeId,
         from: NodeId,
         slots: Arc<SlotSet>,
-        attempt: Attempt,
+        attempt: ClaimAttempt,
     },
     HandedOver {
         to: NodeId,
         from: NodeId,
         slots: Arc<SlotSet>,
-        attempt: Attempt,
+        attempt: ClaimAttempt,
         given: Vec<SlotHandover>,
     },
 }
@@ -105,7 +105,7 @@ impl Simulation {
                 // There is no data.
                 let shared = Arc::clone(shared);
                 let slots = slots.into_iter().collect();
-                let round = round.as_mut().expect("it is under way");
+                let round = round.as_mut().expect("a round is in progress");
                 round.handle_pulled(&slots);
                 run_effects(&shared, round);
             }

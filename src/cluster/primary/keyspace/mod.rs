@@ -310,11 +310,11 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Records a write for replication, and counts its `bytes` of values.
-    fn record_write(&mut self, happened: ReplicationOp<'_>, bytes: usize) {
+    fn record_write(&mut self, op: ReplicationOp<'_>, bytes: usize) {
         self.wrote = true;
         self.written += bytes;
         if self.is_replicated {
-            self.items.put(&Item { slot: self.slot, term: self.term, op: happened });
+            self.items.put(&Item { slot: self.slot, term: self.term, op });
         }
     }
 
@@ -406,8 +406,8 @@ impl<'a> SlotKeyspace<'a> {
         self.wrote = true;
         self.written += entry.body().len();
         if self.is_replicated {
-            let happened = ReplicationOp::Record(entry.record());
-            items.put(&Item { slot: self.slot, term: self.term, op: happened });
+            let op = ReplicationOp::Record(entry.record());
+            items.put(&Item { slot: self.slot, term: self.term, op });
         }
     }
 

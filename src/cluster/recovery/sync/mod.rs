@@ -213,8 +213,8 @@ impl ClusterHandle {
             let losses = link.losses();
             link.dirty_slots().clear(slot);
             for (db, version) in header.floors() {
-                let happened = ReplicationOp::Floor { db, version };
-                put_item(&mut sender.buffer, &Item { slot, term, op: happened });
+                let op = ReplicationOp::Floor { db, version };
+                put_item(&mut sender.buffer, &Item { slot, term, op });
             }
             let part = match had {
                 None => SyncScope::All,
@@ -271,8 +271,8 @@ impl ClusterHandle {
         }
         let forgotten = header.forgotten;
         let writes = header.copy.writes();
-        let happened = ReplicationOp::Synced { as_of, forgotten, writes };
-        let synced = Group::of(&Item { slot, term, op: happened });
+        let op = ReplicationOp::Synced { as_of, forgotten, writes };
+        let synced = Group::of(&Item { slot, term, op });
         let ends = link.ends(&[shared.store.shard_index(slot)]);
         let shared = Arc::clone(shared);
         Some(Box::pin(async move {
@@ -463,14 +463,14 @@ impl ClusterState {
         let mut keys = 0;
         for group in replication::groups(message) {
             let group = group.map_err(|_| CallError::not_understood())?;
-            let Some(&Item { slot, op: happened, .. }) = group.items.first() else { continue };
+            let Some(&Item { slot, op, .. }) = group.items.first() else { continue };
             if !left.contains(slot) {
                 continue;
             }
-            keys += u64::from(matches!(happened, ReplicationOp::Record(_)));
+            keys += u64::from(matches!(op, ReplicationOp::Record(_)));
             let mut outcome = ApplyOutcome::InSync;
             self.apply(source, self.clock.wall(), &group, &mut |applied| outcome = applied);
-            let is_synced = match (happened, outcome) {
+            let is_synced = match (op, outcome) {
                 (ReplicationOp::Declined, _) => false,
                 (_, ApplyOutcome::Deposed { term, primary }) => {
                     refusals.insert(slot, (term, primary));
