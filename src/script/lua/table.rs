@@ -130,13 +130,12 @@ impl Table {
         let mut parts = self.parts.borrow_mut();
         if parts.array.len() < start {
             // The earlier items ended with nil, and were trimmed.
+            parts.holes += start - parts.array.len();
             parts.array.resize(start, Value::Nil);
         }
         for (at, value) in (start..).zip(values) {
-            if !parts.index.is_empty() {
-                // The key may already be in the hash table.
-                parts.set(Value::from(at + 1), Value::Nil);
-            }
+            parts.take_for_array(at);
+            parts.holes += usize::from(value.is_nil());
             match parts.array.get_mut(at) {
                 Some(stored) => *stored = value,
                 None => parts.array.push(value),
@@ -153,7 +152,7 @@ impl Table {
     }
 
     /// Returns the key and value after `key`. A `nil` key starts a traversal, and is returned at
-    /// its end. Returns `None` if `key` is not in the table.
+    /// its end. Returns `None` if `key` is neither a positive integer nor a present or removed key.
     pub(crate) fn next(&self, key: &Value) -> Option<(Value, Value)> {
         let parts = self.parts.borrow();
         let from = match key {
@@ -180,8 +179,8 @@ impl Table {
         Ref::map(self.parts.borrow(), |parts| parts.array.as_slice())
     }
 
-    /// Inserts `value` into the array at `at`, or removes the item there if `value` is `None`.
-    /// Later items are shifted.
+    /// Inserts `value` before the item at `at` and returns `nil`, or removes and returns that item
+    /// if `value` is `None`. Later items are shifted. Returns `None` if there is no such item.
     pub(super) fn splice(&self, at: usize, value: Option<Value>) -> Option<Value> {
         let mut parts = self.parts.borrow_mut();
         if at >= parts.array.len() {
@@ -192,7 +191,11 @@ impl Table {
             parts.trim();
             return Some(removed);
         };
+        let is_hole = value.is_nil();
+        let end = parts.array.len();
+        parts.take_for_array(end);
         parts.array.insert(at, value);
+        parts.holes += usize::from(is_hole);
         parts.migrate_to_array();
         parts.update_charge();
         Some(Value::Nil)
@@ -280,11 +283,7 @@ impl TableData {
             return self.set(Value::from(at + 1), value);
         }
         // The key may be in the hash table, if it was set before the lower indices.
-        let before = if self.index.is_empty() {
-            Value::Nil
-        } else {
-            self.set(Value::from(at + 1), Value::Nil)
-        };
+        let before = self.take_for_array(at);
         let capacity = self.array.capacity();
         self.array.push(value);
         self.migrate_to_array();
@@ -322,7 +321,7 @@ impl TableData {
         Value::Nil
     }
 
-    /// Drops the removed entries if they make up at least half of all entries.
+    /// Drops the removed entries if there are [`ENTRIES_MIN`] entries and half are removed.
     fn compact(&mut self) {
         if self.entries.len() < ENTRIES_MIN || self.removed < self.entries.len() / 2 {
             return;
@@ -341,13 +340,30 @@ impl TableData {
     /// Moves the keys that continue the array from the hash table to the array.
     fn migrate_to_array(&mut self) {
         while !self.index.is_empty() {
-            let next = Value::from(self.array.len() + 1);
-            if self.find(&next).is_nil() {
+            let at = self.array.len();
+            if self.find(&Value::from(at + 1)).is_nil() {
                 return;
             }
-            let value = self.set(next, Value::Nil);
+            let value = self.take_for_array(at);
             self.array.push(value);
         }
+    }
+
+    /// Removes the hash entry of an array position, and returns its value. The key leaves the index
+    /// too, or a traversal that removes it from the array would resume after the old entry.
+    #[inline]
+    fn take_for_array(&mut self, at: usize) -> Value {
+        if self.index.is_empty() {
+            return Value::Nil;
+        }
+        let key = Value::from(at + 1);
+        let value = self.set(key.clone(), Value::Nil);
+        let entries = &self.entries;
+        let has_key = |at: &u32| entries.get(*at as usize).is_some_and(|it| it.0.raw_equals(&key));
+        if let Ok(indexed) = self.index.find_entry(hash(&key), has_key) {
+            indexed.remove();
+        }
+        value
     }
 
     /// Removes trailing `nil` values from the array.
@@ -412,5 +428,29 @@ fn hash(key: &Value) -> u64 {
         Value::Number(number) => heap::hash_number((number + 0.0).to_bits()),
         Value::Boolean(is) => heap::hash_number(u64::from(*is)),
         key => heap::hash_number(key.address().unwrap_or_default() as u64),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_traversal_that_removes_each_key_visits_all_of_them() {
+        for order in [[1_usize, 2, 3], [2, 1, 3], [3, 2, 1], [2, 3, 1]] {
+            let table = Table::default();
+            table.define("name", Value::Boolean(true));
+            for key in order {
+                assert!(table.set(Value::from(key), Value::Boolean(true)).is_ok());
+            }
+            let mut visited = 0;
+            let mut key = table.next(&Value::Nil).unwrap().0;
+            while !key.is_nil() {
+                visited += 1;
+                assert!(table.set(key.clone(), Value::Nil).is_ok());
+                key = table.next(&key).unwrap().0;
+            }
+            assert_eq!(visited, 4, "{order:?}");
+        }
     }
 }
