@@ -227,14 +227,7 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
         let item = crate::peer::wire::replication::Item { slot, term, op };
         let group = group::Group::of(&item);
         let shard = shared.store.lock(slot);
-        shared.replication.queue(
-            &shared.store,
-            &shared.view(),
-            &shard,
-            slot,
-            &group,
-            &mut ToDrive::new(),
-        );
+        shared.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
         [former, newcomer].map(|node| shared.queued_bytes(node))
     };
     {

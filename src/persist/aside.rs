@@ -8,11 +8,11 @@ use std::io;
 use super::storage::{Storage, StorageError};
 
 /// The maximum number of files that can be set aside for each name.
-const NUMBERS: usize = 9;
+const FILES_MAX: usize = 9;
 
 /// Returns all names under which the file `name` can be set aside.
 pub(crate) fn unused_names(name: &str) -> impl Iterator<Item = String> {
-    (1..=NUMBERS).map(move |number| format!("{name}-unused-{number}"))
+    (1..=FILES_MAX).map(move |number| format!("{name}-unused-{number}"))
 }
 
 /// Counts the files that were set aside from `name`.
@@ -29,7 +29,7 @@ pub(crate) fn set_aside(storage: &dyn Storage, name: &str) -> Result<String, Sto
             return Ok(storage.describe(&unused));
         }
     }
-    let source = io::Error::other(format!("{NUMBERS} files named {name}-unused-* exist already"));
+    let source = io::Error::other(format!("{FILES_MAX} files named {name}-unused-* exist already"));
     Err(StorageError::Io { what: "cannot set aside", path: storage.describe(name), source })
 }
 
@@ -52,7 +52,7 @@ mod tests {
             assert_eq!(storage.read(&unused).unwrap().unwrap(), unused.as_bytes());
         }
         storage.remove("file-unused-4").unwrap();
-        assert_eq!(count_unused(&storage, "file").unwrap(), NUMBERS - 1);
+        assert_eq!(count_unused(&storage, "file").unwrap(), FILES_MAX - 1);
         assert_eq!(set_aside(&storage, "file").unwrap(), storage.describe("file-unused-4"));
     }
 }

@@ -22,7 +22,7 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// Escapes and truncates a text from another node.
-pub fn heard(words: &impl fmt::Display) -> String {
+pub fn escape_and_truncate(words: &impl fmt::Display) -> String {
     let escaped = escaped(&words.to_string());
     match escaped.char_indices().nth(REMOTE_TEXT_MAX) {
         Some((end, _)) => format!("{}…", escaped.get(..end).unwrap_or_default()),
@@ -30,9 +30,13 @@ pub fn heard(words: &impl fmt::Display) -> String {
     }
 }
 
-/// Deserializes a text from another node and sanitizes it with [`heard`].
+/// The released name of [`escape_and_truncate`].
+#[doc(hidden)]
+pub use escape_and_truncate as heard;
+
+/// Deserializes a text from another node and sanitizes it with [`escape_and_truncate`].
 pub fn deserialize_heard<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    String::deserialize(from).map(|words| heard(&words))
+    String::deserialize(from).map(|words| escape_and_truncate(&words))
 }
 
 #[cfg(test)]
@@ -41,8 +45,11 @@ mod tests {
 
     #[test]
     fn remote_text_is_escaped_and_truncated() {
-        assert_eq!(heard(&"no\nready\x1b[2J\u{202e}é"), "no\\nready\\u{1b}[2J\\u{202e}é");
-        let long = heard(&"é".repeat(5000));
+        assert_eq!(
+            escape_and_truncate(&"no\nready\x1b[2J\u{202e}é"),
+            "no\\nready\\u{1b}[2J\\u{202e}é"
+        );
+        let long = escape_and_truncate(&"é".repeat(5000));
         assert_eq!(long.chars().count(), REMOTE_TEXT_MAX + 1);
         assert!(long.ends_with('…'));
     }

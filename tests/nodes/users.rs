@@ -68,8 +68,7 @@ fn every_password_in_the_file_works_until_a_reload_removes_it() {
 fn the_acl_file_is_enforced_and_a_reload_applies_at_the_next_command() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("users.acl");
-    let app = "user app on >a ~app:* +@read +@write";
-    let ops = "user ops on >o ~* +@all";
+    let (app, ops) = ("user app on >a ~app:* +@read +@write", "user ops on >o ~* +@all");
     fs::write(&file, format!("# who is who\nuser default off\n{app}\n{ops}\n")).unwrap();
     let cluster = Cluster::started(2, &[&setting("acl_file", &file)]);
     let node = &cluster.nodes[0];
@@ -80,8 +79,7 @@ fn the_acl_file_is_enforced_and_a_reload_applies_at_the_next_command() {
     };
     assert!(error(&cluster.client(0).run(&["GET", "app:1"])).starts_with("NOAUTH"));
     assert!(error(&cluster.client(0).run(&["AUTH", "app", "o"])).starts_with("WRONGPASS"));
-    let mut app_client = log_in("app", "a");
-    let mut ops_client = log_in("ops", "o");
+    let (mut app_client, mut ops_client) = (log_in("app", "a"), log_in("ops", "o"));
     // Some of these keys belong to another node.
     for number in 0..50 {
         assert_eq!(app_client.run(&["SET", &format!("app:{number}"), "x"]), ok());
@@ -206,8 +204,7 @@ fn a_script_has_the_rights_of_its_user_at_every_node() {
     let app = "user app on >a ~*:own %R~*:shared &news +@all -del";
     fs::write(&file, format!("user default on nopass ~* &* +@all\n{app}\n")).unwrap();
     let cluster = Cluster::started(2, &[&setting("acl_file", &file)]);
-    let mut free = cluster.client(0);
-    let mut app = cluster.client(0);
+    let (mut free, mut app) = (cluster.client(0), cluster.client(0));
     assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
     let call = "return redis.call(unpack(ARGV))";
     let sha = free.run(&["SCRIPT", "LOAD", call]).text().unwrap();

@@ -28,7 +28,7 @@ use super::split::{CommandSplitter, OwnedArgs};
 struct FanOut {
     /// The remaining parts, and their positions in the connection's command order.
     parts: CommandSplitter,
-    turns: Vec<OrderGuard>,
+    guards: Vec<OrderGuard>,
     merged: ReplyMerger,
     /// The parts in flight: the positions of their values, and their replies.
     in_flight: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
@@ -113,8 +113,7 @@ impl ClusterHandle {
 
     /// Starts the remaining parts as earlier ones finish, and waits for all.
     fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
-        let FanOut { mut parts, guards, mut merged, in_flight: mut under_way, written, row, began } =
-            fan_out;
+        let FanOut { mut parts, guards, mut merged, mut in_flight, written, row, began } = fan_out;
         let (cache, CommandCall { row: whole, db, proto, port, reply_limit: room, .. }) =
             (self.clone(), *call);
         let later = (!guards.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
@@ -126,7 +125,7 @@ impl ClusterHandle {
             let mut guards = guards.into_iter();
             let mut looked_at = 0;
             while !can_skip_rest(row, &merged) {
-                if under_way.len() < FAN_OUT_MAX
+                if in_flight.len() < FAN_OUT_MAX
                     && let Some((guard, args)) = guards.next().zip(later.as_ref())
                     && let Some(part) = parts.next(|at| args.get(at))
                 {
@@ -140,8 +139,8 @@ impl ClusterHandle {
                     let alone = CommandCall::standalone(row, args, guards, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
                     let reply = cache.run_in_turn(&call, part.slot, guard);
-                    under_way.push(join(ready(part.positions), reply));
-                } else if let Some((places, reply)) = under_way.next().await {
+                    in_flight.push(join(ready(part.positions), reply));
+                } else if let Some((places, reply)) = in_flight.next().await {
                     merged.add(&places, reply);
                     looked_at += places.len();
                     if looked_at >= FAN_OUT_STEP {

@@ -13,10 +13,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::audit::LogThrottle;
-use crate::cluster::ClusterHandle;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::key_events::log::EventLog;
 use crate::cluster::view::Liveness;
+use crate::cluster::{ClusterHandle, ClusterState};
 use crate::metrics::Metrics;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::parts;
@@ -78,15 +78,7 @@ impl ClusterHandle {
             let progress =
                 deliver_events(&self.shared.metrics, &self.shared.channels, &answer).await;
             if let Some(ReadProgress { next, is_whole: false }) = progress {
-                count_gap(
-                    &self.shared.clock,
-                    &self.shared.metrics,
-                    &self.shared.channels,
-                    node,
-                    from,
-                    next,
-                    &mut warnings,
-                );
+                count_gap(&self.shared, node, from, next, &mut warnings);
             }
             if self.view().standing(node) == Liveness::Gone {
                 polled.remove(&node);
@@ -143,9 +135,7 @@ impl EventLog {
 
 /// Counts and logs the events between two positions of a node's log, which this node missed.
 fn count_gap(
-    clock: &SharedClock,
-    metrics: &Metrics,
-    channels: &Channels,
+    shared: &ClusterState,
     node: NodeId,
     from: EventCursor,
     next: EventCursor,
@@ -157,9 +147,9 @@ fn count_gap(
     }
     // The length of a log that has ended is not known.
     let events = (from.log == next.log).then(|| next.position.saturating_sub(from.position));
-    metrics.cluster.events_dropped.increment(events.unwrap_or(0));
-    if channels.notices().are_on()
-        && let Some(earlier_gaps) = warnings.try_log(clock.now())
+    shared.metrics.cluster.events_dropped.increment(events.unwrap_or(0));
+    if shared.channels.notices().are_on()
+        && let Some(earlier_gaps) = warnings.try_log(shared.clock.now())
     {
         tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
     }

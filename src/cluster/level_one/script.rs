@@ -16,12 +16,13 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::SemaphorePermit;
 
 use crate::cluster::coordinator::call::{ReplyOptions, StartFn, error_reply};
 use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::script::{
-    self as scripts, CounterGuard, EvalArgs, NODE_STOPPING, SCRIPTS_BUSY, ScriptLimits,
+    self as scripts, CounterGuard, EvalArgs, NODE_STOPPING, SCRIPTS_BUSY, ScriptLimits, Scripts,
     is_read_only,
 };
 use crate::cluster::transaction::watch::{WatchedKey, watches};
@@ -100,6 +101,18 @@ fn may_scan_keyspace(text: &[u8]) -> bool {
     quoted.any(|word| names().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
+/// Waits until a script may run. A few scripts over all keys finish in time; many concurrent ones
+/// would not.
+async fn wait_for_permit<'s>(
+    scripts: &'s Scripts,
+    call: &OwnedCall,
+) -> Option<SemaphorePermit<'s>> {
+    let [of_all, of_slots] = &scripts.wide;
+    let is_of_all = call.args.get(1).is_some_and(|text| may_scan_keyspace(text));
+    let permits = if is_of_all { of_all } else { of_slots };
+    within(scripts.time_limit, permits.acquire()).await?.ok()
+}
+
 impl ClusterHandle {
     /// Runs a script command by command.
     pub(in crate::cluster) async fn run_by_command(
@@ -110,12 +123,7 @@ impl ClusterHandle {
         let shared = &self.shared;
         let owned = Arc::new(owned);
         let mut steps = Vec::new();
-        // A few scripts over all keys finish in time; many concurrent ones would not.
-        let [of_all, of_slots] = &shared.scripts.wide;
-        let is_of_all = owned.args.get(1).is_some_and(|text| may_scan_keyspace(text));
-        let permits = if is_of_all { of_all } else { of_slots };
-        let permit = within(shared.scripts.time_limit, permits.acquire()).await;
-        let Some(Ok(_turn)) = permit else {
+        let Some(_permit) = wait_for_permit(&shared.scripts, &owned).await else {
             return error_reply(owned.proto, SCRIPTS_BUSY);
         };
         let _runs = CounterGuard::on(&shared.scripts.running);

@@ -46,7 +46,7 @@ impl ClusterState {
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
         debug_assert!(shard.header(slot).copy.is_primary(), "only a primary announces a term");
         let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Primary);
-        self.replication.queue(&self.store, &self.view.load(), shard, slot, &group, to_drive);
+        self.queue(&self.view.load(), shard, slot, &group, to_drive);
         self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 

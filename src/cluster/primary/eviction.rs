@@ -66,14 +66,7 @@ impl EvictionSink for Notifier<'_> {
         self.shared.metrics.store.evicted_memory.increment(count);
         let view = self.shared.view.load();
         for (slot, group) in self.notices.drain(..) {
-            self.shared.replication.queue(
-                &self.shared.store,
-                &view,
-                shard,
-                slot,
-                &group,
-                self.to_drive,
-            );
+            self.shared.queue(&view, shard, slot, &group, self.to_drive);
         }
     }
 }

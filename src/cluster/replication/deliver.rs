@@ -37,14 +37,7 @@ impl ClusterHandle {
     /// Sends a group to all replicas and followers of a slot. Called under the slot's shard lock.
     pub(in crate::cluster) fn replicate_to_all(&self, shard: &Shard, slot: Slot, group: &Group) {
         let mut to_drive = ToDrive::new();
-        self.shared.replication.queue(
-            &self.shared.store,
-            &self.view(),
-            shard,
-            slot,
-            group,
-            &mut to_drive,
-        );
+        self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
         self.drive(to_drive);
     }
 

@@ -49,7 +49,7 @@ impl ClusterState {
             for item in
                 replication::items(items.items()).take(items.count.saturating_sub(1)).flatten()
             {
-                self.replication.queue(&self.store, view, shard, slot, &Group::of(&item), to_drive);
+                self.queue(view, shard, slot, &Group::of(&item), to_drive);
             }
         }
         let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
@@ -60,7 +60,7 @@ impl ClusterState {
             return None;
         }
         if needed == 0 || Rule::Acks.is_broken() {
-            self.replication.queue(&self.store, view, shard, slot, items, to_drive);
+            self.queue(view, shard, slot, items, to_drive);
             return None;
         }
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
@@ -77,14 +77,11 @@ impl ClusterState {
         }
         Some(PendingWrite::new(acks, self.op_timeout_for(items.max_bytes())))
     }
-}
 
-impl Replication {
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.
     /// Called under the slot's shard lock.
     pub(in crate::cluster) fn queue(
         &self,
-        store: &Store,
         view: &View,
         shard: &Shard,
         slot: Slot,
@@ -93,10 +90,10 @@ impl Replication {
     ) {
         let outgoing = OutgoingGroup::unawaited(slot, group);
         for link in view.links(slot) {
-            queue_for(store, link, outgoing, to_drive);
+            queue_for(&self.store, link, outgoing, to_drive);
         }
-        for link in self.followers(view, shard, slot) {
-            queue_for(store, &link, outgoing, to_drive);
+        for link in self.replication.followers(view, shard, slot) {
+            queue_for(&self.store, &link, outgoing, to_drive);
         }
     }
 }

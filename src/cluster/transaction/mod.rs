@@ -25,7 +25,7 @@ mod commit;
 mod contention;
 mod coordinator;
 mod rounds;
-mod snapshot_read;
+pub(super) mod snapshot_read;
 mod start;
 
 // Running a program on a draft.

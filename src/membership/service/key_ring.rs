@@ -180,7 +180,8 @@ impl MembershipTask {
         self.keys = keys;
     }
 
-    /// Sends an answer that confirms the key ring, once the ring is on disk.
+    /// Sends an answer that confirms the key ring, once the write of the ring has ended. After a
+    /// failed write, the next start gets the ring from the peers.
     pub(super) fn answer_when_persisted<T: Send + 'static>(
         &self,
         to: oneshot::Sender<T>,

@@ -133,7 +133,7 @@ pub(crate) struct MembersOptions {
     pub codec: MemberCodec,
     /// Persists a new generation of this node. No datagram is sent under it until that is done.
     pub on_generation: PersistFn<Generation>,
-    /// Persists a new key ring. This node does not confirm the ring until that is done.
+    /// Persists a new key ring. This node confirms the ring once the write has ended.
     pub on_keys: PersistFn<KeyRingRecord>,
 }
 

@@ -31,12 +31,13 @@ const HOUSEKEEPING: Duration = Duration::from_secs(5);
 /// The time for which a dead or left member is remembered.
 const REMEMBERED: Duration = Duration::from_hours(24);
 
-/// The span over which the members stagger their removal of a dead member, by rank. The first
-/// notice then reaches the others before they send their own.
+/// The extra time, beyond `ring_grace`, over which members stagger the removal of a dead member in
+/// the order of their node ids. The first removal notice then reaches the others before they send
+/// their own.
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
-/// The multiple of the suspicion timeout after which a node decides a suspicion that it learned by
-/// gossip. This leaves time for the accuser's verdict or the refutation to arrive.
+/// The number of suspicion timeouts after which a node declares a member dead, if it learned of the
+/// suspicion by gossip. This leaves time for the accuser's verdict or the refutation to arrive.
 const SECONDHAND_SUSPICION_FACTOR: u32 = 2;
 
 /// The options of a [`Membership`].
@@ -73,7 +74,7 @@ pub enum Event {
         /// Its previous state; `None` if it was not known.
         before: Option<MemberState>,
     },
-    /// A dead member was removed from the ring, on every node.
+    /// This node removed a dead member from its ring. Gossip spreads the removal.
     Removed {
         /// The member.
         node: NodeId,
@@ -341,7 +342,7 @@ impl Membership {
         self.events.pop_front()
     }
 
-    /// Runs foca and processes its output. An error only means that foca had nothing to do.
+    /// Runs foca and processes its output. Errors of foca are only logged.
     pub(super) fn drive(
         &mut self,
         now: Instant,
@@ -474,8 +475,8 @@ impl Membership {
         }
         if revived {
             // This node considered the member dead, while elsewhere it moved to a later revision,
-            // which foca treats as a new identity. It stays off the ring until it has a later
-            // generation.
+            // which foca treats as a new identity. Ask it to take a later generation. If it was
+            // removed from the ring, it stays off until then.
             self.dispute(now, node, generation);
         }
     }
@@ -514,12 +515,12 @@ impl Membership {
         if now < due {
             self.timers.arm(due, TimerAction::Remove(node, generation));
         } else {
-            self.note_removed(node, generation);
+            self.remove_and_announce(node, generation);
         }
     }
 
     /// Removes a dead member from the ring at once, and gossips the removal.
-    pub fn note_removed(&mut self, node: NodeId, generation: Generation) {
+    pub fn remove_and_announce(&mut self, node: NodeId, generation: Generation) {
         if self.back.with(|back| back.note_removed(node, generation)) {
             self.swim
                 .add_broadcast(&removed_bytes(node, generation))

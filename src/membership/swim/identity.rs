@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use crate::types::{Generation, Identity, NodeId, Phase};
 
-/// Orders two identities of one node by age.
+/// Compares two identities of one node. The newer one is greater.
 pub(super) fn order(a: &Identity, b: &Identity) -> Ordering {
     (a.generation, a.revision).cmp(&(b.generation, b.revision))
 }

@@ -142,7 +142,7 @@ fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
     let now = Instant::ORIGIN;
     let id = identity(2, 5).node;
     node.apply_records(now, &[record(identity(2, 5), MemberState::Dead)]);
-    node.note_removed(id, Generation(5));
+    node.remove_and_announce(id, Generation(5));
     while node.poll_event().is_some() {}
     let mut seed = 1;
     let mut renewals = |now, generation, revision| {

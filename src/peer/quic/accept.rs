@@ -22,7 +22,7 @@ use crate::peer::wire::hello::{self, Hello, HelloAck, HelloRefusal, Purpose};
 use crate::peer::{Caller, Serve};
 use crate::tls::Side;
 use crate::types::Instant;
-use crate::types::text::heard;
+use crate::types::text::escape_and_truncate;
 
 use super::connections::{Direction, RegisteredConnection};
 use super::endpoint::{close, refusal};
@@ -183,8 +183,10 @@ struct AcceptedPeer {
 
 /// Performs the handshake. The error is the reason for the log.
 async fn handshake(context: &Arc<Context>, incoming: Incoming) -> Result<AcceptedPeer, String> {
-    let connecting = incoming.accept().map_err(|error| heard(&error))?;
-    let reason = |error: quinn::ConnectionError| refusal(&error).unwrap_or_else(|| heard(&error));
+    let connecting = incoming.accept().map_err(|error| escape_and_truncate(&error))?;
+    let reason = |error: quinn::ConnectionError| {
+        refusal(&error).unwrap_or_else(|| escape_and_truncate(&error))
+    };
     let connection = connecting.await.map_err(reason)?;
     let (mut send, mut recv) = connection.accept_bi().await.map_err(reason)?;
     let checked = match stream::read_hello(&mut recv).await {

@@ -22,7 +22,7 @@ use crate::runtime::net::outgoing_address;
 use crate::runtime::rng::Randomness;
 use crate::tls::{self, Credentials, Side, describe_alert, seed_server_name};
 use crate::types::NodeId;
-use crate::types::text::heard;
+use crate::types::text::escape_and_truncate;
 
 use super::connections::{Direction, RegisteredConnection};
 use super::stream::{self, ReadError};
@@ -350,7 +350,7 @@ impl Context {
 pub(super) fn unconnected(error: &ConnectionError) -> CallError {
     match refusal(error) {
         Some(reason) => refused(reason),
-        None => CallError::Unreachable(heard(error)),
+        None => CallError::Unreachable(escape_and_truncate(error)),
     }
 }
 
@@ -365,7 +365,7 @@ pub(super) fn refusal(error: &ConnectionError) -> Option<String> {
         ConnectionError::TransportError(error) => error.code,
         ConnectionError::ConnectionClosed(frame) => frame.error_code,
         ConnectionError::ApplicationClosed(frame) if frame.error_code == close::REFUSED => {
-            return Some(heard(&String::from_utf8_lossy(&frame.reason)));
+            return Some(escape_and_truncate(&String::from_utf8_lossy(&frame.reason)));
         }
         _ => return None,
     };

@@ -17,7 +17,7 @@ use crate::limits::{CALL_PAYLOAD_MAX, TRANSFER_STALL};
 use crate::peer::CallError;
 use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
 use crate::peer::wire::hello::{self, HelloRefusal};
-use crate::types::text::heard;
+use crate::types::text::escape_and_truncate;
 
 /// The maximum size of one read from a stream.
 const CHUNK: usize = 64 * 1024;
@@ -26,7 +26,7 @@ const CHUNK: usize = 64 * 1024;
 #[derive(Debug, Error)]
 pub(super) enum ReadError {
     /// The connection is gone.
-    #[error("{}", heard(.0))]
+    #[error("{}", escape_and_truncate(.0))]
     Connection(#[from] ConnectionError),
     /// The peer ended or reset the stream within a message.
     #[error("stream was cut off")]

@@ -211,8 +211,7 @@ async fn scanning_and_matching_yield_to_other_tasks() {
     let slots = SlotSet::full();
     let begun = BTreeMap::new();
     let request = KeysRequest { db, slots, resume_at: begun, failover: false, names };
-    let (page, polls) =
-        polled(super::page::keys_page(&member.store, &member.clock, &request)).await;
+    let (page, polls) = polled(keys_page(&member.store, &member.clock, &request)).await;
     assert!(page.count == 4_000 && page.names.is_empty() && page.next.is_none());
     assert!((4..=10).contains(&polls), "{polls}");
 

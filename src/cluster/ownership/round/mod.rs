@@ -318,7 +318,7 @@ impl Round {
         self.step = Step::Reports(now);
         self.outstanding = known.len();
         for (node, known) in known {
-            let request = Request::SlotReport { known, decoded: self.view.live_fingerprint() };
+            let request = Request::SlotReport { known, heard: self.view.live_fingerprint() };
             self.ask(node, Subject::Report, &request, REPORT_TIMEOUT);
         }
         self.end_step();
