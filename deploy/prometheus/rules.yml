@@ -25,6 +25,28 @@ groups:
             Is the host up? Run `systemctl status chickadee` and `journalctl -u chickadee -n 100`
             there. On the other nodes `chickadee members` shows it as dead.
 
+      - alert: ChickadeeNoTargets
+        # Without targets there are no series, so no other alert can fire.
+        expr: absent(up{job="chickadee"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus knows no Chickadee node"
+          runbook: >-
+            No address in `http_sd_configs` has answered since Prometheus started. Try
+            `curl http://HOST:9400/v1/sd` from its host. `admin.listen` must reach beyond loopback,
+            and `admin.hosts` must allow the host name in the URL.
+
+      - alert: ChickadeeMinority
+        expr: chickadee_minority == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees no majority of {{ $labels.cluster }}"
+          runbook: >-
+            The node is cut off, or most nodes are down. `chickadee status` there names the silent
+            ones. Repair the network, start them, or give them up with `chickadee forget NODE`.
+
       - alert: ChickadeeNotReady
         expr: chickadee_ready == 0
         for: 5m

@@ -7,6 +7,7 @@ tests:
     input_series:
       - {series: 'up{job="chickadee",cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_ready{cluster="c",instance="a"}', values: '1x80'}
+      - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="a",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="b",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_peer_state{cluster="c",instance="a",peer="b",state="suspect"}', values: '0x80'}
@@ -38,11 +39,22 @@ tests:
         eval_time: 39m
         exp_samples: []
 
+  - name: discovery finds no node
+    interval: 30s
+    input_series:
+      - {series: 'up{job="other",instance="a"}', values: '1x80'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="ChickadeeNoTargets"}', value: 1}
+
   - name: everything is wrong
     interval: 30s
     input_series:
       - {series: 'up{job="chickadee",cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_ready{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="a",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="b",placement_id="2"}', values: '1x80'}
       - {series: 'chickadee_peer_state{cluster="c",instance="a",peer="b",state="suspect"}', values: '1x80'}
@@ -79,6 +91,7 @@ tests:
         eval_time: 39m
         exp_samples:
           - {labels: '{alertname="ChickadeeDown"}', value: 1}
+          - {labels: '{alertname="ChickadeeMinority"}', value: 1}
           - {labels: '{alertname="ChickadeeNotReady"}', value: 1}
           - {labels: '{alertname="ChickadeeMembershipSplit"}', value: 1}
           - {labels: '{alertname="ChickadeePeerSuspect"}', value: 1}

@@ -85,6 +85,11 @@ pub trait AdminSource: Actions {
     /// Checks whether the node is ready. The error lists every reason why it is not.
     fn ready(&self) -> Result<(), Vec<String>>;
 
+    /// Describes the minority that the node is in; `None` if it sees a majority of its cluster.
+    fn minority(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the metrics of the node's recorder and shard threads as Prometheus text, without the
     /// series that `exposition` adds.
     fn metrics(&self) -> String;

@@ -105,6 +105,7 @@ impl ClusterState {
             members,
             slots: copies.shortfall(&view, &served),
             snapshots: SnapshotState::default(),
+            minority: None,
         }
     }
 

@@ -213,6 +213,8 @@ pub struct ClusterConfig {
     pub acks: Acks,
     /// `cluster.acks_shortfall`.
     pub acks_shortfall: AcksShortfall,
+    /// `cluster.minority`.
+    pub minority: MinorityPolicy,
     /// `cluster.virtual_nodes`, a cluster fact.
     pub virtual_nodes: u16,
     /// `cluster.ring_grace`, a cluster fact.
@@ -256,6 +258,15 @@ pub enum AcksShortfall {
     Accept,
     /// Answer `NOREPLICAS` before writing.
     Error,
+}
+
+/// The policy of a node that sees no majority of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum MinorityPolicy {
+    /// Serve commands from the copies that can be reached.
+    Serve,
+    /// Answer `CLUSTERDOWN` until a majority is back.
+    Refuse,
 }
 
 /// Trust between nodes.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
-use crate::config::{Acks, AcksShortfall, GossipProfile, LogFormat, MemoryPolicy};
+use crate::config::{Acks, AcksShortfall, GossipProfile, LogFormat, MemoryPolicy, MinorityPolicy};
 use crate::types::{ByteSize, Notices, Weight};
 
 /// Returns the row of a key.
@@ -20,6 +20,8 @@ pub fn find(key: &str) -> Option<&'static Setting> {
 const ACKS: [(&str, Acks); 3] = [("one", Acks::One), ("quorum", Acks::Quorum), ("all", Acks::All)];
 const SHORTFALL: [(&str, AcksShortfall); 2] =
     [("accept", AcksShortfall::Accept), ("error", AcksShortfall::Error)];
+const MINORITY: [(&str, MinorityPolicy); 2] =
+    [("serve", MinorityPolicy::Serve), ("refuse", MinorityPolicy::Refuse)];
 const PROFILE: [(&str, GossipProfile); 2] =
     [("lan", GossipProfile::Lan), ("wan", GossipProfile::Wan)];
 const POLICY: [(&str, MemoryPolicy); 3] = [
@@ -194,6 +196,19 @@ pub const SETTINGS: &[Setting] = &[
                nothing.",
         put: |c, v| c.cluster.acks_shortfall = chosen(&SHORTFALL, v),
         get: |c| word(&SHORTFALL, c.cluster.acks_shortfall),
+        ..BLANK
+    },
+    Setting {
+        key: "cluster.minority",
+        kind: Kind::Choice(&["serve", "refuse"]),
+        default: "serve",
+        change: Change::Reload,
+        doc: "The policy of a node that sees no more than half of its cluster.",
+        more: "With `serve`, a node that is cut off answers from its own copies, which may be \
+               stale. With `refuse` it is not ready, and answers CLUSTERDOWN to `PING` and to all \
+               commands on data. Use `refuse` with three nodes or more: one of two is no majority.",
+        put: |c, v| c.cluster.minority = chosen(&MINORITY, v),
+        get: |c| word(&MINORITY, c.cluster.minority),
         ..BLANK
     },
     Setting {

@@ -185,6 +185,10 @@ family! {
             "1 when the node is ready."
             ready;
         }
+        Gauge "chickadee_minority" {
+            "1 while the node sees no more than half of its cluster."
+            minority;
+        }
         Gauge "chickadee_config_last_reload_successful" {
             "1 if the settings were valid when they were last read."
             reload_successful;

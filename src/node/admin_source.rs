@@ -114,6 +114,7 @@ impl AdminSource for NodeSource {
         }
         let slots = node.shared.slot_counts();
         let totals = node.shared.store().totals(node.clock.wall());
+        let ready = node.reasons().is_empty();
         Status {
             node: NodeStatus {
                 id: node.me.to_string(),
@@ -124,9 +125,9 @@ impl AdminSource for NodeSource {
                 socket: Some(node.config.admin.socket.display().to_string()),
             },
             cluster: view.table.facts.name.to_string(),
-            verdict: node.overviews().borrow().overview.present.verdict.clone(),
+            verdict: node.verdict(ready),
             level: Some(ClusterLevel::of(&view.table.level)),
-            ready: node.reasons().is_empty(),
+            ready,
             phase: view.phase,
             fenced: node.shared.fenced().map(|why| why.to_string()),
             members,
@@ -384,6 +385,10 @@ impl AdminSource for NodeSource {
     fn ready(&self) -> Result<(), Vec<String>> {
         let reasons = self.0.reasons();
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+    }
+
+    fn minority(&self) -> Option<String> {
+        self.0.minority.minority().map(|minority| minority.to_string())
     }
 
     fn metrics(&self) -> String {

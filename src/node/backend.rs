@@ -145,6 +145,10 @@ impl Backend for FrontEnd {
         topology
     }
 
+    fn is_refusing(&self) -> bool {
+        self.node.minority.is_refusing()
+    }
+
     fn level(&self) -> u16 {
         self.node.shared.view().table.level.current
     }

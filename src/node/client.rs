@@ -11,11 +11,12 @@ use serde::de::DeserializeOwned;
 use crate::cluster::{self, CommandCall};
 use crate::command::{self, Runs};
 use crate::pubsub::KeyEvents;
-use crate::resp::{Proto, Reply};
+use crate::resp::{Proto, Reply, errors};
 use crate::runtime::tasks::Executor;
 use crate::types::Db;
 
 use super::Error;
+use super::minority::MinorityGuard;
 
 /// A handle to the keys of the whole cluster, returned by [`Node::cache`](crate::Node::cache).
 ///
@@ -37,6 +38,7 @@ use super::Error;
 #[derive(Clone)]
 pub struct Cache {
     shards: Arc<[ShardHandle]>,
+    minority: Arc<MinorityGuard>,
     next: Arc<AtomicUsize>,
     db: Db,
 }
@@ -49,8 +51,8 @@ pub(super) struct ShardHandle {
 }
 
 impl Cache {
-    pub(super) fn new(shards: Arc<[ShardHandle]>) -> Self {
-        Self { shards, next: Arc::default(), db: Db::default() }
+    pub(super) fn new(shards: Arc<[ShardHandle]>, minority: Arc<MinorityGuard>) -> Self {
+        Self { shards, minority, next: Arc::default(), db: Db::default() }
     }
 
     /// Returns a handle to another database, 0 to 15.
@@ -174,6 +176,9 @@ impl Cache {
     /// }
     /// ```
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
+        if self.minority.is_refusing() {
+            return Err(Error::Command(errors::MINORITY.to_owned()));
+        }
         let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.shards.len();
         let shard = &self.shards[turn];
         let owned: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();

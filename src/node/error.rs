@@ -110,7 +110,7 @@ impl Error {
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Command(text) => match text.split(' ').next() {
-                Some("TRYAGAIN" | "LOADING" | "NOREPLICAS") => Outcome::NotExecuted,
+                Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "NOREPLICAS") => Outcome::NotExecuted,
                 Some("OOM") => Outcome::OutOfMemory,
                 _ if text.starts_with("ERR outcome unknown") => Outcome::Unknown,
                 _ => Outcome::Other,

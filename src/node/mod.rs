@@ -15,6 +15,7 @@
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend` | connects the Redis server to the cluster layer |
 //! | `admin_source`, `actions`, `overview`, `liveness` | status and admin actions |
+//! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
 //! | `stop` | pausing and leaving |
@@ -33,6 +34,7 @@ mod error;
 mod golden;
 mod key_file;
 mod liveness;
+mod minority;
 mod node_file_writer;
 mod overview;
 mod ports;
@@ -80,6 +82,7 @@ use admin_source::NodeSource;
 use client::ShardHandle;
 use descriptors::Descriptors;
 use disk::Disk;
+use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
 use shards::Threads;
 
@@ -152,6 +155,8 @@ pub(crate) struct NodeState {
     listeners: TaskGroup,
     /// The latest overview of the cluster.
     overview: watch::Sender<Arc<OverviewSnapshot>>,
+    /// Whether the node sees a majority, and whether it refuses commands for lack of one.
+    minority: Arc<MinorityGuard>,
     /// Opens when the node starts to stop. From then on it is not ready.
     stopping: Latch,
     /// Whether a leave is in progress that can still be cancelled.
@@ -213,7 +218,7 @@ impl Node {
     }
 
     /// Applies the settings that can change at run time: client limits, users and passwords,
-    /// certificates, keyspace notifications and the sync rate. All other settings in `config` must
+    /// certificates, keyspace notifications, the sync rate and `cluster.minority`. All other settings in `config` must
     /// be unchanged.
     ///
     /// # Errors
@@ -223,6 +228,7 @@ impl Node {
         let admission = bootstrap::admission(config, &self.inner.clock)?;
         self.inner.renew_peer_credentials()?;
         self.inner.server.reload(&self.inner.descriptors.fit(&config.client), admission);
+        self.inner.minority.set_policy(config.cluster.minority);
         self.inner.shared.set_sync_rate(config.peer.sync_rate);
         self.inner.shared.channels().set_notices(config.client.notices);
         Ok(())
@@ -236,7 +242,7 @@ impl Node {
 
     /// Returns a handle to the keys of the whole cluster.
     pub fn cache(&self) -> Cache {
-        Cache::new(Arc::clone(&self.inner.shards))
+        Cache::new(Arc::clone(&self.inner.shards), Arc::clone(&self.inner.minority))
     }
 
     /// Returns the node's status, as `chickadee status` shows it.
@@ -328,6 +334,9 @@ impl NodeState {
             reasons.push(format!("no cluster yet: {}", self.members.table().waiting_for));
             return reasons;
         }
+        if self.minority.is_refusing() {
+            reasons.extend(self.minority.minority().map(|minority| minority.to_string()));
+        }
         if view.phase != Phase::Active {
             reasons.push(format!("phase is {}", view.phase));
         }
@@ -355,6 +364,7 @@ impl NodeState {
             gauge.set(crate::metrics::level(count));
         }
         gauges.ready.set(if self.reasons().is_empty() { 1.0 } else { 0.0 });
+        gauges.minority.set(if self.minority.minority().is_some() { 1.0 } else { 0.0 });
         self.recorder.run_upkeep();
         let mut text = self.recorder.render();
         text.push_str(&crate::metrics::aliases::render(&text));

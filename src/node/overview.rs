@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::admin::OverviewSnapshot;
-use crate::overview::{Observer, Scene, SnapshotState};
+use crate::overview::{Level, MajorityTracker, Observer, Scene, SnapshotState, Verdict};
 use crate::runtime::tasks::Executor;
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::types::{FigureId, Figures, Instant, Span, Trailer};
@@ -84,6 +84,7 @@ impl NodeState {
         self.tasks.spawn_on(executor, "overview", async move {
             let mut stop = inner.tasks.stop_signal();
             let mut observer = Observer::default();
+            let mut majority = MajorityTracker::default();
             let mut last = Span::default();
             let mut evictions = EvictionRun::default();
             let (mut sample, _) = inner.count(last, &mut evictions);
@@ -94,7 +95,10 @@ impl NodeState {
                     figures.last = last;
                 }
                 inner.shared.tell(figures);
-                let overview = observer.observe(inner.scene());
+                let mut scene = inner.scene();
+                inner.minority.record(majority.observe(&scene));
+                scene.minority = inner.minority.minority();
+                let overview = observer.observe(scene);
                 inner.overview.send_replace(Arc::new(OverviewSnapshot::new(overview)));
                 tokio::select! {
                     biased;
@@ -105,15 +109,15 @@ impl NodeState {
         });
     }
 
-    /// Returns the input of the overview: the cluster layer's view, and the state of this node's
-    /// snapshot files.
+    /// Returns the input of the overview: the cluster layer's view, the state of this node's
+    /// snapshot files, and its last count of the voters.
     pub(super) fn scene(&self) -> Scene {
         let snapshots = SnapshotState {
             awaited_members: self.shared.awaited_members(),
             unused: self.disk.unused(),
             is_blocked: self.disk.is_blocked(),
         };
-        Scene { snapshots, ..self.shared.scene() }
+        Scene { snapshots, minority: self.minority.minority(), ..self.shared.scene() }
     }
 
     /// Returns the node's current counters, and the figures that it reports to its peers.
@@ -152,11 +156,24 @@ impl NodeState {
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
             (FigureId::DISK_SHORTFALL, faults.shortfall),
+            (FigureId::MINORITY, u64::from(self.minority.minority().is_some())),
         ];
         for (id, value) in warnings.into_iter().filter(|(_, value)| *value > 0) {
             figures.set(id, value);
         }
         (sample, figures)
+    }
+
+    /// Returns the verdict of the latest overview. If the node has become ready since, that verdict
+    /// is about its start, and a new one is made.
+    pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
+        let latest = Arc::clone(&self.overview.borrow());
+        let present = &latest.overview.present;
+        let was_settled = present.nodes.iter().any(|row| row.is_self && row.level == Level::Well);
+        if is_ready && !was_settled {
+            return Observer::default().observe(self.scene()).present.verdict;
+        }
+        present.verdict.clone()
     }
 
     /// Subscribes to the overview.

@@ -30,6 +30,7 @@ use super::bootstrap::Bootstrap;
 use super::client::ShardHandle;
 use super::descriptors::Descriptors;
 use super::disk::Disk;
+use super::minority::MinorityGuard;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
 use super::{Error, Node, NodeState, Seams};
@@ -117,6 +118,7 @@ async fn start(
         tasks,
         listeners: TaskGroup::new(),
         overview: tokio::sync::watch::Sender::default(),
+        minority: Arc::new(MinorityGuard::new(config.cluster.minority)),
         stopping: Latch::new(),
         is_leaving: false.into(),
         stopped: Latch::new(),

@@ -10,12 +10,13 @@
 //! Every node builds its own overview from the slot reports of all members. So any node can be
 //! asked, even about nodes that are gone. The overview depends only on the scenes.
 //!
-//! `scene` defines the input. `disk` and `upgrade` hold rules of the verdict, and `words` formats
-//! numbers, names and times.
+//! `scene` defines the input, and `majority` counts the members that answer. `disk` and `upgrade`
+//! hold rules of the verdict, and `words` formats numbers, names and times.
 
 mod disk;
 mod history;
 mod journal;
+mod majority;
 mod scene;
 mod upgrade;
 mod verdict;
@@ -30,7 +31,8 @@ use crate::types::{FigureId, MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Sp
 
 pub use history::SPANS;
 pub use journal::{Event, Kind};
-pub use scene::{Member, Scene, Share, SlotsShort, SnapshotState};
+pub(crate) use majority::MajorityTracker;
+pub use scene::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
 pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
 
@@ -58,7 +60,7 @@ pub enum Level {
     Busy,
     /// An operator should investigate.
     Care,
-    /// Data is not served.
+    /// Data is not served, or may be stale.
     Bad,
     /// Informational.
     Soft,

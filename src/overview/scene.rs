@@ -1,8 +1,11 @@
 //! The input of the overview: one node's view of its cluster at one moment.
 
+use std::fmt;
 use std::time::Duration;
 
 use crate::types::{FigureId, Figures, LevelReport, MemberState, NodeId, Phase, WallMillis};
+
+use super::words::names;
 
 /// The input of the overview.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +28,43 @@ pub struct Scene {
     pub slots: SlotsShort,
     /// The snapshot files of the observing node.
     pub snapshots: SnapshotState,
+    /// The minority that the observing node is in; `None` if it sees a majority.
+    pub minority: Option<Minority>,
+}
+
+/// The state of a node that sees no more than half of the voters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Minority {
+    /// The number of voters that answer, including the node itself.
+    pub seen: usize,
+    /// The names of the voters that do not.
+    pub silent: Vec<String>,
+    /// Whether the node refuses commands because of this.
+    pub is_refusing: bool,
+}
+
+impl Minority {
+    /// Returns the number of voters.
+    pub const fn voters(&self) -> usize {
+        self.seen + self.silent.len()
+    }
+
+    /// Returns whether exactly half of the voters answer, so that no side has a majority.
+    pub const fn is_half(&self) -> bool {
+        self.seen == self.silent.len()
+    }
+
+    pub(super) fn silent_names(&self) -> String {
+        names(self.silent.iter().map(String::as_str))
+    }
+}
+
+impl fmt::Display for Minority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let silent = self.silent_names();
+        write!(f, "minority: sees {} of {} nodes, but not {silent}", self.seen, self.voters())
+    }
 }
 
 /// The problems of a node's snapshot files.

@@ -50,6 +50,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
     let rules = [
         looks_for_cluster,
         awaits_former_members,
+        sees_minority,
         lacks_data,
         has_lost_data,
         has_members_too_old,
@@ -122,6 +123,40 @@ fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
     let advice = "Start all nodes of the cluster. Otherwise the snapshot is set aside within ten \
                   minutes, and its slots begin empty.";
     Some(verdict(Level::Bad, said, cost.to_owned(), advice))
+}
+
+/// Outranks the rules on data, which assume that the silent members are down. It repeats their
+/// findings.
+fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let minority = scene.minority.as_ref()?;
+    let own = named(&of(scene, |it| it.is_self));
+    let silent = minority.silent_names();
+    let part = if minority.is_half() {
+        "half of its cluster, which is no majority"
+    } else {
+        "a minority of its cluster"
+    };
+    let mut said =
+        format!("{own} sees only {part}: {} of {} nodes.", minority.seen, minority.voters());
+    let effect = if minority.is_refusing {
+        "This node refuses commands until it sees a majority."
+    } else {
+        "If the network is split, reads here are stale and writes here may be lost."
+    };
+    let mut advice = format!(
+        "Check the network, or start {silent} again. `chickadee forget NODE` gives up a node that \
+         will not return."
+    );
+    let unserved = lacks_data(scene, observations);
+    let is_mild = minority.is_half() && !minority.is_refusing && unserved.is_none();
+    if let Some(unserved) = unserved {
+        said = format!("{said} {}", unserved.said);
+        advice = format!("{advice} {}", unserved.advice);
+    } else if let Some(loss) = has_lost_data(scene, observations) {
+        said = format!("{said} {}", loss.said);
+    }
+    let level = if is_mild { Level::Care } else { Level::Bad };
+    Some(verdict(level, said, format!("No answer comes from {silent}. {effect}"), advice))
 }
 
 fn has_unused_snapshots(scene: &Scene, _: Observations) -> Option<Verdict> {
@@ -428,6 +463,7 @@ fn is_well(scene: &Scene, observations: Observations) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::overview::Minority;
     use crate::overview::tests::{NOW, scene};
 
     fn said(scene: &Scene) -> (Level, String) {
@@ -483,6 +519,25 @@ mod tests {
              their copies there. | Only cut off? Reconnect one by 2026-11-18T11:07:10Z: after that these slots \
              begin empty."
         );
+    }
+
+    #[test]
+    fn a_minority_is_never_well_even_with_all_slots() {
+        let mut scene = scene(3);
+        for member in &mut scene.members[1..] {
+            (member.state, member.is_placed) = (MemberState::Dead, false);
+        }
+        let silent = vec!["node2".to_owned(), "node3".to_owned()];
+        scene.minority = Some(Minority { seen: 1, silent, is_refusing: false });
+        let (level, text) = said(&scene);
+        assert_eq!(level, Level::Bad);
+        let start = "node1 sees only a minority of its cluster: 1 of 3 nodes. | No answer comes from \
+                     node2 and node3. If the network is split, reads here are stale";
+        assert!(text.starts_with(start), "{text}");
+        scene.slots.unserved = 4_784;
+        let observations = Observations { unserved: true, ..Observations::default() };
+        let said = verdict_on(&scene, observations).said;
+        assert!(said.ends_with("1 of 3 nodes. 29 % of the keys are not served."), "{said}");
     }
 
     #[test]

@@ -68,6 +68,8 @@ pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
 pub(crate) const LOGIN_TIMEOUT: &str = "NOAUTH Authentication required: no login came in time";
 /// The node has not joined a cluster yet, and knows no node to proxy a command to.
 pub(crate) const LOADING: &str = "LOADING this node is not part of a cluster yet";
+/// The node sees no majority, and `cluster.minority` is `refuse`. Nothing was executed.
+pub(crate) const MINORITY: &str = "CLUSTERDOWN this node sees only a minority of its cluster";
 /// Options that contradict each other, or are unknown.
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.

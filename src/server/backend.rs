@@ -79,6 +79,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the pub/sub subscriptions at this node.
     fn channels(&self) -> &Arc<Channels>;
 
+    /// Returns whether the node refuses commands, because it sees no majority of its cluster.
+    fn is_refusing(&self) -> bool {
+        false
+    }
+
     /// Returns the cluster level.
     fn level(&self) -> u16 {
         u16::MAX

@@ -89,6 +89,8 @@ impl FigureId {
     pub const FAILED_NODE_FILES: Self = Self(5);
     /// The additional free disk space, in bytes, that a restart needs.
     pub const DISK_SHORTFALL: Self = Self(6);
+    /// 1 while the node sees no majority of its cluster.
+    pub const MINORITY: Self = Self(7);
 }
 
 impl Figures {

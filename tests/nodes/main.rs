@@ -17,6 +17,7 @@ mod journal;
 mod locks;
 #[path = "../support/memory_backend.rs"]
 mod memory_backend;
+mod minority;
 mod oracle;
 mod peer_certificates;
 mod scripts;

@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 use crate::config::setting::Setting;
 use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
 use crate::config::value::{Raw, Value};
-use crate::config::{Acks, AcksShortfall};
+use crate::config::{Acks, AcksShortfall, MinorityPolicy};
 use crate::config::{
     AdminConfig, ClientConfig, ClusterConfig, Config, GossipConfig, GossipProfile, LogConfig,
     LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ScriptConfig, SecurityConfig,
@@ -274,6 +274,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             replicas: 1,
             acks: Acks::Quorum,
             acks_shortfall: AcksShortfall::Accept,
+            minority: MinorityPolicy::Serve,
             virtual_nodes: 1,
             ring_grace: zero,
             tombstone_grace: zero,

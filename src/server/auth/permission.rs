@@ -3,7 +3,7 @@
 
 use crate::command::rights::AclDenial;
 use crate::command::table::parse;
-use crate::command::{CommandError, CommandSpec, Flags, Runs, restricted_script};
+use crate::command::{CommandError, CommandSpec, Flags, Id, Runs, restricted_script};
 use crate::resp::{Encoder, errors};
 use crate::server::Server;
 use crate::server::clients::Client;
@@ -23,6 +23,8 @@ pub(in crate::server) enum Rejection {
     Level(String),
     /// A script of a user with limited rights, while some node may be unable to enforce them.
     LimitedScript,
+    /// The node sees no majority of its cluster.
+    Minority(&'static CommandSpec),
 }
 
 impl Rejection {
@@ -35,6 +37,7 @@ impl Rejection {
             Self::Denied(_, AclDenial::Channel) => reply.error(errors::NOPERM_CHANNEL),
             Self::Level(error) => reply.error(error),
             Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
+            Self::Minority(_) => reply.error(errors::MINORITY),
             Self::PubSubOnly(row) => reply.error(errors::not_allowed_while_subscribed(row.name)),
         }
     }
@@ -74,6 +77,20 @@ pub(in crate::server) fn admit(
         return Err(Rejection::Unauthenticated);
     }
     session.check_rights(row, args, cluster_level).map(|()| row)
+}
+
+/// Returns the command if a node that refuses for lack of a majority still runs it. That holds for
+/// logins and diagnostics, but not for commands on data or for those that health checks send.
+#[cold]
+pub(in crate::server) fn admit_in_minority(
+    row: &'static CommandSpec,
+) -> Result<&'static CommandSpec, Rejection> {
+    let is_refused = match row.runs {
+        Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => true,
+        Runs::Transaction => matches!(row.id, Id::Watch | Id::Exec),
+        Runs::Connection | Runs::Node => matches!(row.id, Id::Ping | Id::Echo),
+    };
+    if is_refused { Err(Rejection::Minority(row)) } else { Ok(row) }
 }
 
 impl Session {

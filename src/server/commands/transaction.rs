@@ -44,6 +44,11 @@ impl Session {
             self.take_watched();
             return reply.error(errors::EXEC_WITH_ARGUMENTS);
         }
+        if matches!(refused, Rejection::Minority(row) if row.id == Id::Exec) {
+            // Clients consider the transaction ended, whatever `EXEC` answers.
+            self.queue = None;
+            self.take_watched();
+        }
         if let Some(queue) = &mut self.queue {
             queue.abort();
         }

@@ -45,7 +45,7 @@ use crate::metrics::GaugeGuard;
 use crate::pubsub::Mail;
 use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::server::auth::permission::{admit, refresh_rights};
+use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::barrier::Barrier;
@@ -556,6 +556,17 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
+    /// Returns the command of a request if this connection may run it now.
+    #[inline]
+    fn admit(
+        &self,
+        request: &ParsedRequest,
+        args: &[&[u8]],
+    ) -> Result<&'static CommandSpec, Rejection> {
+        let row = admit(request.row, args, &self.session, || self.backend.level())?;
+        if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
+    }
+
     /// Starts the request at index `at` of the group, and adds its reply to `replies`, either
     /// complete or pending.
     fn start_request(
@@ -573,7 +584,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return (None, AfterCommand::Close);
         }
         let mut after = AfterCommand::Continue;
-        let admitted = admit(request.row, &args, &self.session, || self.backend.level());
+        let admitted = self.admit(request, &args);
         match admitted {
             Ok(row) if self.session.try_queue(row, &args, &mut self.replies.ready) => {
                 self.counts.count(row, Route::Local);

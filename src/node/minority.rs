@@ -1,0 +1,73 @@
+//! Publishes whether this node sees only a minority, and applies `cluster.minority`.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::config::MinorityPolicy;
+use crate::overview::Minority;
+use crate::runtime::tasks::lock;
+
+/// The latest count of the voters, and the policy that applies to it.
+#[derive(Debug)]
+pub(super) struct MinorityGuard {
+    state: Mutex<GuardState>,
+    /// A copy of the decision that commands read without a lock.
+    is_refusing: AtomicBool,
+}
+
+#[derive(Debug)]
+struct GuardState {
+    policy: MinorityPolicy,
+    minority: Option<Minority>,
+}
+
+impl MinorityGuard {
+    pub(super) const fn new(policy: MinorityPolicy) -> Self {
+        let state = Mutex::new(GuardState { policy, minority: None });
+        Self { state, is_refusing: AtomicBool::new(false) }
+    }
+
+    /// Returns whether the node refuses commands now.
+    #[inline]
+    pub(super) fn is_refusing(&self) -> bool {
+        self.is_refusing.load(Ordering::Relaxed)
+    }
+
+    /// Returns the minority that the node is in, or `None` if it sees a majority.
+    pub(super) fn minority(&self) -> Option<Minority> {
+        lock(&self.state).minority.clone()
+    }
+
+    /// Records a new count, and logs the loss or the return of the majority.
+    pub(super) fn record(&self, minority: Option<Minority>) {
+        let mut state = lock(&self.state);
+        match (&state.minority, &minority) {
+            (None, Some(now)) => tracing::warn!(
+                seen = now.seen,
+                voters = now.voters(),
+                silent = now.silent.join(" "),
+                refusing = state.policy == MinorityPolicy::Refuse,
+                "majority lost"
+            ),
+            (Some(_), None) => tracing::info!("majority regained"),
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+        state.minority = minority;
+        self.decide(&mut state);
+    }
+
+    /// Changes the policy, with immediate effect.
+    pub(super) fn set_policy(&self, policy: MinorityPolicy) {
+        let mut state = lock(&self.state);
+        state.policy = policy;
+        self.decide(&mut state);
+    }
+
+    fn decide(&self, state: &mut GuardState) {
+        let is_refusing = state.minority.is_some() && state.policy == MinorityPolicy::Refuse;
+        if let Some(minority) = &mut state.minority {
+            minority.is_refusing = is_refusing;
+        }
+        self.is_refusing.store(is_refusing, Ordering::Relaxed);
+    }
+}
