@@ -16,7 +16,7 @@ pub(crate) const BUCKETS: [u64; 12] =
     [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000, 2_500_000];
 
 /// The reasons by which errors are counted: the first word of the error, or `other`.
-pub(crate) const REASONS: [&str; 11] = [
+pub(crate) const REASONS: [&str; 12] = [
     "ERR",
     "WRONGTYPE",
     "NOAUTH",
@@ -27,6 +27,7 @@ pub(crate) const REASONS: [&str; 11] = [
     "TRYAGAIN",
     "OOM",
     "NOREPLICAS",
+    "CLUSTERDOWN",
     "other",
 ];
 
@@ -277,7 +278,8 @@ impl CommandStats {
     /// Returns the number of commands that failed through no fault of the client: the node could
     /// not run them, or their outcome is unknown.
     pub fn failures(&self) -> u64 {
-        let is_ours = |reason: &str| matches!(reason, "TRYAGAIN" | "OOM" | "NOREPLICAS");
+        let is_ours =
+            |reason: &str| matches!(reason, "TRYAGAIN" | "OOM" | "NOREPLICAS" | "CLUSTERDOWN");
         let errors = self.errors().filter(|(reason, _)| is_ours(reason)).map(|(_, count)| count);
         errors.sum::<u64>() + self.unknown.load(Ordering::Relaxed)
     }
