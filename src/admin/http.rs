@@ -25,6 +25,7 @@ use crate::config::AdminConfig;
 use crate::limits;
 use crate::pending_connections::{ConnectionTicket, PendingConnections};
 use crate::runtime::clock::{Clock, SystemClock, within};
+use crate::runtime::net::os_tcp_listener;
 use crate::runtime::tasks::{self, Executor, Stop, TaskGroup, lock};
 
 /// An error in binding the admin listeners. Nothing is left bound.
@@ -83,12 +84,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl AdminListeners {
     /// Binds every address and the socket.
+    #[expect(clippy::unused_async, reason = "released as async; it needs a runtime")]
     pub async fn bind(config: &AdminConfig) -> Result<Self, AdminError> {
         let mut tcp = Vec::new();
         let mut addresses = Vec::new();
         for address in config.listen.iter().copied() {
             let fault = |source| AdminError::Listen { address, source };
-            let listener = TcpListener::bind(address).await.map_err(fault)?;
+            let listener = os_tcp_listener(address, &config.listen).map_err(fault)?;
             addresses.push(listener.local_addr().map_err(fault)?);
             tcp.push(listener.into_std().map_err(fault)?);
         }

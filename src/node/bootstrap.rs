@@ -1,6 +1,7 @@
 //! The inputs from which a node's parts are built: settings, host interfaces, secret and node file.
 //! Errors in any of them surface here, before a port is bound.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ use crate::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
 use super::certificates::{client_tls, peer_credentials};
 use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
-use super::ports::is_reachable;
+use super::ports::{Ports, is_reachable};
 use super::{Addresses, Error, Seams};
 
 /// The inputs from which a node's parts are built.
@@ -97,6 +98,16 @@ impl Bootstrap {
             max_mtu: config.peer.max_mtu,
             disable_gso: config.peer.disable_gso,
         }
+    }
+
+    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to.
+    pub(super) async fn addresses(
+        &self,
+        ports: &Ports,
+        peer: SocketAddr,
+    ) -> Result<Addresses, Error> {
+        let known: Vec<SocketAddr> = self.file.members.iter().map(|seed| seed.peer).collect();
+        ports.addresses(&self.config, peer, &known).await
     }
 
     /// Returns the options of the membership service.

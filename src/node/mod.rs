@@ -51,6 +51,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::watch;
 
@@ -127,7 +128,10 @@ pub struct Node {
 
 /// The state that the parts of a running node share.
 pub(crate) struct NodeState {
+    /// The settings at the start.
     config: Config,
+    /// The settings after the last reload.
+    reloaded_config: ArcSwap<Config>,
     me: NodeId,
     generation: Generation,
     /// Whether the node had never joined a cluster before this start.
@@ -228,6 +232,7 @@ impl Node {
         let admission = bootstrap::admission(config, &self.inner.clock)?;
         self.inner.renew_peer_credentials()?;
         self.inner.server.reload(&self.inner.descriptors.fit(&config.client), admission);
+        self.inner.reloaded_config.store(Arc::new(config.clone()));
         self.inner.minority.set_policy(config.cluster.minority);
         self.inner.shared.set_sync_rate(config.peer.sync_rate);
         self.inner.shared.channels().set_notices(config.client.notices);

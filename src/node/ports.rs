@@ -3,6 +3,9 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use futures_util::stream::{FuturesOrdered, StreamExt};
 
 use crate::admin;
 use crate::admin::status::Addresses;
@@ -10,10 +13,15 @@ use crate::config::keys;
 use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
 use crate::membership::socket::GossipSocket;
+use crate::runtime::clock::within;
 use crate::runtime::net::{Net, TcpListener};
 use crate::server::{ListenerKind, Port};
 
 use super::Error;
+
+/// How long the start waits for the names of all seeds. A silent name server takes ten seconds or
+/// more to fail each lookup.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Ports that are bound but not served yet. The transport binds the peer port itself.
 pub(super) struct Ports {
@@ -28,12 +36,12 @@ pub(super) struct Ports {
 impl Ports {
     /// Binds every port that the settings name.
     pub(super) async fn bind(config: &Config, net: Net) -> Result<Self, Error> {
-        let tcp = |what: &'static str, address: SocketAddr| {
-            net.bind_tcp(address).map_err(|source| Error::Bind { what, address, source })
+        let tcp = |what: &'static str, address: SocketAddr, all: &[SocketAddr]| {
+            net.bind_tcp_among(address, all).map_err(|source| Error::Bind { what, address, source })
         };
         let mut client = Vec::new();
         for address in &config.client.listen {
-            client.push(tcp(keys::CLIENT_LISTEN, *address)?);
+            client.push(tcp(keys::CLIENT_LISTEN, *address, &config.client.listen)?);
         }
         let cluster = cluster_listen(config, &client)?;
         let plain = ListenerKind::plain(Port::Client);
@@ -49,7 +57,7 @@ impl Ports {
             ),
         ] {
             for address in addresses {
-                entrances.push((tcp(what, *address)?, entrance));
+                entrances.push((tcp(what, *address, addresses)?, entrance));
             }
         }
         let what = keys::GOSSIP_LISTEN;
@@ -67,11 +75,13 @@ impl Ports {
         Ok(Self { entrances, gossip: GossipSocket::new(gossip), admin, net })
     }
 
-    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to.
+    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to,
+    /// and `known` are the peer addresses of the last known members.
     pub(super) async fn addresses(
         &self,
         config: &Config,
         peer: SocketAddr,
+        known: &[SocketAddr],
     ) -> Result<Addresses, Error> {
         let first = |entrance: ListenerKind, what: &'static str| {
             let found = self.entrances.iter().find(|(_, which)| *which == entrance);
@@ -96,7 +106,7 @@ impl Ports {
         let others = [admin, client_tls, cluster_tls].into_iter().flatten();
         let all = wanted.iter().map(|(_, set, bound)| set.unwrap_or(*bound)).chain(others);
         let Routes { seeds, out, seeds_are_local } =
-            self.routes(config, &all.collect::<Vec<_>>()).await;
+            self.routes(config, known, &all.collect::<Vec<_>>()).await;
         let host = seeds.or(out);
         let lost = wanted.iter().filter(|(_, set, bound)| seeds.lacks(set.unwrap_or(*bound)));
         let lost: Vec<&str> = lost.map(|(key, ..)| *key).collect();
@@ -132,16 +142,18 @@ impl Ports {
         })
     }
 
-    /// Finds this host's addresses, if any address in `wanted` is unspecified.
-    async fn routes(&self, config: &Config, wanted: &[SocketAddr]) -> Routes {
+    /// Finds this host's addresses, if any address in `wanted` is unspecified. The routes to the
+    /// seeds count first, then those to the last known members.
+    async fn routes(&self, config: &Config, known: &[SocketAddr], wanted: &[SocketAddr]) -> Routes {
         let mut routes = Routes::default();
         let lacks = |seeds: HostAddresses| wanted.iter().any(|address| seeds.lacks(*address));
         if self.net.is_simulated() || !lacks(routes.seeds) {
             return routes;
         }
         routes.seeds_are_local = !config.cluster.join.is_empty();
-        for seed in &config.cluster.join {
-            let resolved = self.net.resolve(&seed_address(seed)).await.unwrap_or_default();
+        let mut lookups: FuturesOrdered<_> =
+            config.cluster.join.iter().map(|seed| resolve_seed(self.net, seed)).collect();
+        while let Some(resolved) = lookups.next().await {
             routes.seeds_are_local &=
                 resolved.first().is_some_and(|target| target.ip().is_loopback());
             for target in resolved {
@@ -151,11 +163,24 @@ impl Ports {
                 return routes;
             }
         }
+        for target in known {
+            routes.seeds.take(route_to(*target));
+        }
         for target in OUTSIDE {
             routes.out.take(route_to(target));
         }
         routes
     }
+}
+
+/// Returns the addresses of a seed, or none if its name is not resolved in time. The membership
+/// service keeps trying, and reports the errors.
+async fn resolve_seed(net: Net, seed: &str) -> Vec<SocketAddr> {
+    let Some(resolved) = within(RESOLVE_TIMEOUT, net.resolve(&seed_address(seed))).await else {
+        tracing::warn!(seed, "name server did not answer in time: the start goes on without it");
+        return Vec::new();
+    };
+    resolved.unwrap_or_default()
 }
 
 /// The source addresses of this host's routes to the seeds, and of its default routes.

@@ -82,7 +82,7 @@ async fn start(
     let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net).await?;
     let directory = Arc::new(LateDirectory::default());
     let transport = bind_peers(&port, bootstrap.transport(&directory, &metrics, &tasks)).await?;
-    let addresses = ports.addresses(&bootstrap.config, transport.local_addr()).await?;
+    let addresses = bootstrap.addresses(&ports, transport.local_addr()).await?;
     let options = bootstrap.members(addresses, node_file.clone(), files);
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
@@ -124,6 +124,7 @@ async fn start(
         stopped: Latch::new(),
         shared,
         metrics,
+        reloaded_config: Arc::new(config.clone()).into(),
         config,
     });
     inner.note_reload(true);

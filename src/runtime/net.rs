@@ -57,16 +57,17 @@ impl Net {
 
     /// Listens on `address`. Port 0 selects any free port.
     pub fn bind_tcp(self, address: SocketAddr) -> io::Result<TcpListener> {
+        self.bind_tcp_among(address, &[])
+    }
+
+    /// Listens on `address`, which is one of the addresses `all` of a setting.
+    pub(crate) fn bind_tcp_among(
+        self,
+        address: SocketAddr,
+        all: &[SocketAddr],
+    ) -> io::Result<TcpListener> {
         match self {
-            Self::Os => {
-                let socket = match address {
-                    SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
-                    SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
-                };
-                socket.set_reuseaddr(true)?;
-                socket.bind(address)?;
-                Ok(TcpListener::Os(socket.listen(BACKLOG.unsigned_abs())?))
-            }
+            Self::Os => os_tcp_listener(address, all).map(TcpListener::Os),
             #[cfg(feature = "simulation")]
             Self::Simulated => simulated::poll_once(turmoil::net::TcpListener::bind(address))?
                 .map(TcpListener::Simulated),
@@ -134,6 +135,25 @@ impl Net {
 /// Returns the source address for outgoing connections: the IP address of `listen`, with any port.
 pub const fn outgoing_address(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(listen.ip(), 0)
+}
+
+/// Listens on `address` in the operating system's network. The IPv6 wildcard accepts IPv4 too,
+/// unless one of `all` is an IPv4 address with the same port: the two could not be bound together.
+pub(crate) fn os_tcp_listener(
+    address: SocketAddr,
+    all: &[SocketAddr],
+) -> io::Result<tokio::net::TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
+    };
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        let shares_port = all.iter().any(|other| other.is_ipv4() && other.port() == address.port());
+        socket2::SockRef::from(&socket).set_only_v6(shares_port && address.port() != 0)?;
+    }
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG.unsigned_abs())
 }
 
 /// Linux reports twice the granted size, because it counts its own overhead.

@@ -8,9 +8,10 @@
 //!    member. If the lists differ and several such nodes reach each other, the one with the lowest
 //!    id.
 //! 3. If no such node is reachable, the starter with the lowest id among those that reach more than
-//!    half of the seeds, after five seconds.
-//! 4. A node that the operator tells to: `serve --form` once all seeds were asked, or `chickadee
-//!    form` at once.
+//!    half of the seeds, after five seconds. While the name of a seed is not resolved, more than
+//!    half of the last known members are enough.
+//! 4. A node that the operator tells to: `serve --form` once all seeds were asked or after ten
+//!    seconds, or `chickadee form` at once.
 //!
 //! These rules never let a node form a cluster next to one that it has found. A node that a member
 //! has refused waits until it is admitted. It keeps waiting if that member stops answering, but not
@@ -20,7 +21,7 @@
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
 //! because of a network split during the first start, they merge when they meet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -31,14 +32,19 @@ use crate::types::{Instant, NodeId};
 /// long for a responder that may or may not be a member.
 const FORM_DELAY: Duration = Duration::from_secs(5);
 
+/// The time for which `serve --form` waits for the names of its seeds.
+const RESOLVE_DELAY: Duration = Duration::from_secs(10);
+
 /// The time after which a silent starter is forgotten. A starter asks its seeds twice a second.
 const STARTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of the last request to a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SeedState {
-    /// Not asked yet.
+    /// The first request, or the lookup of the name before it, has not ended.
     Unasked,
+    /// The lookup of its name failed, with the reason.
+    Unresolved(String),
     /// The seed is this node.
     Myself,
     /// The seed is also looking for a cluster.
@@ -92,6 +98,8 @@ pub(super) struct ClusterSearch {
     /// Whether the operator asked to form a cluster once all seeds were asked and none is a member.
     form_when_asked: bool,
     seeds: Vec<(String, SeedState)>,
+    /// The other members of the cluster that this node was in before its start.
+    last_known: BTreeSet<NodeId>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
     rejections: BTreeMap<SocketAddr, Rejection>,
@@ -103,7 +111,24 @@ impl ClusterSearch {
         let seeds = seeds.into_iter().map(|seed| (seed, SeedState::Unasked)).collect();
         let starters = BTreeMap::new();
         let rejections = BTreeMap::new();
-        Self { me, since: now, form_when_asked, seeds, starters, rejections }
+        let last_known = BTreeSet::new();
+        Self { me, since: now, form_when_asked, seeds, last_known, starters, rejections }
+    }
+
+    /// Sets the other members of the cluster that this node was in before its start.
+    pub(super) fn with_last_known(self, nodes: impl Iterator<Item = NodeId>) -> Self {
+        Self { last_known: nodes.collect(), ..self }
+    }
+
+    /// Returns whether the last known members can stand in for seeds whose names are not resolved:
+    /// more than half of them, this node included, are starters.
+    fn has_last_known_majority(&self) -> bool {
+        let lacks_address =
+            |state: &SeedState| matches!(state, SeedState::Unasked | SeedState::Unresolved(_));
+        let reached = self.starters.keys().filter(|node| self.last_known.contains(node)).count();
+        self.seeds.iter().any(|(_, state)| lacks_address(state))
+            && reached > 0
+            && (reached + 1) * 2 > self.last_known.len() + 1
     }
 
     /// Records the result of a request to a seed.
@@ -182,7 +207,7 @@ impl ClusterSearch {
             return Decision::Wait(format!("not admitted by {}", blocking.join(", ")));
         }
         let asked = self.seeds.iter().all(|(_, state)| *state != SeedState::Unasked);
-        if self.form_when_asked && asked {
+        if self.form_when_asked && (asked || self.waited(now) >= RESOLVE_DELAY) {
             return Decision::Form;
         }
         if self.waited(now) < FORM_DELAY {
@@ -205,7 +230,7 @@ impl ClusterSearch {
             .iter()
             .filter(|(_, state)| matches!(state, SeedState::Myself | SeedState::Starter))
             .count();
-        if reached.saturating_mul(2) <= self.seeds.len() {
+        if reached.saturating_mul(2) <= self.seeds.len() && !self.has_last_known_majority() {
             return Decision::Wait(format!(
                 "{reached} of {} seeds reached, more than half are needed: {}",
                 self.seeds.len(),
@@ -220,7 +245,11 @@ impl ClusterSearch {
 
     fn summary(&self) -> String {
         let seed = |(seed, state): &(String, SeedState)| match state {
-            SeedState::Unasked => format!("{seed} (not asked yet)"),
+            SeedState::Unasked if seed.parse::<SocketAddr>().is_ok() => {
+                format!("{seed} (not asked yet)")
+            }
+            SeedState::Unasked => format!("{seed} (name not resolved yet)"),
+            SeedState::Unresolved(why) => format!("{seed} (not resolved: {why})"),
             SeedState::Myself => format!("{seed} (this node)"),
             SeedState::Starter => format!("{seed} (looking as well)"),
             SeedState::Failed(why) => format!("{seed} ({why})"),
@@ -360,5 +389,30 @@ mod tests {
         assert!(matches!(first.decide(at(8)), Decision::Wait(_)), "it may be the stranger itself");
         first.note_starter(at(8), peer(2), NodeId(9), false);
         assert_eq!(first.decide(at(8)), Decision::Form);
+    }
+
+    #[test]
+    fn the_last_known_members_stand_in_for_names_that_are_not_resolved() {
+        let unresolved = SeedState::Unresolved("timed out".to_owned());
+        for (name, starter, forms) in [
+            (SeedState::Unasked, 2, true),
+            (unresolved.clone(), 2, true),
+            (unresolved, 9, false),
+            (failed(), 2, false),
+        ] {
+            let states = [name.clone(), name.clone(), name, SeedState::Starter, failed()];
+            let mut search = forming(1, &states).with_last_known([2, 3].map(NodeId).into_iter());
+            assert_ne!(search.decide(at(5)), Decision::Form, "it is alone");
+            search.note_starter(at(5), peer(2), NodeId(starter), false);
+            assert_eq!(search.decide(at(5)) == Decision::Form, forms, "{states:?} {starter}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_told_to_form_does_not_wait_for_a_silent_name_server() {
+        let mut search = ClusterSearch::new(NodeId(1), vec!["s0:7401".to_owned()], true, at(0));
+        let waits = search.decide(at(9));
+        assert!(matches!(&waits, Decision::Wait(why) if why.contains("name not resolved yet")));
+        assert_eq!(search.decide(at(10)), Decision::Form);
     }
 }

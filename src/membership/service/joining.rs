@@ -90,8 +90,9 @@ impl MembershipTask {
         index: Option<usize>,
         report: SeedReport,
     ) {
-        let SeedReport { myself, answers, strangers, incompatible, failure } = report;
-        let mut state = SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
+        let SeedReport { myself, answers, strangers, incompatible, unresolved, failure } = report;
+        let failed = || SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
+        let mut state = unresolved.map_or_else(failed, SeedState::Unresolved);
         for (at, why) in strangers {
             self.note_closed(now, at, None, RefuserKind::Stranger, why);
         }

@@ -48,6 +48,8 @@ pub(super) struct SeedReport {
     pub(super) strangers: Vec<(SocketAddr, String)>,
     /// The addresses of nodes with an incompatible release, with the reasons.
     pub(super) incompatible: Vec<(SocketAddr, String)>,
+    /// The reason why the seed's name was not resolved.
+    pub(super) unresolved: Option<String>,
     /// The last error of any address.
     pub(super) failure: Option<String>,
 }
@@ -107,7 +109,7 @@ impl MemberClient {
         let addresses = match self.resolver.resolve(seed).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                report.failure = Some(format!("not resolved: {error}"));
+                report.unresolved = Some(error.to_string());
                 return report;
             }
         };

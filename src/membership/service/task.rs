@@ -192,7 +192,8 @@ impl MembershipTask {
         let mut level = LevelState::new(options.level, options.levels, options.upgrade_grace);
         level.note_own(me, core.identity().generation);
         let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
-        let forming = ClusterSearch::new(me, addresses.clone(), options.form, now);
+        let forming = ClusterSearch::new(me, addresses.clone(), options.form, now)
+            .with_last_known(options.last_known.iter().map(|(node, _)| *node));
         let seeds = addresses.into_iter().map(|address| Seed { address, asking: false }).collect();
         let client = MemberClient {
             peers: Arc::clone(&parts.peers),
