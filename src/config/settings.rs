@@ -413,9 +413,12 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "peer.max_mtu",
-        kind: Kind::Count { min: 1200, max: 6500, or: Some((0, "found by probing")) },
+        kind: Kind::Count { min: 1200, max: 6500, or: Some((0, "no ceiling")) },
         default: "0",
-        doc: "The largest datagram between peers, in bytes.",
+        doc: "A ceiling for the size of packets between peers, with their IP and UDP headers.",
+        more: "A connection starts with 1,200 bytes of payload, the least that QUIC allows, and \
+               probes for more. Set this only if the network mishandles larger probes. The path \
+               must carry packets of 1,228 bytes, or 1,248 with IPv6.",
         put: |c, v| c.peer.max_mtu = v.count(),
         get: |c| Value::Count(c.peer.max_mtu.into()),
         ..BLANK
@@ -724,7 +727,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "60%",
         flag: Some("memory"),
         doc: "The memory budget of the store.",
-        more: "A percentage refers to the memory of the machine, or of its control group. \
+        more: "A percentage refers to the memory of the machine, or to the lowest limit of its \
+               control groups, including `memory.high`. \
                Connections and buffers need additional memory.",
         put: |c, v| c.memory.limit = v.size(),
         get: |c| Value::Size(c.memory.limit),

@@ -35,6 +35,9 @@ pub(super) const MTU_MAX: u16 = 6500;
 /// The smallest MTU that QUIC allows.
 const MTU_MIN: u16 = 1200;
 
+/// The size of the IPv6 and UDP headers, which count towards a link's MTU.
+const PACKET_HEADERS: u16 = 48;
+
 /// The QUIC idle timeout. Membership detects failures faster; this covers those that it does not
 /// see.
 const IDLE_TIMEOUT_MILLIS: u32 = 5_000;
@@ -87,20 +90,20 @@ pub(super) fn transport_config(max_mtu: u16, gso: bool) -> Result<TransportConfi
         .send_window(u64::from(CONNECTION_WINDOW))
         .datagram_receive_buffer_size(None)
         .enable_segmentation_offload(gso);
-    match max_mtu {
-        0 => {
-            let mut discovery = MtuDiscoveryConfig::default();
-            discovery.upper_bound(MTU_MAX);
-            config.mtu_discovery_config(Some(discovery));
-        }
-        // Discovery is off with a fixed MTU, because it mistakes packet loss for a smaller path
-        // MTU.
-        MTU_MIN..=MTU_MAX => {
-            config.initial_mtu(max_mtu).min_mtu(max_mtu).mtu_discovery_config(None);
-        }
-        _ => return Err(TransportError::Mtu(max_mtu)),
-    }
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(payload_ceiling(max_mtu)?);
+    config.mtu_discovery_config(Some(discovery));
     Ok(config)
+}
+
+/// Returns the largest UDP payload that MTU discovery may try. A connection starts at the smallest
+/// one, so a ceiling that is too high for the path does no harm.
+fn payload_ceiling(max_mtu: u16) -> Result<u16, TransportError> {
+    match max_mtu {
+        0 => Ok(MTU_MAX),
+        MTU_MIN..=MTU_MAX => Ok((max_mtu - PACKET_HEADERS).max(MTU_MIN)),
+        _ => Err(TransportError::Mtu(max_mtu)),
+    }
 }
 
 fn endpoint_config(
@@ -388,5 +391,11 @@ mod tests {
             let message = unconnected(&error).to_string();
             assert!(message.contains("no\\n<3>ready\\u{1b}[2J"), "{message}");
         }
+    }
+
+    #[test]
+    fn packets_fit_the_configured_mtu_with_their_headers() {
+        let ceilings = [0, 1200, 1280, 1500].map(|mtu| payload_ceiling(mtu).unwrap());
+        assert_eq!(ceilings, [MTU_MAX, 1200, 1232, 1452]);
     }
 }

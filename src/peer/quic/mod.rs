@@ -99,7 +99,7 @@ pub(crate) struct TransportOptions {
     /// The number of threads that dial each peer (`peer.lanes`); 0 means 4. Further threads share
     /// their lanes.
     pub lanes: usize,
-    /// `peer.max_mtu`: 0 for discovery up to 6500, or a fixed MTU from 1200 to 6500.
+    /// `peer.max_mtu`: the ceiling of MTU discovery, from 1200 to 6500; 0 for none.
     pub max_mtu: u16,
     /// `peer.disable_gso`: one datagram per system call, for hosts on which batches fail.
     pub disable_gso: bool,
@@ -117,7 +117,7 @@ pub enum TransportError {
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// The fixed MTU is out of range.
+    /// The MTU ceiling is out of range.
     #[error("peer.max_mtu must be 0 or 1200 to {max}, not {0}", max = endpoint::MTU_MAX)]
     Mtu(u16),
     /// The node's certificate could not be created.
