@@ -22,8 +22,8 @@ x-node: &node
     CHICKADEE_CLUSTER_JOIN: node1,node2,node3
     CHICKADEE_MEMORY_LIMIT: 256MiB
   secrets: [secret, password]
-  # The node's own limit leaves room for connections and buffers.
-  mem_limit: 384m
+  # 1.25 times memory.limit, plus client.buffers_limit (128 MiB here), plus 150 MB for the process.
+  mem_limit: 600m
   # A node that has left the cluster must not be started again.
   restart: on-failure
   # Longer than cluster.leave_timeout: a node that is killed writes no snapshot.

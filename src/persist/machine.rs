@@ -14,6 +14,8 @@ use crate::types::node::NAME_MAX;
 
 /// The number of bytes that are read to decide whether a credential is blank.
 const BLANK_CHECK_BYTES: u64 = 4096;
+/// The mount point of the control groups.
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The data folder of a node that runs as a system service.
 const SYSTEM_DATA_DIR: &str = "/var/lib/chickadee";
 
@@ -106,37 +108,47 @@ pub(crate) fn processor_time() -> Option<(Duration, Duration)> {
 }
 
 /// Returns the machine's memory, or the control group's limit if that is lower. `/proc/meminfo` is
-/// not used, because hardened service units cannot see it.
+/// not used, because a hardened service unit may hide it.
 fn total_memory() -> ByteSize {
     let info = rustix::system::sysinfo();
     let unit = u64::from(info.mem_unit.max(1));
     #[expect(clippy::useless_conversion, reason = "narrower than u64 on 32-bit machines")]
     let machine = u64::from(info.totalram).saturating_mul(unit);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = group_limit_files(&groups)
-        .into_iter()
-        .filter_map(|file| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
-    ByteSize(limits.fold(machine, u64::min))
+    let limit = group_limit(Path::new(CGROUP_ROOT), &groups);
+    ByteSize(limit.map_or(machine, |limit| limit.min(machine)))
 }
 
-/// Returns the files that may hold a memory limit for the groups in `/proc/self/cgroup` and their
-/// ancestors. Supports version 2 (`0::/path`) and version 1 (`n:memory:/path`).
-fn group_limit_files(groups: &str) -> Vec<PathBuf> {
-    let mut files = Vec::new();
+/// Returns the lowest memory limit of the groups in `/proc/self/cgroup` and their ancestors.
+/// Supports version 2 (`0::/path`) and version 1 (`n:memory:/path`).
+///
+/// Above `memory.high` a process is not killed, but throttled until its peers take it for dead. In
+/// a container, version 1 shows the limits of outer groups only in `memory.stat`.
+fn group_limit(root: &Path, groups: &str) -> Option<u64> {
+    let mut limits = Vec::new();
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (mount, files) = match controllers {
+            "" => (root.to_owned(), ["memory.max", "memory.high"]),
             list if list.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                (root.join("memory"), ["memory.limit_in_bytes", "memory.stat"])
             }
             _ => continue,
         };
-        let inner = Path::new(path.trim_start_matches('/'));
-        files.extend(inner.ancestors().map(|group| Path::new(root).join(group).join(file)));
+        for group in Path::new(path.trim_start_matches('/')).ancestors() {
+            limits.extend(files.iter().filter_map(|file| limit_in(&mount.join(group).join(file))));
+        }
     }
-    files
+    limits.into_iter().min()
+}
+
+/// Returns the limit in a control group's file, or `None` if the file is missing or says `max`.
+fn limit_in(file: &Path) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let in_statistics =
+        text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    in_statistics.unwrap_or(&text).trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -171,15 +183,22 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_outer_groups_count() {
-        let files = group_limit_files("0::/a/b\n5:cpu,memory:/c\n6:cpu:/d\nnonsense\n");
-        let expected = [
-            "/sys/fs/cgroup/a/b/memory.max",
-            "/sys/fs/cgroup/a/memory.max",
-            "/sys/fs/cgroup/memory.max",
-            "/sys/fs/cgroup/memory/c/memory.limit_in_bytes",
-            "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-        ];
-        assert_eq!(files, expected.map(PathBuf::from));
+    fn the_lowest_limit_of_all_groups_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let groups = "0::/a/b\n5:cpu,memory:/c\n6:cpu:/d\nnonsense\n";
+        for (file, text, expected) in [
+            ("a/b/memory.max", "max\n", None),
+            ("d/memory.max", "1\n", None),
+            ("a/memory.max", "900\n", Some(900)),
+            ("a/b/memory.high", "800\n", Some(800)),
+            ("memory.high", "850\n", Some(800)),
+            ("memory/c/memory.limit_in_bytes", "700\n", Some(700)),
+            ("memory/memory.stat", "cache 5\nhierarchical_memory_limit 600\nrss 4\n", Some(600)),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+            assert_eq!(group_limit(root.path(), groups), expected, "{file}");
+        }
     }
 }
