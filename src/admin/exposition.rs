@@ -1,6 +1,7 @@
 //! Metrics in the Prometheus text format: those of the recorder and the process, and the series
 //! labelled by member.
 
+use std::cmp::Reverse;
 use std::fmt::{self, Write};
 use std::time::Duration;
 
@@ -20,12 +21,22 @@ pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> 
         out.push('\n');
     }
     let status = source.status();
-    let peers = source.peers();
+    let peers = one_per_name(source.peers(), &status.node.name);
     let certificates = source.certificate_ends();
     let rendered = StatusSeries { status: &status, peers: &peers, certificates: &certificates };
     write!(out, "{rendered}").expect("writing to a string succeeds");
     out.push_str(&process.render());
     out
+}
+
+/// Keeps one peer of each name, because the name is the label of its series. A host that replaces
+/// another under its name is a new member, and the old one is remembered for a day.
+fn one_per_name(mut peers: Vec<Peer>, own_name: &str) -> Vec<Peer> {
+    let is_gone = |peer: &Peer| matches!(peer.state, MemberState::Dead | MemberState::Left);
+    peers.retain(|peer| peer.name != own_name || !is_gone(peer));
+    peers.sort_by_cached_key(|peer| (peer.name.clone(), peer.state, Reverse(peer.last_seen)));
+    peers.dedup_by(|later, first| later.name == first.name);
+    peers
 }
 
 /// The series of `metrics::rendered`.
@@ -199,5 +210,20 @@ mod tests {
         let status = FakeNode::default().status();
         let text = StatusSeries { status: &status, peers: &[], certificates: &[] }.to_string();
         assert!(!text.contains("chickadee_peer"), "{text}");
+    }
+
+    #[test]
+    fn a_replaced_member_gives_its_series_to_its_successor() {
+        let in_state = |name, state| Peer { state, ..peer(name) };
+        let peers = vec![
+            in_state("a", MemberState::Left),
+            in_state("a", MemberState::Alive),
+            in_state("b", MemberState::Left),
+            in_state("b", MemberState::Dead),
+            in_state("own", MemberState::Left),
+        ];
+        let kept = one_per_name(peers, "own");
+        let kept: Vec<_> = kept.iter().map(|peer| (peer.name.as_str(), peer.state)).collect();
+        assert_eq!(kept, [("a", MemberState::Alive), ("b", MemberState::Dead)]);
     }
 }

@@ -4,6 +4,7 @@
 //! are in RFC 3339, durations in seconds, and sizes in bytes. A field that gets a new name stays as
 //! a deprecated alias with the same value.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -536,8 +537,22 @@ pub struct SdTarget {
 }
 
 /// Returns the targets of the members that have not left and serve admin HTTP.
+///
+/// A dead member stays a target, so that an alert fires, until another member has its admin address
+/// or its name.
 pub fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
-    let stays = |member: &&Member| member.state != MemberState::Left;
+    let rank = |member: &Member| (member.state == MemberState::Dead, Reverse(member.generation));
+    let replaces = |new: &Member, old: &Member| {
+        let is_same_host = new.admin == old.admin || new.name == old.name;
+        new.state != MemberState::Left && is_same_host && rank(new) < rank(old)
+    };
+    let stays = |member: &&Member| match member.state {
+        MemberState::Alive => true,
+        MemberState::Suspect | MemberState::Dead => {
+            !members.iter().any(|other| replaces(other, member))
+        }
+        MemberState::Left => false,
+    };
     let target = |member: &Member| {
         let mut labels = BTreeMap::from([
             ("cluster".to_owned(), cluster.to_owned()),

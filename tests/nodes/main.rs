@@ -13,6 +13,7 @@ mod events;
 mod eviction;
 mod example;
 mod failover;
+mod hosts;
 mod journal;
 mod locks;
 #[path = "../support/memory_backend.rs"]

@@ -34,7 +34,7 @@ impl MonitoredCluster {
     /// Drops all datagrams of a node, until after it has been removed from the ring.
     pub(crate) fn a_node_is_cut_off(&self) {
         namespace::drop_datagrams(&namespace::ports_of(self.cluster.nodes[2].pid()));
-        self.fire(&["ChickadeeMembershipSplit"], |_| {});
+        self.fire(&["ChickadeeMembershipSplit", "ChickadeeMinority"], |_| {});
         namespace::drop_nothing();
         self.wait_healthy();
     }

@@ -105,7 +105,8 @@ impl Prometheus {
     }
 
     /// Returns a query for each rule: the name of a recording rule, or the expression of an alert.
-    /// Comparisons get the `bool` modifier, so that they filter no series out.
+    /// Comparisons get the `bool` modifier, so that they filter no series out, and `absent` is
+    /// dropped.
     pub(crate) fn rules(&self) -> Vec<String> {
         let data = wait_for("prometheus lists its rules", || {
             let data = self.data("/api/v1/rules")?;
@@ -121,7 +122,7 @@ fn selector(recorded: bool, rule: &Value) -> String {
     if recorded {
         return rule["name"].as_str().unwrap().to_owned();
     }
-    let mut query = rule["query"].as_str().unwrap().to_owned();
+    let mut query = rule["query"].as_str().unwrap().replace("absent(", "(");
     for comparison in [" == ", " != ", " >= ", " <= ", " > ", " < "] {
         query = query.replace(comparison, &format!("{comparison}bool "));
     }
