@@ -35,6 +35,7 @@ pub use hosts::AllowedHosts;
 pub use http::{AdminError, AdminListeners, ServeOptions};
 pub use overview_stream::OverviewSnapshot;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -96,6 +97,11 @@ pub trait AdminSource: Actions {
 
     /// Returns the cluster-wide settings.
     fn facts(&self) -> Facts;
+
+    /// Returns the settings in effect by key, with absolute paths. Unset ones are left out.
+    fn settings(&self) -> BTreeMap<&'static str, String> {
+        BTreeMap::new()
+    }
 
     /// Returns the purpose and the expiry time, in Unix seconds, of each certificate in use.
     fn certificate_ends(&self) -> Vec<(&'static str, f64)> {

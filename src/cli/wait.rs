@@ -19,6 +19,10 @@ use crate::types::units::format_span;
 /// How often the node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// How far the verdict may lag the cluster. It is rebuilt every second, from reports that are up to
+/// two seconds old.
+const VERDICT_LAG: Duration = Duration::from_secs(3);
+
 /// Waits for `goal`, then shows the status. It also waits for a node that does not answer yet.
 pub(super) async fn wait(
     admin_client: &AdminClient,
@@ -42,7 +46,21 @@ pub(super) async fn wait(
         let span = format_span(timeout);
         return Err(Failure::TimedOut(format!("not reached within {span}: {missing}")));
     }
+    if goal != Goal::Ready {
+        let _then_it_is_current =
+            within(VERDICT_LAG.min(timeout), good_verdict(admin_client)).await;
+    }
     inspect::status(admin_client, Watch { watch: false }, output).await
+}
+
+/// Waits until the verdict is good, or the node does not answer.
+async fn good_verdict(admin_client: &AdminClient) {
+    while let Ok(status) = admin_client.get::<Value>("/v1/status").await {
+        if Field(&status).at("verdict").at("level").text().is_none_or(|level| level == "well") {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Checks whether the goal is reached. The error describes the unmet condition.

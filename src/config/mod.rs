@@ -112,6 +112,20 @@ impl Config {
         Ok((merged.config, reloaded))
     }
 
+    /// Returns each setting that has a value, as text, by key. Paths are absolute, so that another
+    /// process can use them.
+    pub(crate) fn in_effect(&self) -> BTreeMap<&'static str, String> {
+        let shown = SETTINGS.iter().map(|row| (row, row.show(self)));
+        let set = shown.filter(|(_, text)| !text.is_empty());
+        set.map(|(row, text)| match std::path::absolute(&text) {
+            Ok(path) if matches!(row.kind, value::Kind::Path) => {
+                (row.key, path.display().to_string())
+            }
+            Ok(_) | Err(_) => (row.key, text),
+        })
+        .collect()
+    }
+
     /// Returns `facts` with the fact `name` set to `text`. A fact has the name, type and range of
     /// its setting in section `cluster`.
     ///
@@ -316,7 +330,7 @@ pub struct PeerConfig {
     pub call_timeout: Duration,
     /// `peer.lanes`: threads that dial one peer; 0 = 4.
     pub lanes: usize,
-    /// `peer.max_mtu`: 0 = discovered, at most 6500.
+    /// `peer.max_mtu`: the ceiling of MTU discovery; 0 = none.
     pub max_mtu: u16,
     /// `peer.disable_gso`.
     pub disable_gso: bool,

@@ -400,6 +400,10 @@ impl AdminSource for NodeSource {
         shown_facts(&view.table.facts, view.table.level.current)
     }
 
+    fn settings(&self) -> BTreeMap<&'static str, String> {
+        self.0.reloaded_config.load().in_effect()
+    }
+
     fn certificate_ends(&self) -> Vec<(&'static str, f64)> {
         let seconds = |end: WallMillis| Duration::from_millis(end.0).as_secs_f64();
         self.0.certificate_ends().map(|(used_for, end)| (used_for, seconds(end))).collect()

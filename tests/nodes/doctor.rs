@@ -102,6 +102,7 @@ fn a_running_node_and_its_cluster_are_checked() {
     for (check, part) in [
         ("node", "n0 is ready"),
         ("ports", "1 held by n0"),
+        ("secret", "secret is good"),
         ("members", "2 alive"),
         ("clock", "of 1 peers"),
         ("memory by weight", "2 members answered"),
@@ -110,6 +111,21 @@ fn a_running_node_and_its_cluster_are_checked() {
     ] {
         let told = finding(&found, check)["found"].as_str().unwrap();
         assert!(told.contains(part), "{check}: {told}");
+    }
+}
+
+#[test]
+fn settings_that_are_not_given_are_taken_from_the_running_node() {
+    let cluster = Cluster::started(1, &["memory.limit=32MiB"]);
+    let node = &cluster.nodes[0];
+    let (_, found) = doctor(&["--addr".to_owned(), node.address("admin").to_string()]);
+    for (check, part) in [
+        ("secret", cluster.secret().display().to_string()),
+        ("data folder", node.data().display().to_string()),
+        ("ports", "1 held by n0".to_owned()),
+    ] {
+        let told = finding(&found, check)["found"].as_str().unwrap();
+        assert!(told.contains(&part), "{check}: {told}");
     }
 }
 

@@ -31,7 +31,10 @@ pub(super) const ACTIONS: [(&str, Action); 8] = [
 
 /// Returns the read-only routes that are available only on the socket.
 pub(super) fn private() -> Router<Arc<RouterState>> {
-    Router::new().route("/v1/keys", get(keys)).route("/v1/largest", get(largest))
+    Router::new()
+        .route("/v1/keys", get(keys))
+        .route("/v1/largest", get(largest))
+        .route("/v1/settings", get(async |State(node): Node| Json(node.source.settings())))
 }
 
 fn bad_request(why: String) -> Response {

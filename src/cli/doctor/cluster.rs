@@ -63,6 +63,16 @@ pub(super) fn answers(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
+/// Reports a node that sees no majority of its cluster.
+pub(super) fn majority(facts: &Facts) -> Vec<Finding> {
+    let is_minority = |node: &&NodeFacts| node.figures.get("minority").is_some_and(|it| *it > 0.0);
+    let Some(node) = facts.node.as_ref().filter(is_minority) else { return Vec::new() };
+    let verdict = &node.status.verdict;
+    let finding =
+        if verdict.level == crate::overview::Level::Bad { Finding::fail } else { Finding::warn };
+    vec![finding("majority", verdict.said.clone(), verdict.advice.clone())]
+}
+
 /// Checks that no member is suspect or dead, and that every slot has all its copies.
 pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "members";

@@ -159,6 +159,8 @@ pub(super) struct NodeFacts {
     pub(super) is_here: bool,
     /// Its status.
     pub(super) status: Status,
+    /// Its settings by key. Only known if its Unix socket could be queried.
+    pub(super) settings: Option<BTreeMap<String, String>>,
     /// Why it is not ready.
     pub(super) reasons: Vec<String>,
     /// The members.
@@ -288,6 +290,7 @@ mod fixtures {
             endpoint: "127.0.0.1:9400".to_owned(),
             is_here: true,
             status: status(1),
+            settings: Some(BTreeMap::new()),
             reasons: Vec::new(),
             members: vec![member(1, None), member(2, None)],
             peers: vec![Peer {

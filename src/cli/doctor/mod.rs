@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   probe, query ──► facts ──► checks ──► findings ──► a page
-//!                              (host, trust, certificates, reach, cluster)
+//!                              (settings, host, trust, certificates, reach, cluster)
 //! ```
 //!
 //! Probes have no side effects: they write nothing, keep no port bound, and change no node. A check
@@ -16,6 +16,7 @@ mod host;
 mod probe;
 mod query;
 mod reach;
+mod settings;
 mod trust;
 
 use serde::Serialize;
@@ -75,6 +76,7 @@ impl Finding {
 
 /// Every check, in the order in which they are shown.
 const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
+    settings::source,
     host::receive_buffer,
     host::open_files,
     host::memory,
@@ -89,6 +91,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     reach::seeds,
     cluster::node,
     cluster::answers,
+    cluster::majority,
     cluster::members,
     cluster::facts,
     cluster::clocks,
@@ -107,7 +110,8 @@ pub(super) async fn doctor(
     output: Output,
 ) -> Result<(), Failure> {
     let loaded = sources::service_settings(args.config.as_deref(), &args.settings.0)?;
-    let node = query::node(common, &loaded.config).await?;
+    let mut node = query::node(common, &loaded.config).await?;
+    let loaded = settings::completed(args, loaded, node.as_mut());
     let facts = probe::facts(loaded, node).await;
     let findings: Vec<Finding> = CHECKS.iter().flat_map(|check| check(&facts)).collect();
     output.page(&page(&findings))?;

@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rustix::fs::{Access, access};
 use rustix::process::{Resource, geteuid, getrlimit};
 
@@ -38,15 +39,7 @@ const OTHERS: u32 = 0o007;
 /// Gathers the input of all checks.
 pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
     let config = &loaded.config;
-    let mut seeds = Vec::new();
-    for seed in &config.cluster.join {
-        let name = seed_address(seed);
-        let resolved = within(RESOLVE_TIMEOUT, Net::Os.resolve(&name)).await;
-        let addresses = resolved
-            .unwrap_or_else(|| Err(ErrorKind::TimedOut.into()))
-            .map_err(|error| error.to_string());
-        seeds.push(Seed { name, addresses });
-    }
+    let seeds = join_all(config.cluster.join.iter().map(|name| seed(seed_address(name)))).await;
     Facts {
         machine: machine(),
         folder: folder(&config.node.data_dir),
@@ -60,6 +53,14 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
         node,
         loaded,
     }
+}
+
+async fn seed(name: String) -> Seed {
+    let addresses = match within(RESOLVE_TIMEOUT, Net::Os.resolve(&name)).await {
+        Some(resolved) => resolved.map_err(|error| error.to_string()),
+        None => Err("the name server does not answer".to_owned()),
+    };
+    Seed { name, addresses }
 }
 
 /// Lists the snapshots that were set aside. Finds none in an unreadable folder; `folder` reports
@@ -202,6 +203,12 @@ fn ports(config: &Config) -> Vec<Port> {
     for address in cluster_listen(config) {
         note(keys::CLUSTER_LISTEN, address, tcp(address));
     }
+    for address in &config.client.tls_listen {
+        note(keys::TLS_LISTEN, *address, tcp(*address));
+    }
+    for address in &config.client.cluster_tls_listen {
+        note(keys::CLUSTER_TLS_LISTEN, *address, tcp(*address));
+    }
     note(keys::GOSSIP_LISTEN, config.gossip.listen, udp(config.gossip.listen));
     note(keys::PEER_LISTEN, config.peer.listen, udp(config.peer.listen));
     for address in &config.admin.listen {
@@ -281,6 +288,9 @@ mod tests {
         assert_eq!(found[0].state, PortState::Taken);
         assert_eq!((found[0].key, found[1].key), (keys::CLIENT_LISTEN, keys::CLUSTER_LISTEN));
         assert!(matches!(found.last().unwrap().state, PortState::Refused(_)), "{found:?}");
+        config.client.tls_listen = std::mem::take(&mut config.client.listen);
+        let found = ports(&config);
+        assert_eq!((found[0].key, &found[0].state), (keys::TLS_LISTEN, &PortState::Taken));
         let machine = machine();
         assert!(machine.receive_buffer.is_some_and(|buffer| buffer > 0), "{machine:?}");
     }

@@ -76,10 +76,12 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         }
         AdminClient::Tcp(_) => Value::Null,
     };
+    let status = read(admin_client, "/v1/status", &mut gaps).await?;
     Ok(NodeFacts {
         endpoint: admin_client.to_string(),
         is_here: is_here(admin_client),
-        status: read(admin_client, "/v1/status", &mut gaps).await?,
+        settings: settings(admin_client, &status).await,
+        status,
         reasons: admin_client.reasons().await?,
         peers: read(admin_client, "/v1/peers", &mut gaps).await?,
         ring: read(admin_client, "/v1/ring", &mut gaps).await?,
@@ -90,6 +92,22 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         members,
         gaps,
     })
+}
+
+/// Returns the settings of a node on this machine. Returns `None` if its release does not offer
+/// them, or this user may not use its socket.
+async fn settings(admin_client: &AdminClient, status: &Status) -> Option<BTreeMap<String, String>> {
+    let socket = match admin_client {
+        AdminClient::Unix(_) => admin_client.clone(),
+        AdminClient::Tcp(_) if is_here(admin_client) => {
+            let socket = AdminClient::Unix(status.node.socket.as_ref()?.into());
+            // The node may run in a container, and the path belong to another node out here.
+            let there: Value = socket.get("/v1/status").await.ok()?;
+            (there["node"]["id"] == status.node.id.as_str()).then_some(socket)?
+        }
+        AdminClient::Tcp(_) => return None,
+    };
+    socket.get("/v1/settings").await.ok()
 }
 
 /// Reads the response to `path` from a node of any release.

@@ -18,7 +18,11 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
         let Port { key, address, state } = port;
         match state {
             PortState::Free => free += 1,
-            PortState::Taken if node.is_some_and(|node| holds(node, facts, key)) => held += 1,
+            PortState::Taken
+                if node.is_some_and(|node| listens(node, port) || holds(node, facts, key)) =>
+            {
+                held += 1
+            }
             PortState::Taken => findings.push(Finding::fail(
                 CHECK,
                 format!("{key} {address} is taken by another process"),
@@ -45,6 +49,12 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+/// Returns whether the local node's own settings name a port. It may advertise another one.
+fn listens(node: &NodeFacts, port: &Port) -> bool {
+    let listed = node.settings.as_ref().and_then(|settings| settings.get(port.key));
+    listed.is_some_and(|listed| listed.split(',').any(|one| one.parse() == Ok(port.address)))
+}
+
 /// Returns whether the local node holds the ports of a setting. It reports only the first of
 /// several ports; if that one matches, the others are assumed to be its own too.
 fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
@@ -52,6 +62,8 @@ fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
     let own: Option<SocketAddr> = match key {
         keys::CLIENT_LISTEN => Some(addresses.client),
         keys::CLUSTER_LISTEN => Some(addresses.cluster),
+        keys::TLS_LISTEN => addresses.client_tls,
+        keys::CLUSTER_TLS_LISTEN => addresses.cluster_tls,
         keys::GOSSIP_LISTEN => Some(addresses.gossip),
         keys::PEER_LISTEN => Some(addresses.peer),
         keys::ADMIN_LISTEN => addresses.admin,

@@ -6,6 +6,7 @@ use crate::config::keys;
 
 use super::Finding;
 use super::facts::{Facts, SecretFileState};
+use super::settings::not_known;
 
 /// Checks the secret file, which keeps unauthorized nodes out of the cluster.
 pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
@@ -14,7 +15,8 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
     let path = config.security.secret_file.as_ref().map(|path| path.display().to_string());
     let (Some(state), Some(path)) = (&facts.secret, path) else {
         // Without a secret, loading rejects gossip and peer addresses beyond loopback.
-        return vec![Finding::ok(CHECK, "none: nodes listen to each other on loopback only")];
+        let none = || Finding::ok(CHECK, "none: nodes listen to each other on loopback only");
+        return vec![not_known(facts, CHECK).unwrap_or_else(none)];
     };
     vec![finding_of(
         CHECK,
@@ -45,7 +47,8 @@ pub(super) fn password(facts: &Facts) -> Vec<Finding> {
             format!("anybody who reaches {address} may read and write everything"),
             format!("set {} to a file with a password", keys::PASSWORD_FILE),
         ),
-        None => Finding::ok(CHECK, "none: clients are served on loopback only"),
+        None => not_known(facts, CHECK)
+            .unwrap_or_else(|| Finding::ok(CHECK, "none: clients are served on loopback only")),
     }]
 }
 

@@ -1,0 +1,56 @@
+//! Completes the settings with those of the running node, which may have been started with flags or
+//! variables that `doctor` was not given.
+
+use crate::cli::args::DoctorArgs;
+use crate::cli::sources;
+use crate::config::load::{Flag, Loaded, Origin};
+use crate::config::setting::Change;
+use crate::config::settings::SETTINGS;
+
+use super::Finding;
+use super::facts::{Facts, NodeFacts};
+
+/// The source of the settings that were taken from the node.
+const FROM_NODE: &str = "of the running node";
+
+/// Returns the settings with the node's value for each that was not given. If the two sets do not
+/// fit together, returns `given` and marks the node's settings as unknown.
+pub(super) fn completed(args: &DoctorArgs, given: Loaded, node: Option<&mut NodeFacts>) -> Loaded {
+    let Some(node) = node else { return given };
+    let Some(running) = &node.settings else { return given };
+    // The cluster's own facts override these settings, and another check compares them.
+    let open = SETTINGS
+        .iter()
+        .filter(|row| row.change != Change::Forming && given.origin(row.key) == Origin::Default);
+    let taken = open.filter_map(|row| {
+        let value = running.get(row.key).filter(|value| **value != row.show(&given.config))?;
+        let values = vec![value.clone()];
+        Some(Flag { key: row.key.to_owned(), values, written: FROM_NODE.to_owned() })
+    });
+    let flags: Vec<Flag> = taken.chain(args.settings.0.iter().cloned()).collect();
+    sources::service_settings(args.config.as_deref(), &flags).unwrap_or_else(|_| {
+        node.settings = None;
+        given
+    })
+}
+
+/// Reports whose settings the other checks judge.
+pub(super) fn source(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "settings";
+    let Some(node) = &facts.node else { return Vec::new() };
+    let name = &node.status.node.name;
+    let found = if node.settings.is_some() {
+        format!("as given here, and otherwise as {name} runs with them")
+    } else {
+        format!("as given here: those of {name} may differ, and need its admin socket")
+    };
+    vec![Finding::ok(CHECK, found)]
+}
+
+/// Returns the finding for a file that the settings do not name, if a node with unknown settings
+/// may have one.
+pub(super) fn not_known(facts: &Facts, check: &'static str) -> Option<Finding> {
+    let node = facts.node.as_ref().filter(|node| node.settings.is_none())?;
+    let name = &node.status.node.name;
+    Some(Finding::ok(check, format!("not checked: none is given here, but {name} may have one")))
+}
