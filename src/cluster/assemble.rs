@@ -20,6 +20,7 @@ use super::field_expiry::index::FieldExpiryIndex;
 use super::key_events::log::EventLog;
 use super::overview_input::MemberFigures;
 use super::ownership::Ownership;
+use super::primary::missed_deletions::MissedDeletions;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
 use super::replication::Replication;
@@ -73,6 +74,7 @@ impl ClusterState {
             waits: WaitQueues::new(Arc::clone(&clock)),
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
+            missed_deletions: MissedDeletions::default(),
             clock,
             rng: parts.rng,
             metrics: parts.metrics,

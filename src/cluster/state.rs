@@ -28,6 +28,7 @@ use super::field_expiry::index::FieldExpiryIndex;
 use super::key_events::log::EventLog;
 use super::overview_input::MemberFigures;
 use super::ownership::Ownership;
+use super::primary::missed_deletions::MissedDeletions;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
 use super::replication::Replication;
@@ -120,6 +121,7 @@ pub struct ClusterState {
     /// The hashes that have fields with an expiry time.
     pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
+    pub(super) missed_deletions: MissedDeletions,
     pub(super) clocks: Clocks,
     /// The figures that each member last reported.
     pub(super) figures: MemberFigures,

@@ -228,7 +228,13 @@ impl Progress {
     pub fn until(&self, id: EntryId) -> Option<u64> {
         let Self { head, len, first } = *self;
         let before = head.added.saturating_sub(len);
-        if head.added == 0 || len == 0 && id <= head.last || id == head.last {
+        if head.added == 0 || len == 0 && id <= head.last {
+            return Some(head.added);
+        }
+        if id != EntryId::default() && id < head.removed {
+            return None;
+        }
+        if id == head.last {
             return Some(head.added);
         }
         let is_whole = head.removed == EntryId::default() || head.removed < first;
@@ -240,20 +246,24 @@ impl Progress {
         }
     }
 
-    /// Returns a group's new read count when it advances to `id`, given its previous count `read`.
-    pub fn advance(&self, read: Option<u64>, id: EntryId) -> Option<u64> {
-        match read {
-            Some(read) if !self.has_gap_from(id) => Some(read.saturating_add(1)),
+    /// Returns a group's new read count when it advances to `id`.
+    pub fn advance(&self, group: &Group, id: EntryId) -> Option<u64> {
+        match group.read {
+            Some(read) if group.last >= self.first && !self.has_gap_from(group.last) => {
+                Some(read.saturating_add(1))
+            }
             _ => self.until(id),
         }
     }
 
     /// Returns the number of entries that a group has yet to read, if it can be determined.
     pub fn lag(&self, group: &Group) -> Option<i64> {
+        if self.len == 0 || group.last < self.first && self.head.removed < self.first {
+            return Some(self.len.cast_signed());
+        }
         let read = group.read.filter(|_| !self.has_gap_from(group.last));
-        let read =
-            if self.head.added == 0 { Some(0) } else { read.or_else(|| self.until(group.last)) };
-        read.map(|read| self.head.added.wrapping_sub(read).cast_signed())
+        let read = read.or_else(|| self.until(group.last));
+        read.map(|read| self.head.added.saturating_sub(read).cast_signed())
     }
 
     /// Returns whether an entry was deleted at or after `id`.

@@ -31,6 +31,20 @@ pub(crate) fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
     row.flags.has(Flags::BLOCKING).then_some(kind)
 }
 
+/// Returns the keys from which a command pops without blocking. It would take the items that
+/// blocked clients wait for.
+pub(crate) fn popped_keys<'s, 'a>(
+    row: &CommandSpec,
+    args: &'s [&'a [u8]],
+) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
+    let count = match row.id {
+        Id::LPop | Id::RPop | Id::LMove | Id::RPopLPush | Id::ZPopMin | Id::ZPopMax => 1,
+        Id::LMPop | Id::ZMPop => usize::MAX,
+        _ => 0,
+    };
+    keys(row, args).take(count)
+}
+
 /// Returns the wait marker for a stream key: either the id after which entries are awaited, or the
 /// consumer group whose undelivered entries are awaited.
 pub(crate) fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {

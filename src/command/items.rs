@@ -9,7 +9,8 @@ use crate::command::call::{Args, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::glob;
 use crate::command::key::scan::Scan;
-use crate::command::sampling::{SampleSize, Sampler, batches};
+use crate::command::number::parse_signed_count;
+use crate::command::sampling::{REPEATING_MAX, SampleSize, Sampler, batches};
 use crate::resp::{Encoder, Proto, double_text};
 
 /// A collection of named items, each with an optional payload.
@@ -118,30 +119,44 @@ impl RandomSelection {
     pub(super) fn parse(options: Args<'_>, with: Option<&str>) -> Result<Self, CommandError> {
         let is_with =
             |option: &[u8]| with.is_some_and(|with| option.eq_ignore_ascii_case(with.as_bytes()));
-        match options {
-            [] => Ok(Self { size: None, with_payloads: false }),
-            [count] => Ok(Self { size: Some(SampleSize::parse(count)?), with_payloads: false }),
-            [count, option] if is_with(option) => {
-                Ok(Self { size: Some(SampleSize::parse(count)?), with_payloads: true })
-            }
-            _ => Err(CommandError::Syntax),
+        let (count, rest) = match options {
+            [] => return Ok(Self { size: None, with_payloads: false }),
+            [_, _, ..] if with.is_none() => return Err(CommandError::Syntax),
+            [count, rest @ ..] => (parse_signed_count(count)?, rest),
+        };
+        let with_payloads = match rest {
+            [] => false,
+            [option] if is_with(option) => true,
+            _ => return Err(CommandError::Syntax),
+        };
+        if with_payloads && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
+            return Err(CommandError::Refused("ERR value is out of range"));
         }
+        Ok(Self { size: Some(SampleSize::of(count)), with_payloads })
     }
 
     /// Selects random items and writes them to the reply.
-    pub(super) fn reply<'a, I: Items<'a>>(self, items: I, random: u64, reply: &mut Encoder<'_>) {
+    pub(super) fn reply<'a, I: Items<'a>>(
+        self,
+        items: I,
+        random: u64,
+        reply: &mut Encoder<'_>,
+    ) -> CommandResult {
         let mut sampler = Sampler::new(random);
         let length = items.count();
         let (count, distinct) = match self.size {
             None => {
                 let drawn = items.at_positions(vec![sampler.below(length)]);
-                return reply.optional(drawn.first().map(|(name, _)| *name));
+                reply.optional(drawn.first().map(|(name, _)| *name));
+                return Ok(());
             }
             Some(SampleSize::Distinct(count)) => {
                 let positions = sampler.distinct(length, count);
                 (positions.len(), positions)
             }
-            Some(SampleSize::Repeating(count)) => (if length == 0 { 0 } else { count }, Vec::new()),
+            Some(SampleSize::Repeating(_)) if length == 0 => (0, Vec::new()),
+            Some(SampleSize::Repeating(count @ ..=REPEATING_MAX)) => (count, Vec::new()),
+            Some(SampleSize::Repeating(_)) => return Err(CommandError::ReplyTooLong),
         };
         let nests = self.with_payloads && reply.proto() == Proto::Resp3;
         reply.array(count.saturating_mul(if self.with_payloads && !nests { 2 } else { 1 }));
@@ -162,6 +177,7 @@ impl RandomSelection {
                 break;
             }
         }
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use crate::collections::{
 use crate::command::error::CommandError;
 use crate::command::table::Id;
 use crate::command::transaction::WatchedState;
-use crate::types::{BlocksMut, BlocksRef, Db, Kind, WallMillis};
+use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
 /// The released name of [`EntryStats`].
 #[doc(hidden)]
@@ -48,6 +48,11 @@ pub trait Keyspace {
 
     /// Returns the state of a key for `WATCH`, without counting an access.
     fn seen(&self, name: &[u8]) -> WatchedState;
+
+    /// Returns whether a key is known to have had no value from the version `before` to `after`.
+    fn stayed_missing(&self, _name: &[u8], _before: Version, _after: Version) -> bool {
+        false
+    }
 
     /// Returns whether the commands so far have reached the write limit of one operation.
     fn is_full(&self) -> bool {

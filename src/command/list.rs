@@ -8,7 +8,7 @@ use crate::collections::{ListMut, ListRef, Popped};
 use crate::command::blocking::parse_timeout;
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
-use crate::command::number::{counted_keys, parse_count, parse_integer};
+use crate::command::number::{counted_keys, parse_count, parse_integer, parse_signed_count};
 use crate::command::table::Id;
 use crate::limits::REPLY_LIMIT_MIN;
 
@@ -267,21 +267,18 @@ struct PosOptions {
 impl PosOptions {
     fn parse(options: Args<'_>) -> Result<Self, CommandError> {
         let mut parsed = Self { rank: 1, count: None, max: 0 };
-        let (options, []) = options.as_chunks::<2>() else { return Err(CommandError::Syntax) };
-        for [name, value] in options {
+        for option in options.chunks(2) {
+            let [name, value] = option else { return Err(CommandError::Syntax) };
             let refused = CommandError::Refused;
-            let size = |text| usize::try_from(parse_integer(value)?).map_err(|_| refused(text));
+            let size = |text| parse_count(value).map_err(|_| refused(text));
             match name.to_ascii_lowercase().as_slice() {
                 b"rank" => {
-                    parsed.rank = parse_integer(value)?;
+                    parsed.rank = parse_signed_count(value)?;
                     if parsed.rank == 0 {
                         return Err(refused(
                             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the \
                              second ... or use negative to start from the end of the list",
                         ));
-                    }
-                    if parsed.rank == i64::MIN {
-                        return Err(refused("ERR value is out of range"));
                     }
                 }
                 b"count" => parsed.count = Some(size("ERR COUNT can't be negative")?),

@@ -44,9 +44,11 @@
 //! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
 //! - `rights`, `restricted_script`: ACL permissions, and how they travel with a script.
+//! - `annotation`, `script_trace`: notes from a connection to the primary, and back from a script.
 //! - `ledger_age`: internal variants of `MGET` and `EXISTS` for requests over several slots.
 //! - `memory_keyspace`: owned values, and a [`Keyspace`] backed by a map.
 
+pub(crate) mod annotation;
 pub(crate) mod blocking;
 mod call;
 pub mod error;
@@ -64,6 +66,7 @@ pub mod pubsub;
 pub(crate) mod restricted_script;
 pub(crate) mod rights;
 mod sampling;
+pub(crate) mod script_trace;
 mod set;
 mod sorted_set;
 mod stream;

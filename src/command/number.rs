@@ -17,6 +17,13 @@ pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }
 
+/// Parses an integer whose sign selects a mode, so that it must have an absolute value.
+pub(super) fn parse_signed_count(text: &[u8]) -> Result<i64, CommandError> {
+    let error = "ERR value is out of range, value must between -9223372036854775807 and \
+                 9223372036854775807";
+    Some(parse_integer(text)?).filter(|it| *it != i64::MIN).ok_or(CommandError::Refused(error))
+}
+
 /// Parses a non-negative count of items.
 pub(super) fn parse_count(text: &[u8]) -> Result<usize, CommandError> {
     let count = parse_integer(text).ok().and_then(|count| usize::try_from(count).ok());

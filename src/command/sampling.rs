@@ -4,9 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-
 /// A pseudo-random generator of positions: `SplitMix64` (Steele and others, 2014).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sampler(u64);
@@ -62,7 +59,7 @@ pub(super) fn batches(count: usize) -> impl Iterator<Item = usize> {
 
 /// The maximum number of items that one command draws with repetition. It blocks other clients
 /// meanwhile.
-const REPEATING_MAX: usize = 200_000;
+pub(super) const REPEATING_MAX: usize = 200_000;
 
 /// The number of items that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,16 +71,10 @@ pub(super) enum SampleSize {
 }
 
 impl SampleSize {
-    pub(super) fn parse(count: &[u8]) -> Result<Self, CommandError> {
-        let count = parse_integer(count)?;
-        if count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
-            return Err(CommandError::Refused("ERR value is out of range"));
-        }
+    /// Returns the size for a client's count, which is negative to allow repetition.
+    pub(super) fn of(count: i64) -> Self {
         let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        if count < 0 && size > REPEATING_MAX {
-            return Err(CommandError::ReplyTooLong);
-        }
-        Ok(if count < 0 { Self::Repeating(size) } else { Self::Distinct(size) })
+        if count < 0 { Self::Repeating(size) } else { Self::Distinct(size) }
     }
 }
 

@@ -104,8 +104,7 @@ pub(super) fn rand_member(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let selection = RandomSelection::parse(options, None)?;
     let random = call.keyspace.random();
-    selection.reply(call.keyspace.members(key)?, random, call.reply);
-    Ok(())
+    selection.reply(call.keyspace.members(key)?, random, call.reply)
 }
 
 pub(super) fn scan(call: &mut Call<'_, '_>) -> CommandResult {

@@ -148,9 +148,26 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 }
 
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
+///
+/// The key may be followed by an earlier state in which it was missing. The reply is then null,
+/// unless the key has stayed missing: only deletions and flushes have touched it since.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
-    let [key] = call.all()?;
-    call.reply.bulk(call.keyspace.seen(key).to_bytes());
+    let ([key], earlier) = call.first()?;
+    let now = call.keyspace.seen(key);
+    let has_stayed_missing = |earlier: WatchedState| {
+        !earlier.is_live
+            && !now.is_live
+            && (now == earlier
+                || now.version == Version::ZERO
+                || call.keyspace.stayed_missing(key, earlier.version, now.version))
+    };
+    match earlier {
+        [] => call.reply.bulk(now.to_bytes()),
+        [earlier] if WatchedState::from_bytes(earlier).is_some_and(has_stayed_missing) => {
+            call.reply.bulk(now.to_bytes());
+        }
+        _ => call.reply.null(),
+    }
     Ok(())
 }
 

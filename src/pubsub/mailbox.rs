@@ -19,6 +19,7 @@ pub struct Mailbox {
     client: u64,
     limit: usize,
     resp3: AtomicBool,
+    is_closed: AtomicBool,
     queue: Mutex<MessageQueue>,
     filled: Notify,
 }
@@ -44,7 +45,8 @@ impl Mailbox {
     pub fn new(client: u64, limit: usize) -> Self {
         let resp3 = AtomicBool::new(false);
         let filled = Notify::new();
-        Self { client, limit, resp3, queue: Mutex::default(), filled }
+        let is_closed = AtomicBool::new(false);
+        Self { client, limit, resp3, is_closed, queue: Mutex::default(), filled }
     }
 
     /// Returns the client's id.
@@ -60,6 +62,16 @@ impl Mailbox {
     /// Sets the protocol in which later messages are encoded.
     pub fn set_proto(&self, proto: Proto) {
         self.resp3.store(proto == Proto::Resp3, Ordering::Relaxed);
+    }
+
+    /// Records that the client's connection takes no more messages.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+    }
+
+    /// Returns whether the client's connection has ended, or is ending.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 
     /// Adds a message. Returns `false` if the mailbox has overflowed, in which case it discards all

@@ -32,7 +32,7 @@ use crate::command::glob;
 use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::lock;
 use crate::types::channel::{ByKind, ChannelKind};
-use crate::types::{Db, Event, Notices};
+use crate::types::{Db, Event, Notices, WriterTag};
 
 /// The subscribers of one channel or pattern, by client id.
 type Subscribers = BTreeMap<u64, Arc<Mailbox>>;
@@ -132,15 +132,25 @@ impl Channels {
         self.tracked.end(client);
     }
 
-    /// Records that a client is about to read and cache a key.
-    pub fn keeps(&self, client: u64, name: &[u8]) {
-        self.tracked.record_read(client, name, &|other, name| self.send_redirected(other, name));
+    /// Sets the tag of a tracking client's writes. It gets no invalidations from their events.
+    pub fn tag_writes(&self, client: u64, tag: WriterTag) {
+        self.tracked.set_tag(client, tag);
     }
 
-    /// Invalidates a key that a tracking client is about to change. As in Redis, the invalidation
+    /// Records that a client is about to read and cache a key. Returns whether the key is new to it.
+    pub fn keeps(&self, client: u64, name: &[u8]) -> bool {
+        self.tracked.record_read(client, name, &|other, names| self.send_redirected(other, names))
+    }
+
+    /// Stops tracking a key that a client has not read after all.
+    pub fn forgets(&self, client: u64, name: &[u8]) {
+        self.tracked.forget(client, name);
+    }
+
+    /// Invalidates keys at the tracking client that changes them. As in Redis, the invalidation
     /// arrives with the reply; the key event would come later.
-    pub fn writes(&self, name: &[u8]) {
-        self.tracked.invalidate(name, &|other, name| self.send_redirected(other, name));
+    pub fn writes(&self, client: u64, names: &[&[u8]]) {
+        self.tracked.invalidate_at(client, names, &|to, names| self.send_redirected(to, names));
     }
 
     /// Returns the number of tracking clients and the number of tracked keys.
@@ -154,11 +164,11 @@ impl Channels {
     }
 
     /// Sends a redirected invalidation to `client`, if it subscribes to the invalidation channel.
-    fn send_redirected(&self, client: u64, name: Option<&[u8]>) {
+    fn send_redirected(&self, client: u64, keys: Option<&[Bytes]>) {
         let names = lock(&self.names);
         let listeners = names.of(ChannelKind::Plain).get(INVALIDATE);
         if let Some(mailbox) = listeners.and_then(|listeners| listeners.get(&client)) {
-            tracking::send_invalidation(mailbox, name);
+            tracking::send_invalidation(mailbox, keys);
         }
     }
 
@@ -194,15 +204,21 @@ impl Channels {
         }
     }
 
-    /// Delivers a key event to the consumers at this node.
-    pub fn tell_event(&self, event: Event, db: u8, name: &[u8]) {
-        self.tracked.invalidate(name, &|other, name| self.send_redirected(other, name));
+    /// Delivers a key event to the consumers at this node. Call [`Self::end_events`] after the last
+    /// one that has arrived.
+    pub fn tell_event(&self, event: Event, db: u8, name: &[u8], writer: Option<WriterTag>) {
+        self.tracked.invalidate(name, writer, &|other, names| self.send_redirected(other, names));
         for (channel, message) in self.notices().of(event, db, name) {
             self.deliver(ChannelKind::Plain, &channel, &message);
         }
         if let Some(db) = Db::new(db) {
             self.feed.send(event, db, name);
         }
+    }
+
+    /// Sends the invalidations that the events so far have caused in broadcast mode.
+    pub fn end_events(&self) {
+        self.tracked.send_broadcasts(&|other, names| self.send_redirected(other, names));
     }
 
     /// Reports that events were missed, so any key may have changed.

@@ -2,7 +2,11 @@
 //! <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
 //! A key is tracked when a client reads it. As in Redis, the first event of the key sends an
-//! invalidation to its clients and ends the tracking.
+//! invalidation to its clients and ends the tracking. In broadcast mode, the keys of the events that
+//! arrive together are sent in one message for each prefix.
+//!
+//! The event of a write that carries a client's tag passes that client by. It has been told with the
+//! reply, or does not want to be told (`NOLOOP`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,6 +18,7 @@ use crate::limits::TRACKED_MAX;
 use crate::pubsub::Mailbox;
 use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::lock;
+use crate::types::WriterTag;
 
 /// The channel on which a RESP2 client receives the invalidations of another client.
 pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
@@ -22,6 +27,9 @@ pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 const ENTRY_OVERHEAD: usize = 96;
 /// The number of keys removed per lock acquisition when a client stops tracking.
 const REMOVAL_BATCH: usize = 1_000;
+
+/// The number of unsent broadcast keys, over all clients, at which they are sent.
+const BROADCAST_BATCH: usize = 4_096;
 
 /// The tracking clients and their keys.
 #[derive(Debug, Default)]
@@ -39,8 +47,18 @@ struct TrackingState {
     keys: BTreeMap<Bytes, BTreeSet<u64>>,
     /// The clients of each prefix, grouped by the length of the prefix.
     prefixes: BTreeMap<usize, BTreeMap<Bytes, BTreeSet<u64>>>,
+    /// The changed keys that clients in broadcast mode have yet to be sent.
+    broadcasts: BTreeSet<Broadcast>,
     /// The memory used by the tracked keys, in bytes.
     bytes: usize,
+}
+
+/// A changed key for one prefix of one client. The keys of one message sort next to each other.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Broadcast {
+    client: u64,
+    prefix: Bytes,
+    name: Bytes,
 }
 
 /// The recipient of a client's invalidations.
@@ -60,8 +78,8 @@ pub enum InvalidationTarget {
     },
 }
 
-/// A callback that sends another client the invalidation of one key, or of all keys for `None`.
-pub(super) type SendRedirected<'t> = dyn Fn(u64, Option<&[u8]>) + 't;
+/// A callback that sends another client the invalidation of some keys, or of all for `None`.
+pub(super) type SendRedirected<'t> = dyn Fn(u64, Option<&[Bytes]>) + 't;
 
 /// A client that caches values.
 #[derive(Debug)]
@@ -71,6 +89,8 @@ struct TrackingClient {
     prefixes: Vec<Bytes>,
     /// The keys that it has read.
     keys: BTreeSet<Bytes>,
+    /// The tag of its own writes.
+    tag: Option<WriterTag>,
 }
 
 impl TrackingTable {
@@ -84,8 +104,15 @@ impl TrackingTable {
             of_length.entry(prefix.clone()).or_default().insert(client);
         }
         let keys = state.clients.remove(&client).map(|keeper| keeper.keys).unwrap_or_default();
-        state.clients.insert(client, TrackingClient { to, prefixes, keys });
+        state.clients.insert(client, TrackingClient { to, prefixes, keys, tag: None });
         self.update_counts(&state);
+    }
+
+    /// Sets the tag of a client's own writes.
+    pub(super) fn set_tag(&self, client: u64, tag: WriterTag) {
+        if let Some(keeper) = lock(&self.state).clients.get_mut(&client) {
+            keeper.tag = Some(tag);
+        }
     }
 
     /// Stops tracking for a client.
@@ -126,12 +153,17 @@ impl TrackingTable {
     }
 
     /// Records that a client is about to read a key. If the table exceeds its memory limit, other
-    /// keys are invalidated.
-    pub(super) fn record_read(&self, client: u64, name: &[u8], redirect: &SendRedirected<'_>) {
+    /// keys are invalidated. Returns whether the key is new to the client.
+    pub(super) fn record_read(
+        &self,
+        client: u64,
+        name: &[u8],
+        redirect: &SendRedirected<'_>,
+    ) -> bool {
         let mut state = lock(&self.state);
         let TrackingState { clients, keys, bytes, .. } = &mut *state;
         let Some(keeper) = clients.get_mut(&client).filter(|it| !it.keys.contains(name)) else {
-            return;
+            return false;
         };
         let known = keys.get_key_value(name).map(|(name, _)| name.clone());
         let key = known.unwrap_or_else(|| {
@@ -144,24 +176,74 @@ impl TrackingTable {
         while state.bytes > TRACKED_MAX {
             let last = state.keys.keys().find(|key| **key != name).cloned();
             let Some(last) = last else { break };
-            state.invalidate(&last, redirect);
+            state.invalidate(&last, None, redirect);
+        }
+        self.update_counts(&state);
+        true
+    }
+
+    /// Stops tracking a key for a client, without an invalidation.
+    pub(super) fn forget(&self, client: u64, name: &[u8]) {
+        let mut state = lock(&self.state);
+        state.take_key(client, name);
+        self.update_counts(&state);
+    }
+
+    /// Invalidates a key at all clients that track it, except its `writer`. Broadcasts wait for
+    /// [`Self::send_broadcasts`].
+    pub(super) fn invalidate(
+        &self,
+        name: &[u8],
+        writer: Option<WriterTag>,
+        redirect: &SendRedirected<'_>,
+    ) {
+        let mut state = lock(&self.state);
+        state.invalidate(name, writer, redirect);
+        let TrackingState { prefixes, clients, broadcasts, .. } = &mut *state;
+        let of_lengths = prefixes.range(..=name.len());
+        let matching =
+            of_lengths.filter_map(|(length, known)| known.get_key_value(name.get(..*length)?));
+        let mut shared = None;
+        for (prefix, of_prefix) in matching {
+            let is_told = |client: &u64| clients.get(client).is_some_and(|it| !it.is(writer));
+            for client in of_prefix.iter().copied().filter(is_told) {
+                let name = shared.get_or_insert_with(|| Bytes::copy_from_slice(name)).clone();
+                broadcasts.insert(Broadcast { client, prefix: prefix.clone(), name });
+            }
+        }
+        if state.broadcasts.len() >= BROADCAST_BATCH {
+            state.send_broadcasts(redirect);
         }
         self.update_counts(&state);
     }
 
-    /// Sends the invalidation of a key to all clients that track it.
-    pub(super) fn invalidate(&self, name: &[u8], redirect: &SendRedirected<'_>) {
+    /// Sends each client in broadcast mode its changed keys.
+    pub(super) fn send_broadcasts(&self, redirect: &SendRedirected<'_>) {
+        lock(&self.state).send_broadcasts(redirect);
+    }
+
+    /// Invalidates keys at one client, as far as it tracks them.
+    pub(super) fn invalidate_at(
+        &self,
+        client: u64,
+        names: &[&[u8]],
+        redirect: &SendRedirected<'_>,
+    ) {
         let mut state = lock(&self.state);
-        state.invalidate(name, redirect);
-        let of_lengths = state.prefixes.range(..=name.len());
-        let matching =
-            of_lengths.filter_map(|(length, prefixes)| prefixes.get(name.get(..*length)?));
-        for client in matching.flatten() {
-            if let Some(keeper) = state.clients.get(client) {
-                keeper.invalidate(Some(name), redirect);
+        let read: Vec<Bytes> =
+            names.iter().filter_map(|name| state.take_key(client, name)).collect();
+        self.update_counts(&state);
+        let Some(keeper) = state.clients.get(&client) else { return };
+        for name in read.chunks(1) {
+            keeper.invalidate(Some(name), redirect);
+        }
+        for prefix in &keeper.prefixes {
+            let matching = names.iter().filter(|name| name.starts_with(prefix));
+            let matching: Vec<Bytes> = matching.map(|name| Bytes::copy_from_slice(name)).collect();
+            if !matching.is_empty() {
+                keeper.invalidate(Some(&matching), redirect);
             }
         }
-        self.update_counts(&state);
     }
 
     /// Invalidates all keys at every client that may cache any.
@@ -184,16 +266,49 @@ impl TrackingTable {
 }
 
 impl TrackingState {
-    /// Stops tracking a key, and sends its invalidation to the clients that have read it.
-    fn invalidate(&mut self, name: &[u8], redirect: &SendRedirected<'_>) {
-        let Some(clients) = self.keys.remove(name) else { return };
+    /// Sends the invalidation of a key to the clients that have read it, except its `writer`, and
+    /// stops tracking it for them.
+    fn invalidate(
+        &mut self,
+        name: &[u8],
+        writer: Option<WriterTag>,
+        redirect: &SendRedirected<'_>,
+    ) {
+        let Some((name, clients)) = self.keys.remove_entry(name) else { return };
         self.bytes = self.bytes.saturating_sub(name.len() + ENTRY_OVERHEAD * (clients.len() + 1));
         for client in clients {
-            if let Some(keeper) = self.clients.get_mut(&client) {
-                keeper.keys.remove(name);
-                keeper.invalidate(Some(name), redirect);
+            match self.clients.get_mut(&client) {
+                // It may have read the key again since its write.
+                Some(keeper) if keeper.is(writer) => {
+                    self.keys.insert(name.clone(), BTreeSet::from([client]));
+                    self.bytes += name.len() + 2 * ENTRY_OVERHEAD;
+                }
+                Some(keeper) => {
+                    keeper.keys.remove(&name);
+                    keeper.invalidate(Some(std::slice::from_ref(&name)), redirect);
+                }
+                None => {}
             }
         }
+    }
+
+    fn send_broadcasts(&mut self, redirect: &SendRedirected<'_>) {
+        let mut all = std::mem::take(&mut self.broadcasts).into_iter().peekable();
+        while let Some(Broadcast { client, prefix, name }) = all.next() {
+            let is_same = |next: &Broadcast| next.client == client && next.prefix == prefix;
+            let mut names = vec![name];
+            names.extend(std::iter::from_fn(|| all.next_if(is_same)).map(|next| next.name));
+            if let Some(keeper) = self.clients.get(&client) {
+                keeper.invalidate(Some(&names), redirect);
+            }
+        }
+    }
+
+    /// Stops tracking a key for one client. Returns the key if the client had read it.
+    fn take_key(&mut self, client: u64, name: &[u8]) -> Option<Bytes> {
+        let name = self.clients.get_mut(&client)?.keys.take(name)?;
+        self.leave_key(client, &name);
+        Some(name)
     }
 
     /// Removes a client that has stopped tracking from the clients of a key.
@@ -225,34 +340,41 @@ impl TrackingState {
 }
 
 impl TrackingClient {
-    /// Sends the invalidation of one key, or of all keys for `None`.
-    fn invalidate(&self, name: Option<&[u8]>, redirect: &SendRedirected<'_>) {
+    /// Returns whether this client is the writer of an event.
+    fn is(&self, writer: Option<WriterTag>) -> bool {
+        writer.is_some() && writer == self.tag
+    }
+
+    /// Sends the invalidation of some keys, or of all for `None`.
+    fn invalidate(&self, names: Option<&[Bytes]>, redirect: &SendRedirected<'_>) {
         let speaks_resp3 = |mailbox: &Mailbox| mailbox.proto() == Proto::Resp3;
         match &self.to {
             InvalidationTarget::Itself(mailbox) if speaks_resp3(mailbox) => {
-                send_invalidation(mailbox, name);
+                send_invalidation(mailbox, names);
             }
             // RESP2 has no push messages.
             InvalidationTarget::Itself(_) => {}
-            InvalidationTarget::Other { client, mailbox, own } => match mailbox.upgrade() {
-                Some(mailbox) if speaks_resp3(&mailbox) => send_invalidation(&mailbox, name),
-                Some(_) => redirect(*client, name),
-                None if speaks_resp3(own) => {
-                    let mut out = Vec::new();
-                    let mut message = Encoder::new(&mut out, Proto::Resp3);
-                    message.push(2);
-                    message.bulk("tracking-redir-broken");
-                    message.integer(i64::try_from(*client).unwrap_or(i64::MAX));
-                    own.tell(out.into());
+            InvalidationTarget::Other { client, mailbox, own } => {
+                match mailbox.upgrade().filter(|it| !it.is_closed()) {
+                    Some(mailbox) if speaks_resp3(&mailbox) => send_invalidation(&mailbox, names),
+                    Some(_) => redirect(*client, names),
+                    None if speaks_resp3(own) => {
+                        let mut out = Vec::new();
+                        let mut message = Encoder::new(&mut out, Proto::Resp3);
+                        message.push(2);
+                        message.bulk("tracking-redir-broken");
+                        message.integer(i64::try_from(*client).unwrap_or(i64::MAX));
+                        own.tell(out.into());
+                    }
+                    None => {}
                 }
-                None => {}
-            },
+            }
         }
     }
 }
 
-/// Puts the invalidation of one key, or of all keys for `None`, into a mailbox.
-pub(super) fn send_invalidation(mailbox: &Mailbox, name: Option<&[u8]>) {
+/// Puts the invalidation of some keys, or of all for `None`, into a mailbox.
+pub(super) fn send_invalidation(mailbox: &Mailbox, names: Option<&[Bytes]>) {
     let mut out = Vec::new();
     let proto = mailbox.proto();
     let mut message = Encoder::new(&mut out, proto);
@@ -264,10 +386,12 @@ pub(super) fn send_invalidation(mailbox: &Mailbox, name: Option<&[u8]>) {
         message.bulk("message");
         message.bulk(INVALIDATE);
     }
-    match name {
-        Some(name) => {
-            message.array(1);
-            message.bulk(name);
+    match names {
+        Some(names) => {
+            message.array(names.len());
+            for name in names {
+                message.bulk(name);
+            }
         }
         None => message.null(),
     }
@@ -305,9 +429,9 @@ mod tests {
         let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &[]);
         tracked.record_read(1, b"a", NOBODY);
         tracked.record_read(1, b"b", NOBODY);
-        tracked.invalidate(b"a", NOBODY);
-        tracked.invalidate(b"a", NOBODY);
-        tracked.invalidate(b"c", NOBODY);
+        tracked.invalidate(b"a", None, NOBODY);
+        tracked.invalidate(b"a", None, NOBODY);
+        tracked.invalidate(b"c", None, NOBODY);
         assert_eq!(received(&mailbox), ">2 $10 invalidate *1 $1 a ");
         tracked.invalidate_all(NOBODY);
         assert_eq!(received(&mailbox), ">2 $10 invalidate _ ");
@@ -315,7 +439,7 @@ mod tests {
         assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (1, 0)));
         tracked.record_read(1, b"a", NOBODY);
         tracked.end(1);
-        tracked.invalidate(b"a", NOBODY);
+        tracked.invalidate(b"a", None, NOBODY);
         assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (0, 0)));
     }
 
@@ -330,22 +454,51 @@ mod tests {
         let to = InvalidationTarget::Other { client: 2, mailbox, own: Arc::clone(&own) };
         tracked.begin(1, to, vec![Bytes::from_static(b"user:")]);
         assert_eq!(tracked.prefixes(), 1);
-        let redirect = |client, name: Option<&[u8]>| {
+        let redirect = |client, name: Option<&[Bytes]>| {
             assert_eq!(client, 2);
             send_invalidation(&other, name);
         };
-        tracked.invalidate(b"user:7", &redirect);
-        tracked.invalidate(b"users", &redirect);
+        tracked.invalidate(b"user:7", None, &redirect);
+        tracked.invalidate(b"users", None, &redirect);
+        tracked.send_broadcasts(&redirect);
         tracked.invalidate_all(&redirect);
         let expected = "*3 $7 message $20 __redis__:invalidate *1 $6 user:7 \
                         *3 $7 message $20 __redis__:invalidate $-1 ";
         assert_eq!((received(&other).as_str(), received(&own).as_str()), (expected, ""));
-        drop(alive);
-        tracked.invalidate(b"user:7", &|_, _| panic!("it has gone"));
+        alive.close();
+        tracked.invalidate(b"user:7", None, NOBODY);
+        tracked.send_broadcasts(&|_, _| panic!("it has gone"));
         assert_eq!(received(&own), ">2 $21 tracking-redir-broken :2 ");
         let own = tracking_client(&tracked, 3, Proto::Resp2, &[""]);
-        tracked.invalidate(b"user:7", NOBODY);
+        tracked.invalidate(b"user:7", None, NOBODY);
+        tracked.send_broadcasts(NOBODY);
         assert_eq!(received(&own), "", "RESP2 has no push messages");
+    }
+
+    #[test]
+    fn a_broadcast_has_each_changed_key_of_a_prefix_once() {
+        let tracked = TrackingTable::default();
+        let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &["a", "b"]);
+        for name in ["a2", "b1", "a1", "c", "a2"] {
+            tracked.invalidate(name.as_bytes(), None, NOBODY);
+        }
+        tracked.send_broadcasts(NOBODY);
+        let expected = ">2 $10 invalidate *2 $2 a1 $2 a2 >2 $10 invalidate *1 $2 b1 ";
+        assert_eq!(received(&mailbox), expected);
+    }
+
+    #[test]
+    fn an_event_passes_its_writer_by_and_the_key_stays_tracked() {
+        let tracked = TrackingTable::default();
+        let [writer, other] = [1, 2].map(|id| tracking_client(&tracked, id, Proto::Resp3, &[]));
+        tracked.set_tag(1, WriterTag(7));
+        assert!(tracked.record_read(1, b"a", NOBODY) && tracked.record_read(2, b"a", NOBODY));
+        tracked.invalidate(b"a", Some(WriterTag(7)), NOBODY);
+        let told = ">2 $10 invalidate *1 $1 a ";
+        assert_eq!([received(&writer), received(&other)], ["", told]);
+        tracked.invalidate(b"a", Some(WriterTag(8)), NOBODY);
+        assert_eq!([received(&writer), received(&other)], [told, ""]);
+        assert_eq!(lock(&tracked.state).bytes, 0);
     }
 
     #[test]

@@ -222,6 +222,15 @@ pub enum TcpStream {
 }
 
 impl TcpStream {
+    /// Returns the file descriptor. A simulated connection has none.
+    pub fn descriptor(&self) -> Option<i32> {
+        match self {
+            Self::Os(stream) => Some(std::os::fd::AsRawFd::as_raw_fd(stream)),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(_) => None,
+        }
+    }
+
     /// Sets `TCP_NODELAY`, which sends small writes immediately.
     pub fn set_nodelay(&self, on: bool) -> io::Result<()> {
         match self {

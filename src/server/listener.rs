@@ -145,6 +145,9 @@ impl Server {
             refuse(stream, entrance, errors::MAX_CLIENTS).await;
             return None;
         };
+        if let Some(descriptor) = stream.descriptor() {
+            registered.client.socket().set_descriptor(descriptor);
+        }
         let _without_it_only_slower = stream.set_nodelay(true);
         if keepalive > Duration::ZERO
             && let Err(error) = stream.keep_alive(keepalive)

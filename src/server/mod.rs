@@ -37,6 +37,7 @@ mod connection;
 mod handshake;
 mod listener;
 mod listener_kind;
+mod lookups;
 mod monitor;
 mod pause;
 mod session;

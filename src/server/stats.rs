@@ -3,10 +3,12 @@
 //! A connection counts locally and adds its sums once per batch, so that the shared counters are
 //! rarely touched.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::command::script_trace::{Lookups, ScriptTrace};
 use crate::command::{CommandSpec, Flags, table};
 use crate::resp::errors;
 use crate::runtime::tasks::lock;
@@ -30,6 +32,11 @@ pub(crate) const REASONS: [&str; 12] = [
     "CLUSTERDOWN",
     "other",
 ];
+
+/// The number of further error codes that `INFO errorstats` tells apart, as in Redis, and the length
+/// of one. Scripts can invent any number of them.
+const OTHER_CODES_MAX: usize = 128;
+const CODE_LEN_MAX: usize = 32;
 
 /// The class of a command in the duration metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +105,11 @@ impl CommandClass {
 pub struct CommandStats {
     commands: Box<[CommandCounters]>,
     errors: [AtomicU64; REASONS.len()],
+    /// The errors of the reason `other`, by their first word.
+    other_codes: Mutex<BTreeMap<String, u64>>,
+    /// The reads of this node's clients that found their key, and those that did not.
+    hits: AtomicU64,
+    misses: AtomicU64,
     /// The number of writes that were answered with "outcome unknown".
     unknown: AtomicU64,
     /// The bytes received from clients and sent to them.
@@ -125,6 +137,7 @@ pub(super) struct StatsBaseline {
 struct CommandCounters {
     buckets: [AtomicU64; BUCKETS.len() + 1],
     micros: AtomicU64,
+    in_scripts: AtomicU64,
     failed: AtomicU64,
     rejected: AtomicU64,
 }
@@ -136,6 +149,8 @@ pub struct CommandCounts {
     pub name: &'static str,
     /// The number of calls that ran.
     pub calls: u64,
+    /// The number of further calls by the scripts of this node's clients.
+    pub in_scripts: u64,
     /// Their total duration, from being read to being answered.
     pub total: Duration,
     /// The number of calls in each of [`BUCKETS`] (not cumulative), and above the last bound.
@@ -158,6 +173,9 @@ impl Default for CommandStats {
         Self {
             commands: (0..table::COUNT).map(|_| CommandCounters::default()).collect(),
             errors: std::array::from_fn(zero),
+            other_codes: Mutex::default(),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
             unknown: AtomicU64::new(0),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
@@ -200,6 +218,7 @@ impl CommandStats {
                 calls: buckets.iter().sum(),
                 total: Duration::from_micros(load(&of.micros)),
                 buckets,
+                in_scripts: load(&of.in_scripts),
                 failed: load(&of.failed),
                 rejected: load(&of.rejected),
             }
@@ -234,12 +253,13 @@ impl CommandStats {
     /// Resets all counters, for `CONFIG RESETSTAT`.
     pub(super) fn reset(&self, before: StatsBaseline) {
         *lock(&self.baseline) = before;
-        let of_commands = self
-            .commands
-            .iter()
-            .flat_map(|of| of.buckets.iter().chain([&of.micros, &of.failed, &of.rejected]));
+        lock(&self.other_codes).clear();
+        let of_commands = self.commands.iter().flat_map(|of| {
+            of.buckets.iter().chain([&of.micros, &of.in_scripts, &of.failed, &of.rejected])
+        });
         let durations = self.durations.iter().flat_map(|it| it.buckets.iter().chain([&it.micros]));
-        let others = [&self.unknown, &self.received, &self.sent, &self.rejected];
+        let others =
+            [&self.unknown, &self.received, &self.sent, &self.rejected, &self.hits, &self.misses];
         for count in of_commands.chain(durations).chain(&self.errors).chain(others) {
             count.store(0, Ordering::Relaxed);
         }
@@ -273,6 +293,45 @@ impl CommandStats {
             .iter()
             .zip(&self.errors)
             .map(|(reason, count)| (*reason, count.load(Ordering::Relaxed)))
+    }
+
+    /// Returns the number of error replies by their first word. Those that are not told apart are
+    /// under `other`.
+    pub(super) fn errors_by_code(&self) -> BTreeMap<String, u64> {
+        let mut codes = lock(&self.other_codes).clone();
+        let told_apart: u64 = codes.values().sum();
+        for (reason, count) in self.errors() {
+            let count = if reason == "other" { count.saturating_sub(told_apart) } else { count };
+            if count > 0 {
+                codes.insert(reason.to_owned(), count);
+            }
+        }
+        codes
+    }
+
+    /// Returns the hits and misses of this node's clients.
+    pub(super) fn lookups(&self) -> Lookups {
+        let [hits, misses] = [&self.hits, &self.misses].map(|it| it.load(Ordering::Relaxed));
+        Lookups { hits, misses }
+    }
+
+    fn add_lookups(&self, Lookups { hits, misses }: Lookups) {
+        if hits > 0 {
+            self.hits.fetch_add(hits, Ordering::Relaxed);
+        }
+        if misses > 0 {
+            self.misses.fetch_add(misses, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts the commands and the lookups of a script.
+    pub(super) fn count_script(&self, trace: &ScriptTrace) {
+        self.add_lookups(trace.lookups);
+        for (row, calls) in trace.calls() {
+            if let Some(of) = self.of(row) {
+                of.in_scripts.fetch_add(calls, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Returns the number of commands that failed through no fault of the client: the node could
@@ -309,11 +368,20 @@ impl CommandStats {
 
     /// Counts an error reply by its first word.
     pub(super) fn count_error(&self, reply: &[u8]) {
-        let word = reply.get(1..).unwrap_or_default();
-        let is = |reason: &&str| word.starts_with(reason.as_bytes());
-        let at = REASONS.iter().position(is).unwrap_or(REASONS.len() - 1);
-        if let Some(count) = self.errors.get(at) {
+        let text = reply.get(1..).unwrap_or_default();
+        let code = text.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        let at = REASONS.iter().position(|reason| code == reason.as_bytes());
+        if let Some(count) = self.errors.get(at.unwrap_or(REASONS.len() - 1)) {
             count.fetch_add(1, Ordering::Relaxed);
+        }
+        let is_printable = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
+        if at.is_none() && (1..=CODE_LEN_MAX).contains(&code.len()) && code.iter().all(is_printable)
+        {
+            let code = String::from_utf8_lossy(code);
+            let mut codes = lock(&self.other_codes);
+            if codes.len() < OTHER_CODES_MAX || codes.contains_key(&*code) {
+                *codes.entry(code.into_owned()).or_default() += 1;
+            }
         }
         if errors::is_outcome_unknown(reply) {
             self.unknown.fetch_add(1, Ordering::Relaxed);
@@ -324,6 +392,7 @@ impl CommandStats {
     pub(super) fn add(&self, batch: &mut BatchCounts, span: Duration) {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let bucket = BUCKETS.partition_point(|bound| *bound < micros);
+        self.add_lookups(std::mem::take(&mut batch.lookups));
         // All commands of a batch are answered at the same time, and share its duration.
         let all = batch.kinds.iter().sum::<u64>().max(1);
         for (row, times) in batch.runs.drain(..) {
@@ -352,6 +421,7 @@ pub(super) struct BatchCounts {
     /// The commands that ran, each with its number of consecutive calls.
     runs: Vec<(&'static CommandSpec, u64)>,
     kinds: [u64; KINDS.len()],
+    pub(super) lookups: Lookups,
 }
 
 impl BatchCounts {
@@ -407,6 +477,20 @@ mod tests {
         assert_eq!(p99_micros(&answered), 750, "the tenth of twenty between 500 and 1,000");
         answered[BUCKETS.len()] = 1_000;
         assert_eq!(p99_micros(&answered), 2_500_000);
+    }
+
+    #[test]
+    fn a_bounded_number_of_error_codes_is_told_apart() {
+        let stats = CommandStats::default();
+        for reply in ["-ERR x", "-ERRAND x", "-NOGROUP x", "-NOGROUP\r\n", "-a:b,c x"] {
+            stats.count_error(reply.as_bytes());
+        }
+        let expected = [("ERR", 1), ("ERRAND", 1), ("NOGROUP", 2), ("other", 1)];
+        assert_eq!(stats.errors_by_code(), expected.map(|(code, n)| (code.to_owned(), n)).into());
+        for number in 0..OTHER_CODES_MAX {
+            stats.count_error(format!("-E{number} x").as_bytes());
+        }
+        assert_eq!(stats.errors_by_code()["other"], 3);
     }
 
     #[test]

@@ -127,6 +127,10 @@ pub enum Event {
     MoveTo,
 }
 
+/// Identifies a caching client in the events of its own writes. It is unique in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriterTag(pub u64);
+
 /// Every event with its name and its class, in the order of their numbers.
 const EVENTS: [(Event, &str, u8); Event::MoveTo as usize + 1] = [
     (Event::Set, "set", b'$'),

@@ -31,7 +31,7 @@ pub use blocks::{
     BLOCK, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer, LayerMut, OwnBlocks,
     Splice, Splices, put_block,
 };
-pub use event::Event;
+pub use event::{Event, WriterTag};
 pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
 pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
 pub use level::LevelReport;

@@ -18,6 +18,12 @@ const END: &str = "<!-- END generated -->\n";
 /// The differences from Redis: command names, separated by spaces, and the note for them.
 const DIFFERENCES: &[(&str, &str)] = &[
     ("mset del unlink touch", "Atomic only within each slot, unless it is in a `MULTI`."),
+    ("set", "`IFEQ` and its relatives exclude `NX` and `XX`, as in Valkey."),
+    ("hsetex", "Has no `NX` and `XX`, which only Valkey knows."),
+    (
+        "client|info client|list",
+        "`argv-mem`, `rbs`, `rbp` and `obl` are 0: there are no such buffers.",
+    ),
     ("lcs", "Refused if the product of the two lengths exceeds about four million."),
     ("bitfield bitfield_ro", "At most 64 fields if they span more than 64 KiB."),
     ("keys scan dbsize", "May see a part of a transaction."),
@@ -48,23 +54,21 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("xreadgroup xautoclaim", "Returns at most 10,000 entries of a stream."),
     (
         "xinfo|consumers xinfo|stream",
-        "A consumer's idle time counts from its last delivery. The radix tree fields count blocks.",
+        "A consumer's idle time counts from its last delivery, so that an empty read is not a write. \
+         The radix tree fields count blocks.",
     ),
     (
         "watch",
-        "A write that changes nothing, such as `DEL` of a missing key, may count as a change. \
-         A missing key that is created and then expires, or is flushed or evicted, may not.",
+        "Compares versions. So a missing key that is created and then expires, or is flushed or \
+         evicted, may count as unchanged. `DEL` of a missing key counts as a change after a \
+         failover, or after about a thousand other such deletions.",
     ),
     ("script|kill", "Also stops a script that has written, and discards its uncommitted writes."),
     (
         "pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels pubsub|shardnumsub",
         "Covers the cluster on the client port, and one node on the cluster port.",
     ),
-    (
-        "client|tracking",
-        "`NOLOOP` does not suppress a client's own writes. All keys are invalidated whenever \
-         events may have been missed, as after a failover.",
-    ),
+    ("client|tracking", "See [client-side caching](#client-side-caching)."),
     ("client|no-touch memory|purge", "Has no effect."),
     ("client|maint_notifications", "Sends notices only on the client port without TLS."),
     (

@@ -35,7 +35,9 @@ fn tracking_clients(cluster: &Cluster, node: usize, options: &str) -> (Client, C
 
 /// Returns whether a message invalidates the key `name`.
 fn invalidates(message: &Reply, name: &str) -> bool {
-    *message == invalidation(Reply::Array(Some(vec![bulk(name)])))
+    let Reply::Array(Some(parts)) = message else { return false };
+    matches!(parts.last(), Some(keys @ Reply::Array(Some(names)))
+        if names.contains(&bulk(name)) && *message == invalidation(keys.clone()))
 }
 
 fn invalidation(what: Reply) -> Reply {

@@ -87,7 +87,7 @@ impl ClusterHandle {
         };
         let call = CommandCall { bundles: None, ..*call };
         let from = out.len();
-        let mut first = None;
+        let mut first: Option<BoxFuture<'static, Bytes>> = None;
         let is_over = until.is_some_and(|until| until <= shared.clock.now());
         // The last id of a stream changes, so it must be resolved before the first attempt.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
@@ -96,6 +96,12 @@ impl ClusterHandle {
                 StartResult::Waiting(reply) => first = Some(reply),
                 StartResult::Done if !is_over && out.get(from..).is_some_and(is_null) => {
                     out.truncate(from);
+                }
+                // `XREADGROUP` creates its consumer even if there is nothing to read.
+                started @ StartResult::Written(_) if out.get(from..).is_some_and(is_null) => {
+                    let (cache, reply, proto) = (self.clone(), out.split_off(from), call.proto);
+                    first =
+                        Some(Box::pin(async move { cache.finish(started, reply, proto).await }));
                 }
                 started => return started,
             }

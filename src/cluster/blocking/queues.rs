@@ -5,6 +5,9 @@
 //! for each key. The next is woken when the previous one has taken an item, has come back
 //! empty-handed, or has not returned in time.
 //!
+//! While a waiter has its *turn*, a pop that does not block waits in the slot's lock queue, so that
+//! it does not take the waiter's item.
+//!
 //! Plain stream readers take nothing from each other, so they are woken together. The consumers of
 //! a group are woken one at a time. When this node loses a primary role, it wakes all waiters of
 //! that slot, and they move to the next primary.
@@ -100,9 +103,17 @@ struct Queues {
 struct Queue {
     waiting: BTreeSet<Ticket>,
     /// The waiter that was woken and has not run yet.
-    woken: Option<Ticket>,
+    woken: Option<Turn>,
     /// Whether the key had data for these waiters after its last change.
     has_data: bool,
+}
+
+/// The time between a waiter's wake-up and its command.
+#[derive(Debug)]
+struct Turn {
+    ticket: Ticket,
+    /// Dropped when the turn ends, which tells the task that resumes the pops behind it.
+    end: Option<oneshot::Sender<()>>,
 }
 
 /// A waiter's handle. Dropping it before the wake-up is received leaves the queues.
@@ -152,7 +163,7 @@ impl WaitQueues {
         for name in &wanted.queues {
             let queue = queues.by_name.entry(name.clone()).or_default();
             queue.waiting.insert(ticket);
-            if queue.woken.take_if(|called| *called == ticket).is_some() {
+            if queue.woken.take_if(|turn| turn.ticket == ticket).is_some() {
                 // It was woken, but found no data.
                 queue.has_data = false;
             }
@@ -199,6 +210,21 @@ impl WaitQueues {
             queues.remove_if_empty(&name);
         }
         self.update_count(&queues);
+    }
+
+    /// Returns whether a woken waiter is about to take an item of a stored key.
+    pub(in crate::cluster) fn has_turn(&self, key: &[u8]) -> bool {
+        lock(&self.queues).turn_at(key).is_some()
+    }
+
+    /// Returns a receiver that resolves when the current turn at a stored key ends. Returns `None` if
+    /// there is no turn, or if its receiver is already taken.
+    pub(in crate::cluster) fn end_of_turn(&self, key: &[u8]) -> Option<oneshot::Receiver<()>> {
+        let mut queues = lock(&self.queues);
+        let turn = queues.turn_at(key).filter(|turn| turn.end.is_none())?;
+        let (sender, receiver) = oneshot::channel();
+        turn.end = Some(sender);
+        Some(receiver)
     }
 
     /// Handles the removal of a stored key without a command. Call this under the shard lock.
@@ -272,6 +298,14 @@ impl WaitQueues {
 }
 
 impl Queues {
+    /// Returns the turn of a waiter for whose type a stored key has data.
+    fn turn_at(&mut self, key: &[u8]) -> Option<&mut Turn> {
+        let [kind, ..] = Kind::ALL;
+        let first = QueueName { key: key.into(), kind, group: Arc::default() };
+        let about = self.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
+        about.filter(|(_, queue)| queue.has_data).find_map(|(_, queue)| queue.woken.as_mut())
+    }
+
     /// Removes a waiter from all queues.
     fn take(&mut self, place: WaiterId) -> Option<(WaitCondition, oneshot::Sender<WakeReason>)> {
         let waiter = self.waiters.remove(&place)?;
@@ -304,7 +338,8 @@ impl Queues {
         {
             if self.wake((slot, ticket), WakeReason::DataReady) && takes_turns {
                 let queue = self.by_name.entry(name.clone()).or_default();
-                (queue.woken, queue.has_data) = (Some(ticket), true);
+                queue.woken = Some(Turn { ticket, end: None });
+                queue.has_data = true;
                 self.woken.push_back((now, (slot, ticket), name.clone()));
                 return;
             }
@@ -314,7 +349,7 @@ impl Queues {
     /// Stops expecting a woken waiter, and wakes the next.
     fn give_up(&mut self, name: &QueueName, ticket: Ticket, now: Instant) {
         let Some(queue) = self.by_name.get_mut(name) else { return };
-        if queue.woken.take_if(|called| *called == ticket).is_some() {
+        if queue.woken.take_if(|turn| turn.ticket == ticket).is_some() {
             self.wake_next(name, now);
         }
         self.remove_if_empty(name);

@@ -19,7 +19,7 @@ use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX};
 use crate::peer::wire::bundle::put;
 use crate::peer::wire::message::EventCursor;
 use crate::runtime::tasks::lock;
-use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis};
+use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis, WriterTag};
 
 /// How long events are kept after a reader's last request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,6 +33,17 @@ const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 
 /// The overhead of an event beyond its key, in bytes.
 const EVENT_OVERHEAD: usize = 32;
+
+/// The first byte of an encoded event that has a writer. The tag follows, and then the event.
+const TAGGED: u8 = u8::MAX;
+
+/// Splits an encoded event into its writer, if it has one, and the rest.
+pub(super) fn split_writer(event: &[u8]) -> (Option<WriterTag>, &[u8]) {
+    match event.strip_prefix(&[TAGGED]).and_then(<[u8]>::split_first_chunk) {
+        Some((tag, rest)) => (Some(WriterTag(u64::from_le_bytes(*tag))), rest),
+        None => (None, event),
+    }
+}
 
 /// The log of events.
 #[derive(Debug)]
@@ -66,6 +77,7 @@ struct LogState {
 struct LogEntry {
     /// The event. `None` means that any key may have changed.
     event: Option<Event>,
+    writer: Option<WriterTag>,
     /// The stored key.
     key: Box<[u8]>,
     /// [`LogState::added`] before this event.
@@ -126,8 +138,13 @@ impl EventLog {
 
     /// Records an event on a stored key. Call this under the lock of its shard.
     pub(in crate::cluster) fn note(&self, event: Event, key: &[u8]) {
+        self.note_by(None, event, key);
+    }
+
+    /// Like [`Self::note`], for a write that a caching client may have tagged.
+    pub(in crate::cluster) fn note_by(&self, writer: Option<WriterTag>, event: Event, key: &[u8]) {
         if self.are_wanted() {
-            self.add(Some(event), key);
+            self.add(Some(event), writer, key);
         }
     }
 
@@ -138,7 +155,7 @@ impl EventLog {
             return;
         }
         if at.0 > self.taken_at[slot.index()].load(Ordering::Relaxed) {
-            self.add(Some(Event::Expired), key);
+            self.add(Some(Event::Expired), None, key);
         } else {
             self.withheld.fetch_add(1, Ordering::Relaxed);
         }
@@ -166,16 +183,16 @@ impl EventLog {
     /// Records that any key may have changed.
     pub(in crate::cluster) fn note_all(&self) {
         if self.are_wanted() {
-            self.add(None, &[]);
+            self.add(None, None, &[]);
         }
     }
 
-    fn add(&self, event: Option<Event>, key: &[u8]) {
+    fn add(&self, event: Option<Event>, writer: Option<WriterTag>, key: &[u8]) {
         let mut log = lock(&self.log);
         log.bytes += key.len() + EVENT_OVERHEAD;
         let offset = log.added;
         log.added += (key.len() + EVENT_OVERHEAD) as u64;
-        log.events.push_back(LogEntry { event, key: key.into(), offset });
+        log.events.push_back(LogEntry { event, writer, key: key.into(), offset });
         while log.bytes > EVENTS_MAX
             && let Some(LogEntry { key, .. }) = log.events.pop_front()
         {
@@ -204,12 +221,16 @@ impl EventLog {
         let mut batch = EventBatch { next, is_whole, events: Vec::new() };
         let skipped = usize::try_from(next.position - log.dropped).unwrap_or(usize::MAX);
         let mut unread = log.added;
-        for LogEntry { event, key, offset } in log.events.iter().skip(skipped) {
+        for LogEntry { event, writer, key, offset } in log.events.iter().skip(skipped) {
             if batch.events.len() >= EVENTS_READ_MAX {
                 unread = *offset;
                 break;
             }
             put(&mut batch.events, |out| {
+                if let Some(WriterTag(tag)) = writer {
+                    out.push(TAGGED);
+                    out.extend_from_slice(&tag.to_le_bytes());
+                }
                 out.push(event.map_or(0, Event::number));
                 out.extend_from_slice(key);
             });

@@ -28,7 +28,7 @@ use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
 use crate::types::{Event, NodeId};
 
-use super::log::EventBatch;
+use super::log::{EventBatch, split_writer};
 
 /// How long a node waits for an event before it answers that there is none.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -173,14 +173,16 @@ async fn deliver_events(
         if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
             tokio::task::yield_now().await;
         }
+        let (writer, event) = split_writer(event);
         if let [kind, db, name @ ..] = event
             && let Some(event) = Event::numbered(*kind)
         {
-            channels.tell_event(event, *db, name);
+            channels.tell_event(event, *db, name, writer);
         } else {
             is_missing = true;
         }
     }
+    channels.end_events();
     if is_missing && !Rule::InvalidateAfterGap.is_broken() {
         metrics.cluster.events_missed.increment(1);
         channels.miss_events();

@@ -12,12 +12,12 @@ use crate::cluster::replication::quorum::PendingWrite;
 use crate::cluster::transaction::Access;
 use crate::cluster::view::View;
 use crate::command::table::parse;
-use crate::command::{CommandSpec, transaction};
+use crate::command::{CommandSpec, Flags, blocking, transaction};
 use crate::limits::{LANE_PAYLOAD_MAX, RESERVE_ATTEMPTS_MAX};
 use crate::peer::wire::message::{PrimaryHint, SlotOperation};
 use crate::resp::{Encoder, GrowthCheck, errors};
 use crate::store::{KeyPlace, Shard, SlotHeader};
-use crate::types::{Slot, WallMillis};
+use crate::types::{Key, Slot, WallMillis};
 
 use super::keyspace::{MemoryShortage, SlotKeyspace};
 
@@ -34,7 +34,7 @@ pub(in crate::cluster) enum ExecutionResult {
     /// Not executed: a script that is too slow for a client thread, or keeps conflicting with
     /// writes.
     Long,
-    /// Not executed: it has to wait in the slot's queue for a transaction.
+    /// Not executed: it has to wait in the slot's queue, for a transaction or a woken client.
     Locked,
 }
 
@@ -142,10 +142,14 @@ impl ClusterState {
                 if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
                     return obstacle;
                 }
+                if self.waits.has_waiters() && self.would_overtake(row, run) {
+                    return ExecutionResult::Locked;
+                }
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
                 keyspace.permit = permit;
                 keyspace.may_repeat = more == 0;
                 keyspace.enable_replication(&view, bytes);
+                keyspace.tag_events(row, run);
                 keyspace.run(row, run, reply.reborrow());
                 let Some(short) = keyspace.shortage else {
                     let written = keyspace.end();
@@ -161,6 +165,15 @@ impl ClusterState {
         }
         self.metrics.store.refused.increment(1);
         refuse(reply.out, errors::OOM)
+    }
+
+    /// Returns whether a pop would take an item for which a blocked client has been woken.
+    #[cold]
+    fn would_overtake(&self, row: &CommandSpec, run: &SlotOperation<'_>) -> bool {
+        let mut keys = blocking::popped_keys(row, &run.args);
+        // At cluster level 1, a peer's command cannot wait in the slot's queue.
+        keys.any(|name| self.waits.has_turn(Key::new(run.db, name).stored()))
+            && self.has_transactions()
     }
 
     /// Queues an operation's writes for the replicas.
@@ -212,13 +225,18 @@ impl ClusterState {
         }
         // A replica has no queue. It refuses a read, which then waits for the next primary.
         let is_primary = header.copy.is_primary();
-        self.transactions.is_blocked(&self.store, shard, run.slot, keys()).then(|| {
-            if is_primary {
-                ExecutionResult::Locked
-            } else {
-                ExecutionResult::NotPrimary(self.hint(run.slot))
-            }
-        })
+        // The queue may be waiting for this very command. Its client has nothing else in flight.
+        let passes_queue =
+            row.flags.has(Flags::BLOCKING.with(Flags::WRITE)) && self.waits.has_waiters();
+        self.transactions.is_blocked(&self.store, shard, run.slot, keys(), passes_queue).then(
+            || {
+                if is_primary {
+                    ExecutionResult::Locked
+                } else {
+                    ExecutionResult::NotPrimary(self.hint(run.slot))
+                }
+            },
+        )
     }
 
     /// Returns a refusal if this node is not the primary, or if its term differs from the

@@ -21,5 +21,6 @@ pub(super) mod eviction;
 pub(super) mod execute;
 pub(super) mod keyspace;
 pub(super) mod local;
+pub(super) mod missed_deletions;
 mod proxied;
 pub(super) mod removals;

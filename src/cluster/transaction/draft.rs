@@ -16,8 +16,9 @@ use smallvec::SmallVec;
 
 use crate::cluster::primary::keyspace::SpliceRecorder;
 use crate::collections;
+use crate::command::script_trace::Lookups;
 use crate::command::{
-    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value,
+    CommandError, CommandSpec, EntryStats, EntryView, Flags, Id, Keyspace, OwnedEntry, Value,
     WatchedState, transaction,
 };
 use crate::peer::wire::raw::Raw;
@@ -70,6 +71,7 @@ pub(super) struct Draft<'d> {
     misses: usize,
     changes: usize,
     draws: u64,
+    lookups: Lookups,
     bytes: usize,
 }
 
@@ -200,6 +202,7 @@ impl<'d> Draft<'d> {
             misses: 0,
             changes: 0,
             draws: 0,
+            lookups: Lookups::default(),
             bytes: 0,
         }
     }
@@ -212,6 +215,11 @@ impl<'d> Draft<'d> {
     /// Returns the number of keys that the program has touched.
     pub(super) const fn key_count(&self) -> usize {
         self.entries.len()
+    }
+
+    /// Returns the numbers of keys that read commands have found, and not found.
+    pub(super) const fn lookups(&self) -> Lookups {
+        self.lookups
     }
 
     /// Returns the number of recorded effects.
@@ -397,11 +405,17 @@ impl Keyspace for Draft<'_> {
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let position = self.read(name);
-        self.entries[position].view()
+        let found = self.entries[position].view();
+        if self.command.row().flags.has(Flags::READONLY) {
+            self.lookups.hits += u64::from(found.is_some());
+            self.lookups.misses += u64::from(found.is_none());
+        }
+        found
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        self.get(name)
+        let position = self.read(name);
+        self.entries[position].view()
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {

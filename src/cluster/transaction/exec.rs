@@ -32,10 +32,15 @@ use super::watch::{WatchedKey, are_equal, watches};
 /// The arguments of one piece may take this part of the workspace.
 const WORKSPACE_PART: usize = 4;
 
+/// How often a piece is sent again because a watched key was deleted while it was missing.
+const RENEWALS_MAX: usize = 3;
+
 /// Commands that run as one.
 struct Piece {
     /// The arguments of an `EXEC` operation.
     args: Vec<Bytes>,
+    /// The watched keys, whose comparison begins the arguments.
+    watched: Vec<WatchedKey>,
     /// The positions of its commands in the transaction.
     positions: Vec<usize>,
     /// The slot of the first key.
@@ -92,6 +97,7 @@ impl Piece {
     fn new(watched: &[WatchedKey]) -> Self {
         let mut piece = Self {
             args: watches(watched),
+            watched: watched.to_vec(),
             positions: Vec::new(),
             slot: None,
             is_spread: false,
@@ -169,7 +175,7 @@ impl Execution {
 
     async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
         if piece.slot.is_some() || !piece.positions.is_empty() {
-            let reply = self.reply_of(&mut piece).await;
+            let reply = self.reply_with_renewals(&mut piece).await;
             match elements(&reply).filter(|_| !is_null(&reply)) {
                 Some(replies) => {
                     self.reply_limit = self.reply_limit.saturating_sub(reply.len());
@@ -193,6 +199,25 @@ impl Execution {
             self.run_alone(position, row, Db::default(), &args).await;
         }
         Ok(())
+    }
+
+    /// Like [`Self::reply_of`], but repeats a piece that failed only because a deletion or a flush
+    /// changed the version of a missing key.
+    async fn reply_with_renewals(&self, piece: &mut Piece) -> Bytes {
+        if piece.watched.iter().any(|watched| !watched.seen.is_live) {
+            let commands = piece.args[watches(&piece.watched).len()..].to_vec();
+            for _ in 0..RENEWALS_MAX {
+                let reply = self.reply_of(piece).await;
+                if !is_null(&reply)
+                    || !self.cache.renew_missing(&mut piece.watched, self.port).await
+                {
+                    return reply;
+                }
+                piece.args = watches(&piece.watched);
+                piece.args.extend_from_slice(&commands);
+            }
+        }
+        self.reply_of(piece).await
     }
 
     /// Runs the commands of a piece, and returns their replies as an array.

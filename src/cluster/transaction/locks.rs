@@ -245,6 +245,7 @@ impl Transactions {
     }
 
     /// Returns whether a command outside a transaction has to wait before it accesses these keys.
+    /// If it `passes_queue`, it waits only for locks, and not behind other requests.
     #[cold]
     pub(in crate::cluster) fn is_blocked<'k>(
         &self,
@@ -252,6 +253,7 @@ impl Transactions {
         shard: &mut Shard,
         slot: Slot,
         keys: impl Iterator<Item = (&'k [u8], Access)>,
+        passes_queue: bool,
     ) -> bool {
         let waits = |(_, access): &(&[u8], Access)| match access {
             Access::Read => !Rule::ReadsWait.is_broken(),
@@ -261,7 +263,7 @@ impl Transactions {
         let keys: SmallVec<[(u64, Access); 4]> = keys.collect();
         let is_locked = |locks: &mut SlotLocks<Waiter>| {
             let mut written = keys.iter().filter(|(_, access)| *access == Access::Write);
-            locks.must_queue()
+            locks.must_queue() && !passes_queue
                 || written.any(|(key, _)| locks.conflicts(None, LockMode::Exclusive, *key))
         };
         self.with_locks(store, shard, slot, is_locked)

@@ -16,7 +16,7 @@ use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::call::{error_reply, proto_of};
 use crate::cluster::primary::execute::ExecutionResult;
 use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::{CommandSpec, table};
+use crate::command::{CommandSpec, blocking, table};
 use crate::metrics::GaugeGuard;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
@@ -25,7 +25,7 @@ use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::resp::errors;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::types::{Instant, Slot};
+use crate::types::{Instant, Key, Slot};
 
 use super::locks::SlotLocks;
 
@@ -176,6 +176,7 @@ impl ClusterHandle {
             },
             Work::Command(request) => {
                 let (row, run) = decode_run(request)?;
+                self.drain_after_turns(row, &run);
                 let (executed, reply) = self.execute_for_peer(row, &run);
                 self.try_respond(executed, reply, &run)
             }
@@ -184,6 +185,20 @@ impl ClusterHandle {
         self.shared.metrics.transactions.waits.increment(1);
         drop(waiter.result.send(served));
         None
+    }
+
+    /// Drains the queue again once the woken clients that a pop would overtake have had their turn.
+    fn drain_after_turns(&self, row: &CommandSpec, run: &SlotOperation<'_>) {
+        let waits = &self.shared.waits;
+        let keys = blocking::popped_keys(row, &run.args);
+        for end in keys.filter_map(|name| waits.end_of_turn(Key::new(run.db, name).stored())) {
+            let cache = self.clone();
+            let slot = run.slot;
+            tasks::spawn("lock queue", async move {
+                let _the_sender_is_only_dropped = end.await;
+                cache.drain(slot);
+            });
+        }
     }
 
     /// Fails the waiters of a slot that have waited too long. Behind a lease they wait for as long

@@ -11,6 +11,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::script::{ScriptLimits, stop_error};
 use crate::command::pubsub::check_name;
+use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
 use crate::command::{self, CommandSpec, Id, Keyspace, Runs, WatchedState};
@@ -132,6 +133,8 @@ pub(super) struct Runner<'r> {
     scripts: u64,
     messages: Vec<Message>,
     records: Vec<Record>,
+    /// The commands so far, if the client's connection has asked for them.
+    script_trace: Option<ScriptTrace>,
     /// The reason for [`Stop::Restart`].
     interruption: Option<Interruption>,
 }
@@ -177,6 +180,7 @@ impl ClusterState {
             scripts: 0,
             messages: Vec::new(),
             records: Vec::new(),
+            script_trace: ScriptTrace::requested(whole.row, whole.args),
             interruption: None,
         };
         let longest = self.options.max_value().saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
@@ -286,7 +290,13 @@ impl Runner<'_> {
             (_, Some(Interruption::Checkpoint(next)), _) => {
                 (Vec::new(), Some(Checkpoint { records: self.records, next }))
             }
-            (Ok(()), None, Some(reply)) => (reply, None),
+            (Ok(()), None, Some(mut reply)) => {
+                if let Some(mut trace) = self.script_trace {
+                    trace.lookups = self.draft.lookups();
+                    trace.prepend_to(&mut reply);
+                }
+                (reply, None)
+            }
             (Ok(()), None, None) => return RunResult::Failed(errors::REPLY_TOO_LONG),
             (Err(Stop::Memory), None, _) => {
                 return match self.options.pace {
@@ -411,6 +421,9 @@ impl Commands for Runner<'_> {
     ) -> Result<(), Stop> {
         let history = self.options.history;
         self.position += 1;
+        if let Some(trace) = &mut self.script_trace {
+            trace.record(row, self.draft.db(), args);
+        }
         if let Some(record) = history.get(self.position - 1) {
             let Some(recorded) = record.reply_to(args) else {
                 return self.interrupt(RunResult::Failed(NOT_REPEATABLE));

@@ -62,6 +62,21 @@ impl ClusterHandle {
             Ok(watched)
         })
     }
+
+    /// Updates the states of watched keys that were missing and have stayed so. Returns whether a
+    /// failed comparison is worth repeating: some state is new, and none of these keys has changed.
+    pub(super) async fn renew_missing(&self, watched: &mut [WatchedKey], port: Port) -> bool {
+        let mut is_renewed = false;
+        for WatchedKey { db, key, seen } in watched.iter_mut().filter(|it| !it.seen.is_live) {
+            let earlier = Bytes::copy_from_slice(&seen.to_bytes());
+            let args = [Bytes::from_static(b"watch"), key.clone(), earlier];
+            let options = ReplyOptions { proto: Proto::Resp2, port, reply_limit: 0 };
+            let reply = self.run_at(Id::Watch, slot_of(key), *db, &args, options).await;
+            let Some(now) = WatchedState::from_reply(&reply) else { return false };
+            is_renewed |= std::mem::replace(seen, now) != now;
+        }
+        is_renewed
+    }
 }
 
 /// Returns the start of a slot's operation: the comparison of its watched keys.

@@ -147,8 +147,7 @@ pub(super) fn rand_field(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let selection = RandomSelection::parse(options, Some("WITHVALUES"))?;
     let random = call.keyspace.random();
-    selection.reply(call.keyspace.hash(key)?, random, call.reply);
-    Ok(())
+    selection.reply(call.keyspace.hash(key)?, random, call.reply)
 }
 
 pub(super) fn scan(call: &mut Call<'_, '_>) -> CommandResult {

@@ -10,7 +10,7 @@ use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::keyspace::{Keyspace, Value};
 use crate::command::number::parse_integer;
-use crate::command::sorted_set::score::parse_score;
+use crate::command::sorted_set::score::lenient_score;
 use crate::command::table::Id;
 use crate::limits::SLOT_REPLY_MAX;
 use crate::resp::errors;
@@ -124,7 +124,7 @@ impl<'a> SortOptions<'a> {
 
 fn weight_of(text: &[u8]) -> Result<f64, CommandError> {
     // Adding 0 makes -0 equal to 0.
-    if text.is_empty() { Ok(0.0) } else { Ok(parse_score(text).map_err(|_| NOT_A_NUMBER)? + 0.0) }
+    Ok(lenient_score(text).ok_or(NOT_A_NUMBER)? + 0.0)
 }
 
 /// Returns whether a request has a pattern that names other keys.
@@ -174,8 +174,8 @@ fn read_elements(
             elements
         }
         Some(Value::Collection(Kind::Set, blocks)) => {
-            if options.keeps_order && options.target.is_some() {
-                // A set has no order of its own that could be stored.
+            if options.keeps_order {
+                // A set has no order of its own. Redis sorts it too, in a script or for `STORE`.
                 (options.keeps_order, options.by_text, options.weights) = (false, true, None);
             }
             SetRef::new(blocks, seed).iter().map(<[u8]>::to_vec).collect()

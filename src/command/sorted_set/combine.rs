@@ -63,20 +63,18 @@ impl Aggregate {
     }
 }
 
+/// Splits `numkeys key... rest...` into the keys and the rest.
+fn input_keys(id: Id, args: Args<'_>) -> Result<(Args<'_>, Args<'_>), CommandError> {
+    if args.first().map(|count| parse_integer(count)).transpose()?.is_some_and(|count| count < 1) {
+        let text = format!("ERR at least 1 input key is needed for '{}' command", id.row().name);
+        return Err(CommandError::Quoting(text.into_bytes()));
+    }
+    counted_keys(args)
+}
+
 impl<'a> CombineQuery<'a> {
     fn parse(id: Id, args: Args<'a>) -> Result<Self, CommandError> {
-        let count = args.first().map(|count| parse_integer(count)).transpose()?;
-        if count.is_some_and(|count| count < 1) {
-            return Err(CommandError::Refused(match id {
-                Id::ZUnion => "ERR at least 1 input key is needed for 'zunion' command",
-                Id::ZInter => "ERR at least 1 input key is needed for 'zinter' command",
-                Id::ZDiff => "ERR at least 1 input key is needed for 'zdiff' command",
-                Id::ZUnionStore => "ERR at least 1 input key is needed for 'zunionstore' command",
-                Id::ZInterStore => "ERR at least 1 input key is needed for 'zinterstore' command",
-                _ => "ERR at least 1 input key is needed for 'zdiffstore' command",
-            }));
-        }
-        let (keys, mut rest) = counted_keys(args)?;
+        let (keys, mut rest) = input_keys(id, args)?;
         refuse_repeats(keys)?;
         let weights = vec![1.0; keys.len()];
         let aggregate = Aggregate::Sum;
@@ -197,7 +195,7 @@ pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> CommandResul
 
 pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
-    let (keys, options) = counted_keys(args)?;
+    let (keys, options) = input_keys(call.row.id, args)?;
     let limit = limit_of(options)?;
     refuse_repeats(keys)?;
     let weights = vec![1.0; keys.len()];

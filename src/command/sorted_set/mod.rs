@@ -177,7 +177,8 @@ pub(super) fn rank(call: &mut Call<'_, '_>) -> CommandResult {
     let with_score = match options {
         [] => false,
         [option] if option.eq_ignore_ascii_case(b"WITHSCORE") => true,
-        _ => return Err(CommandError::Syntax),
+        [_] => return Err(CommandError::Syntax),
+        _ => return Err(CommandError::WrongArity(call.row.name)),
     };
     let sorted = call.keyspace.sorted(key)?;
     let Some(rank) = sorted.rank(member) else {
@@ -324,8 +325,7 @@ pub(super) fn rand_member(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let selection = RandomSelection::parse(options, Some("WITHSCORES"))?;
     let random = call.keyspace.random();
-    selection.reply(call.keyspace.sorted(key)?, random, call.reply);
-    Ok(())
+    selection.reply(call.keyspace.sorted(key)?, random, call.reply)
 }
 
 pub(super) fn scan(call: &mut Call<'_, '_>) -> CommandResult {

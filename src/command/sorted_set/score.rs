@@ -22,8 +22,7 @@ fn score(text: &[u8]) -> Option<f64> {
         None => (1.0, text),
     };
     if let Some(hex) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
-        let number = u32::from_str_radix(hex, 16).ok().filter(|_| !hex.starts_with('+'))?;
-        return Some(sign * f64::from(number));
+        return Some(sign * hexadecimal(hex)?);
     }
     let is_infinite = ["inf", "infinity"].iter().any(|name| digits.eq_ignore_ascii_case(name));
     if digits.starts_with(['-', '+']) {
@@ -36,6 +35,25 @@ fn score(text: &[u8]) -> Option<f64> {
     is_sound.then_some(sign * number)
 }
 
+/// Parses what follows `0x`: digits with an optional point, and an optional binary exponent.
+fn hexadecimal(text: &str) -> Option<f64> {
+    let (mantissa, exponent) = text.split_once(['p', 'P']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let mut digits = whole.chars().chain(fraction.chars()).map(|digit| digit.to_digit(16));
+    let first = f64::from(digits.next()??);
+    let value = digits.try_fold(first, |value, digit| Some(value * 16.0 + f64::from(digit?)))?;
+    let shift = i32::try_from(fraction.len()).ok()?.checked_mul(4)?;
+    let number = value * 2.0_f64.powi(exponent.parse::<i32>().ok()?.checked_sub(shift)?);
+    (number.is_finite() && (number != 0.0 || value == 0.0)).then_some(number)
+}
+
+/// Parses a number where Redis calls `strtod` without checks of its own: white space may precede
+/// it, and the empty string is 0.
+pub(in crate::command) fn lenient_score(text: &[u8]) -> Option<f64> {
+    let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    if text.is_empty() { Some(0.0) } else { score(text.get(spaces..)?) }
+}
+
 /// Parses a bound of a score range. A leading `(` makes it exclusive.
 pub(in crate::command) fn score_bound(
     text: &[u8],
@@ -45,7 +63,7 @@ pub(in crate::command) fn score_bound(
         Some(rest) => (rest, true),
         None => (text, false),
     };
-    let score = score(text).ok_or(NOT_A_SCORE)?;
+    let score = lenient_score(text).ok_or(NOT_A_SCORE)?;
     Ok(if is_open == is_lower { Bound::BehindScore(score) } else { Bound::Score(score) })
 }
 

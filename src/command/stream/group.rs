@@ -6,13 +6,16 @@ use crate::collections::{EntryId, Group, Pending, StreamRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
-use crate::command::stream::read::DELIVERED_MAX;
+use crate::command::stream::read::{DELIVERED_MAX, GroupConsumer};
 use crate::command::stream::{answer_one, parse_end, parse_id, text_of};
 use crate::command::table::Id;
 use crate::resp::errors;
 
 /// The number of entries that `XAUTOCLAIM` examines for each entry that it may claim.
 const EXAMINED_PER_CLAIM: usize = 10;
+
+/// The highest `COUNT` of `XAUTOCLAIM` that Redis accepts.
+const CLAIM_COUNT_MAX: usize = isize::MAX.unsigned_abs() / 16;
 
 /// Returns the error for a missing key or group.
 fn no_key_or_group(key: &[u8], group: &[u8]) -> CommandError {
@@ -65,6 +68,7 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> CommandResult {
     }
     let stream = call.keyspace.stream(key)?;
     let last = stream.head().last;
+    let read = read.map(|read: u64| read.min(stream.head().added));
     let found = stream.group(name);
     if !makes_stream {
         require_key(call, key)?;
@@ -256,15 +260,6 @@ struct Claim {
     last: EntryId,
 }
 
-/// The consumer that claims entries, with its stream and group.
-#[derive(Clone, Copy, Debug)]
-struct Claimant<'a> {
-    key: &'a [u8],
-    group_name: &'a [u8],
-    group: Group,
-    consumer: &'a [u8],
-}
-
 /// The result of a claim.
 #[derive(Debug, Default)]
 struct ClaimResult {
@@ -363,12 +358,18 @@ impl Claim {
     fn record(
         &self,
         call: &mut Call<'_, '_>,
-        claimant: Claimant<'_>,
+        key: &[u8],
+        claimant: GroupConsumer<'_>,
         claimed: &ClaimResult,
     ) -> CommandResult {
-        let Claimant { key, group_name: name, mut group, consumer } = claimant;
+        let GroupConsumer { group: name, name: consumer } = claimant;
         let now = call.keyspace.now().0;
+        let stream = call.keyspace.stream(key)?;
+        if stream.group(name).and_then(|group| stream.consumer(group.number, consumer)).is_none() {
+            claimant.create(call, key)?;
+        }
         call.keyspace.change_stream(key, |stream| {
+            let Some(mut group) = stream.view().group(name) else { return };
             if !claimed.ids.is_empty() {
                 let consumer = stream.see((name, &mut group), consumer, now);
                 let since = self.since.unwrap_or(now);
@@ -403,7 +404,7 @@ pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> CommandResult {
         claim.examine(stream, id, pending, now, &mut claimed);
     }
     claim.answer(call, key, &claimed)?;
-    claim.record(call, Claimant { key, group_name: name, group, consumer }, &claimed)
+    claim.record(call, key, GroupConsumer { group: name, name: consumer }, &claimed)
 }
 
 pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
@@ -422,7 +423,8 @@ pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
             (b"count", [text, rest @ ..]) => {
                 let few = CommandError::Refused("ERR COUNT must be > 0");
                 let wanted = parse_integer(text).ok().and_then(|count| usize::try_from(count).ok());
-                count = wanted.filter(|count| *count > 0).ok_or(few)?.min(DELIVERED_MAX);
+                let wanted = wanted.filter(|count| (1..=CLAIM_COUNT_MAX).contains(count));
+                count = wanted.ok_or(few)?.min(DELIVERED_MAX);
                 rest
             }
             _ => return Err(CommandError::Syntax),
@@ -451,5 +453,5 @@ pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
         call.reply.bulk(text_of(*id));
     }
     call.ensure_reply_fits()?;
-    claim.record(call, Claimant { key, group_name: name, group, consumer }, &claimed)
+    claim.record(call, key, GroupConsumer { group: name, name: consumer }, &claimed)
 }

@@ -249,6 +249,11 @@ pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
     let stream = call.keyspace.stream(key)?;
     let mut head = stream.head();
     let length = stream.len() as u64;
+    if id < head.removed {
+        return refused(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+        );
+    }
     if stream.up_to(EntryId::LAST).next().is_some_and(|(last, _)| id < last) {
         return refused(
             "ERR The ID specified in XSETID is smaller than the target stream top item",
@@ -259,15 +264,18 @@ pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         );
     }
-    if id < head.removed {
-        return refused(
-            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-        );
-    }
     head.last = id;
     head.added = added.unwrap_or(head.added);
     head.removed = removed.unwrap_or(head.removed);
-    call.keyspace.change_stream(key, |stream| stream.set_head(head))?;
+    // No group has read more entries than were added.
+    let ahead = stream.groups().filter(|(_, group)| group.read > Some(head.added));
+    let ahead: Vec<_> = ahead.map(|(name, group)| (name.to_vec(), group)).collect();
+    call.keyspace.change_stream(key, |stream| {
+        stream.set_head(head);
+        for (name, group) in &ahead {
+            stream.set_group(name, Group { read: Some(head.added), ..*group });
+        }
+    })?;
     call.reply.ok();
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::collections::{EntryId, Group, Pending, StreamRef};
@@ -80,10 +81,13 @@ impl<'a> ReadOptions<'a> {
                     // Use the same function as routing and ACL checks, so that all see the same
                     // keys.
                     let Some((keys, ids)) = streams(row, args) else {
-                        return refused(
-                            "ERR Unbalanced XREAD list of streams: for each stream key an ID or \
-                             '$' must be specified.",
+                        let ids = if is_group { "an ID or '>'" } else { "an ID, '+', or '$'" };
+                        let text = format!(
+                            "ERR Unbalanced '{}' list of streams: for each stream key {ids} must \
+                             be specified.",
+                            row.name
                         );
+                        return Err(CommandError::Quoting(text.into_bytes()));
                     };
                     (reads.keys, reads.ids) = (keys, ids);
                     break;
@@ -170,6 +174,20 @@ pub(in crate::command) struct GroupConsumer<'a> {
     pub(in crate::command) name: &'a [u8],
 }
 
+impl GroupConsumer<'_> {
+    /// Creates the consumer, with the notification of `XGROUP CREATECONSUMER`.
+    pub(in crate::command) fn create(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
+        let now = call.keyspace.now().0;
+        call.keyspace.change_stream(key, |stream| {
+            if let Some(mut group) = stream.view().group(self.group) {
+                stream.see((self.group, &mut group), self.name, now);
+            }
+        })?;
+        call.also_notify(Id::XGroupCreateConsumer, key);
+        Ok(())
+    }
+}
+
 /// A read of one stream.
 struct StreamRead<'a> {
     key: &'a [u8],
@@ -179,18 +197,23 @@ struct StreamRead<'a> {
 }
 
 impl<'a> StreamRead<'a> {
-    /// Prepares the read of one stream. Returns `None` if there is nothing to reply with.
+    /// Prepares the read of one stream. Returns `None` if there is nothing to reply with. Adds the
+    /// key to `joined` if the consumer is new to the group.
     fn of(
         call: &mut Call<'_, '_>,
         reads: &ReadOptions<'a>,
         key: &'a [u8],
         id: &[u8],
+        joined: &mut BTreeSet<&'a [u8]>,
     ) -> Result<Option<Self>, CommandError> {
         let stream = call.keyspace.stream(key)?;
         let group = match reads.member {
             Some(member) => {
                 let group =
                     stream.group(member.group).ok_or_else(|| no_group(key, member.group))?;
+                if stream.consumer(group.number, member.name).is_none() {
+                    joined.insert(key);
+                }
                 Some((group, member))
             }
             None => None,
@@ -225,7 +248,7 @@ impl<'a> StreamRead<'a> {
             let entries: Vec<_> = entries_after(stream, group.last).take(max).collect();
             let new = entries.iter().map(|(id, _)| *id).collect();
             answer(entries.into_iter(), call.reply);
-            return Ok(Some(Delivery { key, group, member, new, redelivered: Vec::new() }));
+            return Ok(Some(Delivery { key, member, new, redelivered: Vec::new() }));
         };
         let consumer = stream.consumer(group.number, member.name).map(|it| it.number);
         let pending = id.next().into_iter().flat_map(|id| stream.pending(group.number, id));
@@ -236,7 +259,7 @@ impl<'a> StreamRead<'a> {
             answer_one(*id, stream.entry(*id), call.reply);
         }
         redelivered.retain(|(id, _)| stream.entry(*id).is_some());
-        Ok(Some(Delivery { key, group, member, new: Vec::new(), redelivered }))
+        Ok(Some(Delivery { key, member, new: Vec::new(), redelivered }))
     }
 }
 
@@ -251,8 +274,9 @@ fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
     let reads = ReadOptions::parse(call.row, call.args)?;
     let mut stream_reads = Vec::new();
+    let mut joined = BTreeSet::new();
     for (key, id) in reads.keys.iter().zip(reads.ids) {
-        let found = StreamRead::of(call, &reads, key, id)?;
+        let found = StreamRead::of(call, &reads, key, id, &mut joined)?;
         // Deliver new entries only once, even if the request names the stream twice.
         let is_duplicate = |found: &StreamRead<'_>| {
             let is_same =
@@ -261,12 +285,10 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
         };
         stream_reads.extend(found.filter(|found| !is_duplicate(found)));
     }
+    let is_map = call.reply.proto() == Proto::Resp3;
     if stream_reads.is_empty() {
         call.reply.null_array();
-        return Ok(());
-    }
-    let is_map = call.reply.proto() == Proto::Resp3;
-    if is_map {
+    } else if is_map {
         call.reply.map(stream_reads.len());
     } else {
         call.reply.array(stream_reads.len());
@@ -280,13 +302,15 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
         deliveries.extend(stream_read.answer(call, reads.count)?);
     }
     call.ensure_reply_fits()?;
+    if let Some(member) = reads.member {
+        joined.into_iter().try_for_each(|key| member.create(call, key))?;
+    }
     deliveries.iter().try_for_each(|delivery| delivery.record(call, reads.no_ack))
 }
 
 /// The entries of one stream that are delivered to a consumer.
 struct Delivery<'a> {
     key: &'a [u8],
-    group: Group,
     member: GroupConsumer<'a>,
     /// Entries delivered to the group for the first time.
     new: Vec<EntryId>,
@@ -298,9 +322,9 @@ impl Delivery<'_> {
     /// Records the delivery in the group's state and pending list.
     fn record(&self, call: &mut Call<'_, '_>, no_ack: bool) -> CommandResult {
         let now = call.keyspace.now().0;
-        let Self { key, member, new, redelivered, .. } = self;
-        let mut group = self.group;
+        let Self { key, member, new, redelivered } = self;
         call.keyspace.change_stream(key, |stream| {
+            let Some(mut group) = stream.view().group(member.group) else { return };
             let progress = stream.view().progress();
             let consumer = stream.see((member.group, &mut group), member.name, now);
             for (id, pending) in redelivered {
@@ -308,7 +332,7 @@ impl Delivery<'_> {
                 stream.set_pending(group.number, *id, Pending { since: now, count, ..*pending });
             }
             for id in new {
-                group.read = progress.advance(group.read, *id);
+                group.read = progress.advance(&group, *id);
                 group.last = *id;
                 if !no_ack {
                     let pending = Pending { consumer, since: now, count: 1 };

@@ -111,28 +111,15 @@ fn find(value: &[u8], bits: &Range<usize>, is_set: bool) -> Option<usize> {
 
 pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], range) = call.first()?;
-    let value = call.keyspace.string(key)?.map(|string| string.value);
-    let Some(value) = value else {
-        call.reply.integer(0);
-        return Ok(());
-    };
-    let bits = match range {
-        [] => 0..value.len().saturating_mul(8),
-        [start, end, unit @ ..] if unit.len() <= 1 => {
-            let start = parse_integer(start)?;
-            let end = parse_integer(end)?;
-            if start < 0 && end < 0 && start > end {
-                0..0
-            } else {
-                let is_bits = match unit {
-                    [unit] => counts_bits(unit)?,
-                    _ => false,
-                };
-                span(start, end, is_bits, value.len())
-            }
-        }
+    let (start, end, is_bits) = match range {
+        [] => (0, -1, false),
+        [start, end] => (parse_integer(start)?, parse_integer(end)?, false),
+        [start, end, unit] => (parse_integer(start)?, parse_integer(end)?, counts_bits(unit)?),
         _ => return Err(CommandError::Syntax),
     };
+    let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
+    let is_reversed = start < 0 && end < 0 && start > end;
+    let bits = if is_reversed { 0..0 } else { span(start, end, is_bits, value.len()) };
     call.reply.count(count(value, &bits));
     Ok(())
 }
@@ -144,26 +131,23 @@ pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> CommandResult {
         1 => true,
         _ => return Err(CommandError::Refused("ERR The bit argument must be 1 or 0.")),
     };
+    let (start, is_bits, end) = match range {
+        [] => (0, false, None),
+        [start] => (parse_integer(start)?, false, None),
+        [start, end] => (parse_integer(start)?, false, Some(parse_integer(end)?)),
+        [start, end, unit] => {
+            (parse_integer(start)?, counts_bits(unit)?, Some(parse_integer(end)?))
+        }
+        _ => return Err(CommandError::Syntax),
+    };
     // A missing key counts as an infinite string of zeros.
     let Some(value) = call.keyspace.string(key)?.map(|string| string.value) else {
         call.reply.integer(if is_set { -1 } else { 0 });
         return Ok(());
     };
-    let (bits, has_end) = match range {
-        [] => (0..value.len().saturating_mul(8), false),
-        [start] => (span(parse_integer(start)?, -1, false, value.len()), false),
-        [start, end, unit @ ..] if unit.len() <= 1 => {
-            let start = parse_integer(start)?;
-            let is_bits = match unit {
-                [unit] => counts_bits(unit)?,
-                _ => false,
-            };
-            (span(start, parse_integer(end)?, is_bits, value.len()), true)
-        }
-        _ => return Err(CommandError::Syntax),
-    };
+    let bits = span(start, end.unwrap_or(-1), is_bits, value.len());
     let found = find(value, &bits, is_set);
-    let after = (!is_set && !has_end && !bits.is_empty()).then_some(bits.end);
+    let after = (!is_set && end.is_none() && !bits.is_empty()).then_some(bits.end);
     match found.or(after) {
         Some(at) => call.reply.count(at),
         None => call.reply.integer(-1),

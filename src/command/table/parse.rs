@@ -201,13 +201,18 @@ pub(crate) fn quoted_keys<'a>(
     args: &[&'a [u8]],
 ) -> Result<(&'static CommandSpec, Vec<&'a [u8]>), CommandError> {
     let row = find(args).map_err(|_| CommandError::InvalidCommand)?;
-    if row.keys.are_none() {
+    if row.keys.are_none() || row.keys.access.contains(&"not_key") {
         return Err(CommandError::NoKeys);
     }
     if !row.accepts(args.len()) {
         return Err(CommandError::InvalidArity);
     }
-    Ok((row, keys(row, args).collect()))
+    let found: Vec<_> = keys(row, args).collect();
+    let lacks_keys = found.is_empty() || row.keys.counted_at > 0 && counted(row, args).is_empty();
+    if lacks_keys && !row.flags.has(Flags::NO_MANDATORY_KEYS) {
+        return Err(CommandError::Refused("ERR Invalid arguments specified for command"));
+    }
+    Ok((row, found))
 }
 
 /// Returns the access flags for each of the [`keys`] of a request, as `COMMAND` names them. The

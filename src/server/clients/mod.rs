@@ -4,13 +4,13 @@
 //! a timeout, and can be displaced by a newer client at the connection limit.
 //!
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
-//! notification.
+//! notification. `line` describes a client for `CLIENT LIST`.
 
+pub(super) mod line;
 pub(super) mod maintenance;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -21,7 +21,6 @@ use tokio::sync::{Notify, oneshot};
 
 pub(super) use subscriptions::Subscriptions;
 
-use crate::command::table;
 use crate::limits;
 use crate::pending_connections::{ConnectionTicket, PendingConnections, RemoteHost};
 use crate::pubsub::Mailbox;
@@ -29,6 +28,7 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::tasks::lock;
 use crate::server::Port;
 use crate::server::auth::acl::{DEFAULT, Users};
+use crate::server::clients::line::{SessionSummary, SocketState};
 use crate::server::clients::maintenance::MovingNotice;
 use crate::server::listener_kind::ListenerKind;
 use crate::types::{Db, Instant};
@@ -68,6 +68,7 @@ pub(crate) struct Client {
     close: Notify,
     /// The size of its buffers in bytes.
     buffered: AtomicUsize,
+    socket: SocketState,
     /// Whether `CLIENT NO-EVICT` exempts it from being closed for the size of its buffers.
     no_evict: AtomicBool,
     aborted: AtomicBool,
@@ -131,6 +132,7 @@ pub(super) struct ClientInfo {
     pub(super) proto: Proto,
     /// Its user, or `None` if it still has to log in.
     pub(super) user: Option<String>,
+    pub(super) session: SessionSummary,
 }
 
 impl ClientInfo {
@@ -198,6 +200,7 @@ impl Clients {
             closing: AtomicBool::new(false),
             close: Notify::new(),
             buffered: AtomicUsize::new(0),
+            socket: SocketState::default(),
             no_evict: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             abort: Notify::new(),
@@ -303,6 +306,17 @@ impl Client {
     /// Returns its mailbox. The first call creates it, for `limit` bytes.
     pub(super) fn mailbox(&self, limit: usize) -> &Arc<Mailbox> {
         self.mailbox.get_or_init(|| Arc::new(Mailbox::new(self.id, limit)))
+    }
+
+    /// Records that the connection takes no more messages.
+    pub(super) fn close_mailbox(&self) {
+        // The limit is irrelevant. A mailbox that is created later must be closed too.
+        self.mailbox(0).close();
+    }
+
+    /// Returns the state of the client's socket and buffers.
+    pub(super) const fn socket(&self) -> &SocketState {
+        &self.socket
     }
 
     /// Locks and returns the client's subscriptions.
@@ -426,41 +440,6 @@ impl Client {
     /// Returns a copy of the client's properties.
     pub(super) fn info(&self) -> ClientInfo {
         lock(&self.info).clone()
-    }
-
-    /// Returns the client's line in `CLIENT LIST`, with the fields that apply here.
-    pub(super) fn line(&self, now: Instant) -> String {
-        let info = self.info();
-        let active = self.last_active.load(Ordering::Relaxed);
-        let idle = millis(now).saturating_sub(active) / 1000;
-        let age = now.saturating_since(self.since).as_secs();
-        let command = table::by_number(self.last_command.load(Ordering::Relaxed));
-        let [sub, psub, ssub] = self.subscriptions().counts();
-        let shown_flags =
-            [(self.is_subscribed(), 'P'), (self.is_blocked(), 'b'), (self.is_no_evict(), 'e')];
-        let mut flags: String =
-            shown_flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
-        if flags.is_empty() {
-            flags.push('N');
-        }
-        let mut line = String::new();
-        let text = String::from_utf8_lossy;
-        let _writing_to_a_string_works = write!(
-            line,
-            "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub={sub} \
-             psub={psub} ssub={ssub} multi=-1 cmd={} user={} resp={} lib-name={} lib-ver={}",
-            self.id,
-            self.from,
-            self.to,
-            text(&info.name),
-            info.db.get(),
-            command.map_or("NULL", |row| row.name),
-            info.user_name(),
-            info.proto.number(),
-            text(&info.library),
-            text(&info.library_version),
-        );
-        line
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::command::REDIS_VERSION;
+use crate::command::script_trace::Lookups;
 use crate::config::MemoryPolicy;
 use crate::server::commands::context::{CommandContext, mode};
 use crate::server::stats::{CommandCounts, quantile_micros};
@@ -220,6 +221,14 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
     let server = context.server;
     let errors: u64 = server.stats().errors().map(|(_, count)| count).sum();
     let before = server.stats().baseline();
+    // A cluster client asks every node and adds up, so each reports the reads of its own slots.
+    let Lookups { hits, misses } = match context.port {
+        Port::Client => server.stats().lookups(),
+        Port::Cluster => Lookups {
+            hits: facts.hits.saturating_sub(before.hits),
+            misses: facts.misses.saturating_sub(before.misses),
+        },
+    };
     lines!(text,
         "total_connections_received": server.clients().accepted().saturating_sub(before.accepted),
         "total_commands_processed": server.stats().total_calls(),
@@ -229,8 +238,8 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
         "rejected_connections": server.stats().rejected(),
         "expired_keys": facts.expired.saturating_sub(before.expired),
         "evicted_keys": facts.evicted.saturating_sub(before.evicted),
-        "keyspace_hits": facts.hits.saturating_sub(before.hits),
-        "keyspace_misses": facts.misses.saturating_sub(before.misses),
+        "keyspace_hits": hits,
+        "keyspace_misses": misses,
         "pubsub_channels": context.backend.channels().count(ChannelKind::Plain),
         "pubsub_patterns": context.backend.channels().count(ChannelKind::Pattern),
         "latest_fork_usec": 0,
@@ -258,19 +267,20 @@ fn cpu_section(_: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
 }
 
 fn errors_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
-    for (reason, count) in context.server.stats().errors().filter(|(_, count)| *count > 0) {
+    for (reason, count) in context.server.stats().errors_by_code() {
         let _writing_to_a_string_works = write!(text, "errorstat_{reason}:count={count}\r\n");
     }
 }
 
 fn called(context: &CommandContext<'_>) -> impl Iterator<Item = CommandCounts> {
-    context.server.stats().commands().filter(|it| it.calls + it.rejected > 0)
+    context.server.stats().commands().filter(|it| it.calls + it.in_scripts + it.rejected > 0)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a mean is shown")]
 fn commands_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     for command in called(context) {
-        let CommandCounts { name, calls, failed, rejected, .. } = command;
+        let CommandCounts { name, failed, rejected, .. } = command;
+        let calls = command.calls + command.in_scripts;
         let micros = command.total.as_micros();
         let mean = micros as f64 / calls.max(1) as f64;
         let _writing_to_a_string_works = write!(

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::number::parse_integer;
 use crate::limits::{PREFIX_MAX, PREFIXES_MAX};
@@ -12,6 +13,7 @@ use crate::resp::Encoder;
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
 use crate::server::session::tracking::{Redirect, Tracking, TrackingMode, TrackingOptions};
+use crate::types::WriterTag;
 
 const OTHER_BROADCAST: ErrorReply = ErrorReply::Fixed(
     "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
@@ -161,8 +163,13 @@ pub(in crate::server) fn switch(
     channels.track(client, to, options.prefixes.clone());
     match &mut context.session.tracking {
         // Dropping the former state would stop tracking keys that the client still caches.
-        Some(tracking) => tracking.options = options,
-        none => *none = Some(Tracking { client, channels, options, is_exception: false }),
+        Some(tracking) => tracking.set_options(options),
+        none => {
+            let now = context.server.clock.wall().0;
+            let seed = format!("{} {client} {now}", context.backend.facts().run_id);
+            let tag = WriterTag(xxh3_64(seed.as_bytes()));
+            *none = Some(Tracking::new(client, channels, tag, options));
+        }
     }
     Ok(())
 }
@@ -225,7 +232,7 @@ pub(in crate::server) fn describe(context: &CommandContext<'_>, reply: &mut Enco
             if options.has_noloop {
                 flags.push("noloop");
             }
-            if options.redirect.as_ref().is_some_and(|to| to.mailbox.strong_count() == 0) {
+            if options.redirect.as_ref().is_some_and(Redirect::is_broken) {
                 flags.push("broken_redirect");
             }
             prefixes = &options.prefixes;

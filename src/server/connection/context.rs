@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::{CommandSpec, Runs};
+use crate::command::{CommandSpec, Id, Runs};
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::KeyPlace;
 use crate::server::clients::Client;
@@ -23,6 +23,8 @@ pub(super) struct BlockedCommand {
     pub(super) wanted: bool,
     /// The size of its arguments in bytes.
     pub(super) bytes: usize,
+    /// The keys to invalidate at a tracking client if the command changes something.
+    pub(super) written: Vec<Bytes>,
 }
 
 /// Clock values and settings, read once for all requests that run without an await between them.
@@ -81,6 +83,11 @@ impl<B: Backend> RequestContext<'_, B> {
         reply_limit: usize,
         out: &mut Vec<u8>,
     ) -> AfterCommand {
+        if matches!(row.id, Id::ClientInfo | Id::ClientList) {
+            // Otherwise these are published at the end of the batch.
+            self.client.record_command(self.server.clock.now(), row.id.wire());
+            self.session.publish(self.client);
+        }
         let mut context = CommandContext {
             server: self.server,
             backend: self.backend,

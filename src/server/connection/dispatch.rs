@@ -3,13 +3,22 @@
 use std::mem;
 use std::time::Duration;
 
-use crate::command::{CommandSpec, Flags, Runs};
+use bytes::Bytes;
+
+use crate::command::annotation::{ANNOTATION_LEVEL, Annotation, plain_name};
+use crate::command::script_trace::TRACED_BYTES_MAX;
+use crate::command::{CommandSpec, Flags, Id, Runs};
+use crate::resp::is_null;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
+use crate::server::connection::review::{Review, end_script};
 use crate::server::monitor::has_secrets;
+use crate::server::session::tracking::written_keys;
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
+
+const BLOCKING_WRITE: Flags = Flags::BLOCKING.with(Flags::WRITE);
 
 /// The destination of a command's reply.
 #[derive(Clone, Copy)]
@@ -31,16 +40,40 @@ impl<B: Backend> RequestContext<'_, B> {
         args: &[&[u8]],
         wanted: bool,
     ) -> (Route, AfterCommand) {
-        if self.server.monitors.any() {
-            let from = self.client.from().to_string();
-            self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
+        if row.id != Id::Exec {
+            self.show_to_monitors(row, args);
         }
         let done = self.dispatch(row, args, wanted);
+        // As in Redis, `EXEC` is shown after the commands of its transaction.
+        if row.id == Id::Exec {
+            self.show_to_monitors(row, args);
+        }
         let took = self.readings.end_lap(self.server);
         if self.server.slow.is_slow(took) && !has_secrets(row) {
             self.server.log_slow(args, took, self.client);
         }
         done
+    }
+
+    #[inline]
+    pub(super) fn show_to_monitors(&self, row: &CommandSpec, args: &[&[u8]]) {
+        if self.server.monitors.any() {
+            let from = self.client.from().to_string();
+            self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
+        }
+    }
+
+    /// Returns the annotation for a command on keys, if it needs one and all nodes understand it.
+    #[inline]
+    pub(super) fn annotation(&self, row: &CommandSpec) -> Option<Annotation> {
+        let tracking = self.session.tracking.as_ref();
+        let annotation = if row.runs == Runs::Script {
+            let needs_commands = tracking.is_some() || self.server.monitors.any();
+            Annotation::Trace(if needs_commands { TRACED_BYTES_MAX } else { 0 })
+        } else {
+            Annotation::Writer(tracking?.tag_for(row)?)
+        };
+        (self.backend.level() >= ANNOTATION_LEVEL).then_some(annotation)
     }
 
     fn dispatch(
@@ -78,16 +111,25 @@ impl<B: Backend> RequestContext<'_, B> {
         args: &[&[u8]],
         ReplyTarget { wanted, offset, limit }: ReplyTarget,
     ) -> (Route, AfterCommand) {
-        if let Some(tracking) = &self.session.tracking {
-            // Track the keys before the read, so that no later change is missed.
-            tracking.record(row, args);
-        }
         let limited = self.session.limited_script(row);
-        let with_rights: Vec<&[u8]>;
-        let (row, args) = match &limited {
-            Some((row, rights)) => {
-                with_rights = [&[rights.as_slice()], &args[1..]].concat();
-                (*row, with_rights.as_slice())
+        let annotation = self.annotation(row).filter(|_| limited.is_none());
+        let is_traced = matches!(annotation, Some(Annotation::Trace(_)));
+        // Track the keys before the read, so that no later change is missed.
+        let script_keys = match &self.session.tracking {
+            Some(tracking) if is_traced => Some(Box::new(tracking.begin_script(row, args))),
+            // A blocking write invalidates its keys only when it has got its data.
+            Some(tracking) if !row.flags.has(BLOCKING_WRITE) => {
+                tracking.record(row, args);
+                None
+            }
+            _ => None,
+        };
+        let renamed = limited.or_else(|| Some((row, annotation?.attach(args.first()?))));
+        let with_name: Vec<&[u8]>;
+        let (row, args) = match &renamed {
+            Some((row, name)) => {
+                with_name = [&[name.as_slice()], &args[1..]].concat();
+                (*row, with_name.as_slice())
             }
             None => (row, args),
         };
@@ -106,7 +148,20 @@ impl<B: Backend> RequestContext<'_, B> {
             bundles: Some(self.bundles),
             may_redirect,
         };
-        let (route, after) = match self.backend.start(&call, &mut self.replies.ready) {
+        let started = self.backend.start(&call, &mut self.replies.ready);
+        if matches!(started, StartResult::Done | StartResult::Written(_)) {
+            let reply = self.replies.ready.get(offset..).unwrap_or_default();
+            if is_traced {
+                let length = end_script(reply, script_keys.as_deref(), self.server, self.session);
+                self.replies.ready.drain(offset..offset + length);
+            } else if let Some(tracking) = &self.session.tracking
+                && row.flags.has(BLOCKING_WRITE)
+                && !is_null(reply)
+            {
+                tracking.record(row, args);
+            }
+        }
+        let (route, after) = match started {
             StartResult::Done => (Route::Local, AfterCommand::Continue),
             StartResult::Written(awaited) => {
                 self.replies.require_acks(awaited, offset);
@@ -118,7 +173,9 @@ impl<B: Backend> RequestContext<'_, B> {
             }
             StartResult::Waiting(reply) if row.flags.has(Flags::BLOCKING) => {
                 let bytes = args.iter().map(|arg| arg.len()).sum();
-                *self.blocked = Some(BlockedCommand { reply, wanted, bytes });
+                let written = self.session.tracking.iter().flat_map(|_| written_keys(row, args));
+                let written = written.map(Bytes::copy_from_slice).collect();
+                *self.blocked = Some(BlockedCommand { reply, wanted, bytes, written });
                 (Route::Proxied, AfterCommand::Continue)
             }
             StartResult::Waiting(reply) => {
@@ -126,6 +183,9 @@ impl<B: Backend> RequestContext<'_, B> {
                 (Route::Proxied, AfterCommand::Continue)
             }
         };
+        if is_traced && route == Route::Proxied {
+            self.replies.review_last(Review::Script(script_keys));
+        }
         self.record_route(row, route, may_redirect.then_some(offset));
         (route, after)
     }
@@ -164,6 +224,9 @@ impl Server {
     pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
         for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
             let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
+            if let Some(name) = args.first_mut() {
+                *name = plain_name(name);
+            }
             args.push(b"(waited for a lock)");
             self.log_slow(&args, wait.waited, client);
         }

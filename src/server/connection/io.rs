@@ -77,6 +77,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     /// Charges the budget for all buffers of the connection, plus `more` bytes about to be
     /// allocated.
     fn charge(&mut self, more: usize) {
+        self.client.socket().set_buffers(&self.input, self.outbox.len());
         self.buffer_charge
             .set(self.input.capacity() + self.outbox.memory_bytes() + self.other_bytes + more);
     }

@@ -17,6 +17,7 @@
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written.
+//!   `review` examines them on the way.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
 
@@ -30,6 +31,7 @@ mod outbox;
 mod redirects;
 mod replies;
 mod requests;
+mod review;
 mod signals;
 mod transaction;
 
@@ -58,7 +60,9 @@ use crate::server::connection::replies::{OutputLimitExceeded, Replies};
 use crate::server::connection::requests::{
     GroupEnd, ParsedRequest, Requests, is_http, request_limits,
 };
+use crate::server::connection::review::Review;
 use crate::server::connection::signals::{messages_arrived, unblock_requested};
+use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, Route};
 use crate::server::{Backend, Bundles, CommandOrder, PendingWrite, Port, Server};
@@ -164,11 +168,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     pub(super) async fn run(self) -> CloseReason {
         let client = Arc::clone(&self.client);
-        tokio::select! {
+        let ended = tokio::select! {
             biased;
             () = client.aborted() => CloseReason::Memory,
             ended = self.serve() => ended,
-        }
+        };
+        client.close_mailbox();
+        ended
     }
 
     /// Runs requests as long as the client reads their replies or the output buffer has capacity.
@@ -201,6 +207,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 }
             }
             if let NextStep::End(ended) = next {
+                // Before the client learns of the end: it may tell others at once.
+                client.close_mailbox();
                 let written = self.io.finish(&ended);
                 return tokio::select! {
                     biased;
@@ -240,7 +248,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Waits for the reply of a blocking command, as long as the client stays connected.
     async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
-        let Some(BlockedCommand { mut reply, wanted, bytes }) = self.blocked.take() else {
+        let Some(BlockedCommand { mut reply, wanted, bytes, written }) = self.blocked.take() else {
             return Ok(());
         };
         let client = Arc::clone(&self.client);
@@ -274,6 +282,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
         };
         let ended = ended.filter(|_| is_null(&reply));
+        if let Some(tracking) = self.session.tracking.as_mut().filter(|_| !is_null(&reply)) {
+            tracking.invalidate(&written.iter().map(|name| &**name).collect::<Vec<_>>());
+            if errors::is_outcome_unknown(&reply) {
+                tracking.renew_tag();
+            }
+        }
         let reply = ended.map_or(reply, |how| how.reply(proto));
         if reply.starts_with(b"-") {
             self.server.stats.count_error(&reply);
@@ -359,11 +373,17 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         for failure in self.replies.arrived().filter(|reply| reply.first() == Some(&b'-')) {
             self.server.stats.count_error(failure);
+            if let Some(tracking) = &mut self.session.tracking
+                && errors::is_outcome_unknown(failure)
+            {
+                tracking.renew_tag();
+            }
         }
         if let Some(row) = last {
             let span = self.server.clock.now().saturating_since(began);
             self.server.stats.add(&mut self.counts, span);
             self.client.record_command(began, row.id.wire());
+            self.session.publish(&self.client);
         }
         next
     }
@@ -498,6 +518,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 backend.unknown_outcome(awaited, proto).inspect(|text| stats.count_error(text))
             };
             self.replies.await_acks(unknown).await;
+            for (review, reply) in self.replies.take_reviews() {
+                review.apply(reply, self.server, &self.session, &mut self.counts.lookups);
+            }
             self.session.end_transaction(&self.client);
         } else {
             self.server.metrics.rejected_output.increment(1);
@@ -610,6 +633,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 after = followed;
                 self.barrier.record(row, &args, route);
                 self.counts.count(row, route);
+                match (Read::of(row, args.len()), route) {
+                    (Some(read), Route::Local) => {
+                        let reply = self.replies.ready.get(from..).unwrap_or_default();
+                        read.count(reply, &mut self.counts.lookups);
+                    }
+                    (Some(read), Route::Proxied) => self.replies.review_last(Review::Read(read)),
+                    (None, _) => {}
+                }
                 wanted |= self.session.resumes_replies(answers, row, &args);
             }
             Err(ref refused) => {

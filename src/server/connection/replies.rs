@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use crate::limits;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::connection::outbox::Outbox;
+use crate::server::connection::review::Review;
 use crate::server::{BundlePosition, BundleReply, PendingWrite, SentBundle, acknowledgements};
 use bytes::Bytes;
 
@@ -43,6 +44,7 @@ struct DeferredReply {
     /// Whether it is sent to the client (see `CLIENT REPLY`).
     wanted: bool,
     state: ReplyState,
+    review: Option<Review>,
 }
 
 /// A bundle of commands whose replies arrive together.
@@ -102,13 +104,28 @@ impl Replies {
     /// Appends a reply that is in flight.
     pub(super) fn push_pending(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
         let state = ReplyState::Pending(reply, ReplyWaker::new(&self.parent));
-        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state });
+        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state, review: None });
     }
 
     /// Appends a reply that arrives as part of a bundle.
     pub(super) fn push_bundled(&mut self, position: BundlePosition, wanted: bool) {
         let state = ReplyState::InBundle(position);
-        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state });
+        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state, review: None });
+    }
+
+    /// Marks the reply that was appended last, and is in flight, for [`Self::take_reviews`].
+    pub(super) fn review_last(&mut self, review: Review) {
+        if let Some(last) = self.waiting.last_mut() {
+            last.review = Some(review);
+        }
+    }
+
+    /// Returns each marked reply that has arrived, once.
+    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
+        self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
+            ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
+            ReplyState::Pending(..) | ReplyState::InBundle(_) => None,
+        })
     }
 
     /// Adds a sent bundle whose replies must be awaited.

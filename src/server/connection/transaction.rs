@@ -8,12 +8,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use crate::command::annotation::Annotation;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
 use crate::runtime::tasks::lock;
 use crate::server::auth::permission::Rejection;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
+use crate::server::connection::review::Review;
+use crate::server::lookups::Read;
 use crate::server::session::queue::TransactionQueue;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
@@ -92,10 +95,13 @@ impl<B: Backend> RequestContext<'_, B> {
         let db = self.session.db;
         let reply_limit = self.server.reply_limit(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
+        let mut reads = Vec::new();
         for (row, mut args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
             let refused = self.session.check_rights(row, &borrowed, || self.backend.level()).err();
+            self.show_to_monitors(row, &borrowed);
+            reads.extend(Read::of(row, args.len()).map(|read| (commands.len(), read)));
             if let Some(tracking) = &self.session.tracking {
                 tracking.record(row, &borrowed);
             }
@@ -111,7 +117,12 @@ impl<B: Backend> RequestContext<'_, B> {
                     args[0] = rights.into();
                     Queued::Command { row, db: self.session.db, args }
                 }
-                None => Queued::Command { row, db: self.session.db, args },
+                None => {
+                    if let Some(writer @ Annotation::Writer(_)) = self.annotation(row) {
+                        args[0] = writer.attach(&args[0]).into();
+                    }
+                    Queued::Command { row, db: self.session.db, args }
+                }
             });
         }
         let proto = self.session.proto;
@@ -131,6 +142,9 @@ impl<B: Backend> RequestContext<'_, B> {
             });
         }
         self.replies.push_pending(reply, wanted);
+        if !reads.is_empty() {
+            self.replies.review_last(Review::Transaction(reads.into()));
+        }
         (Route::Proxied, after)
     }
 

@@ -13,11 +13,14 @@ use tokio::sync::oneshot;
 use crate::command::{CommandSpec, Id};
 use crate::pubsub::Mailbox;
 use crate::resp::Proto;
+use crate::runtime::tasks::lock;
 use crate::server::LiveSettings;
 use crate::server::auth::acl::User;
+use crate::server::clients::Client;
+use crate::server::clients::line::SessionSummary;
 use crate::server::monitor::MonitorGuard;
 use crate::server::session::queue::{TransactionQueue, Watches};
-use crate::server::session::tracking::Tracking;
+use crate::server::session::tracking::{Redirect, Tracking, TrackingMode};
 use crate::types::Db;
 
 /// The state of a connection, as its own commands change it.
@@ -55,6 +58,8 @@ pub(super) struct Session {
     pub(super) tracking: Option<Tracking>,
     /// Its registration as a monitor, after `MONITOR`.
     pub(super) monitor: Option<MonitorGuard>,
+    /// The state that other connections see; `None` until it is first published.
+    published: Option<SessionSummary>,
 }
 
 /// The mode set by `CLIENT REPLY`.
@@ -90,9 +95,33 @@ impl Session {
             is_subscribed: false,
             tracking: None,
             monitor: None,
+            published: None,
         };
         session.update_unrestricted();
         session
+    }
+
+    /// Updates the state that `CLIENT LIST` shows for this connection.
+    pub(super) fn publish(&mut self, client: &Client) {
+        let options = self.tracking.as_ref().map(|tracking| &tracking.options);
+        let redirect = options.and_then(|options| options.redirect.as_ref());
+        let summary = SessionSummary {
+            queued: self.queue.as_ref().map(|queue| queue.commands.len()),
+            queued_bytes: self.queue.as_ref().map_or(0, |queue| queue.bytes),
+            watched: if self.watched_bytes == 0 { 0 } else { lock(&self.watches).len() },
+            redirect: options.map(|_| redirect.map_or(0, |to| to.client)),
+            flags: [
+                self.monitor.as_ref().map(|_| 'O'),
+                self.queue.as_ref().map(|_| 'x'),
+                options.map(|_| 't'),
+                redirect.is_some_and(Redirect::is_broken).then_some('R'),
+                options.is_some_and(|it| it.mode == TrackingMode::Broadcast).then_some('B'),
+                self.reads_replicas.then_some('r'),
+            ],
+        };
+        if self.published.replace(summary) != Some(summary) {
+            client.update_info(|shown| shown.session = summary);
+        }
     }
 
     /// Returns whether only pub/sub commands are allowed. In RESP2, a subscribed client cannot

@@ -1,21 +1,37 @@
 //! The client-side caching state of a connection, as set by `CLIENT TRACKING`.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
+use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
-use crate::command::{CommandSpec, Flags, Id, Runs};
+use crate::command::{CommandSpec, Flags, Runs};
 use crate::pubsub::{Channels, Mailbox};
+use crate::types::WriterTag;
 
 /// The client-side caching state of a connection. Tracking ends when this is dropped.
 #[derive(Debug)]
 pub(in crate::server) struct Tracking {
-    pub(in crate::server) client: u64,
-    pub(in crate::server) channels: Arc<Channels>,
+    client: u64,
+    channels: Arc<Channels>,
+    /// The tag of the client's own writes.
+    tag: WriterTag,
     pub(in crate::server) options: TrackingOptions,
     /// Whether `CLIENT CACHING` applies to the next command.
     pub(in crate::server) is_exception: bool,
+}
+
+/// The keys that a running script has declared.
+#[derive(Debug)]
+pub(in crate::server) struct ScriptKeys {
+    all: Vec<Bytes>,
+    /// Those that are tracked only in case the script reads them.
+    provisional: Vec<Bytes>,
+    /// Whether the client caches what the script reads.
+    is_cached: bool,
 }
 
 #[derive(Debug, Default)]
@@ -49,24 +65,119 @@ pub(in crate::server) enum TrackingMode {
     Broadcast,
 }
 
+impl Redirect {
+    /// Returns whether the receiving client has disconnected.
+    pub(in crate::server) fn is_broken(&self) -> bool {
+        self.mailbox.upgrade().is_none_or(|mailbox| mailbox.is_closed())
+    }
+}
+
+/// Returns the keys that a command may change.
+pub(in crate::server) fn written_keys<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    if !row.is_write() {
+        return Vec::new();
+    }
+    let keys = parse::keys(row, args).zip(parse::accesses(row, args));
+    keys.filter(|(_, access)| !access.contains(&"RO")).map(|(name, _)| name).collect()
+}
+
 impl Tracking {
-    /// Tracks the keys that a command reads, because the client will cache them, and invalidates
-    /// the keys that it writes.
+    /// Creates the state of a client that `channels` tracks already.
+    pub(in crate::server) fn new(
+        client: u64,
+        channels: Arc<Channels>,
+        tag: WriterTag,
+        options: TrackingOptions,
+    ) -> Self {
+        channels.tag_writes(client, tag);
+        Self { client, channels, tag, options, is_exception: false }
+    }
+
+    /// Replaces the options, after `channels` has begun to track the client with them.
+    pub(in crate::server) fn set_options(&mut self, options: TrackingOptions) {
+        self.options = options;
+        self.channels.tag_writes(self.client, self.tag);
+    }
+
+    /// Returns the tag for a write whose events are to pass this client by: it is told with the
+    /// reply, or does not want to be told.
+    pub(in crate::server) fn tag_for(&self, row: &CommandSpec) -> Option<WriterTag> {
+        let is_passed_by = self.options.has_noloop || self.options.redirect.is_none();
+        let is_on_keys = matches!(row.runs, Runs::Slot | Runs::FanOut(_));
+        (is_passed_by && is_on_keys && row.is_write()).then_some(self.tag)
+    }
+
+    /// Takes a new tag after a write of unknown outcome. That write may still happen, after the
+    /// client has read the key again, so its event must reach the client.
+    pub(in crate::server) fn renew_tag(&mut self) {
+        self.tag = WriterTag(xxh3_64(&self.tag.0.to_le_bytes()));
+        self.channels.tag_writes(self.client, self.tag);
+    }
+
+    /// Invalidates the keys that a command writes, and tracks those that it reads, because the
+    /// client will cache them. A script counts as reading and writing all keys that it declares.
     pub(in crate::server) fn record(&self, row: &CommandSpec, args: &[&[u8]]) {
-        if row.flags.has(Flags::WRITE) || matches!(row.id, Id::Eval | Id::EvalSha) {
-            parse::keys(row, args).for_each(|name| self.channels.writes(name));
-            if row.runs == Runs::Keyspace {
-                self.channels.miss_events();
+        if row.runs == Runs::Keyspace && row.is_write() {
+            self.channels.miss_events();
+        }
+        self.invalidate(&written_keys(row, args));
+        if self.is_cached() && (row.flags.has(Flags::READONLY) || row.runs == Runs::Script) {
+            for name in parse::keys(row, args) {
+                self.channels.keeps(self.client, name);
             }
         }
-        let is_cached = match self.options.mode {
+    }
+
+    /// Invalidates keys that the client writes itself.
+    pub(in crate::server) fn invalidate(&self, names: &[&[u8]]) {
+        let TrackingOptions { has_noloop, redirect, mode, .. } = &self.options;
+        // A redirected message has no order with the reply, so the event serves as well.
+        let awaits_event = redirect.is_some() && *mode == TrackingMode::Broadcast;
+        if !names.is_empty() && !has_noloop && !awaits_event {
+            self.channels.writes(self.client, names);
+        }
+    }
+
+    /// Tracks the keys of a script before it runs, so that no change after its reads is missed.
+    pub(in crate::server) fn begin_script(&self, row: &CommandSpec, args: &[&[u8]]) -> ScriptKeys {
+        let all: Vec<Bytes> = parse::keys(row, args).map(Bytes::copy_from_slice).collect();
+        let is_cached = self.is_cached();
+        let is_new = |name: &&Bytes| is_cached && self.channels.keeps(self.client, name);
+        ScriptKeys { provisional: all.iter().filter(is_new).cloned().collect(), all, is_cached }
+    }
+
+    /// Corrects the tracked keys by what a script has really done, if that is known.
+    pub(in crate::server) fn end_script(&self, keys: &ScriptKeys, trace: Option<&ScriptTrace>) {
+        let Some(trace) = trace.filter(|trace| trace.is_whole()) else {
+            return self.invalidate(&keys.all.iter().map(|name| &**name).collect::<Vec<_>>());
+        };
+        let mut read = BTreeSet::new();
+        let mut written = BTreeSet::new();
+        trace.visit(|row, _, args| {
+            written.extend(written_keys(row, args).into_iter().map(<[u8]>::to_vec));
+            if keys.is_cached && row.flags.has(Flags::READONLY) {
+                read.extend(parse::keys(row, args).map(<[u8]>::to_vec));
+            }
+        });
+        for name in keys.provisional.iter().filter(|name| !read.contains(&name[..])) {
+            self.channels.forgets(self.client, name);
+        }
+        // An undeclared key may have changed since it was read, so it must not be cached.
+        let is_unwatched = |name: &&[u8]| self.channels.keeps(self.client, name);
+        let unwatched: Vec<&[u8]> = read.iter().map(Vec::as_slice).filter(is_unwatched).collect();
+        if !unwatched.is_empty() {
+            self.channels.writes(self.client, &unwatched);
+        }
+        self.invalidate(&written.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    }
+
+    /// Returns whether the client caches what its next command reads.
+    const fn is_cached(&self) -> bool {
+        match self.options.mode {
             TrackingMode::Reads => true,
             TrackingMode::OptIn => self.is_exception,
             TrackingMode::OptOut => !self.is_exception,
             TrackingMode::Broadcast => false,
-        };
-        if is_cached && (row.flags.has(Flags::READONLY) || row.runs == Runs::Script) {
-            parse::keys(row, args).for_each(|name| self.channels.keeps(self.client, name));
         }
     }
 

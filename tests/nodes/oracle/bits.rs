@@ -2,10 +2,16 @@
 
 use super::types::script;
 use super::{Pair, SeededRng};
+use crate::support::servers::Server;
 
 /// Runs the lines under both RESP2 and RESP3.
 pub(crate) fn run(lines: &str) {
-    let Some(mut pair) = Pair::start() else { return };
+    run_with(Server::Redis7, lines);
+}
+
+/// Like [`run`], for replies that have changed since Redis 7.0.
+pub(crate) fn run_with(server: Server, lines: &str) {
+    let Some(mut pair) = Pair::with_server(server) else { return };
     script(&mut pair, lines);
     pair.replies(&[b"hello", b"3"]);
     script(&mut pair, &format!("flushall\n{lines}"));
@@ -13,7 +19,9 @@ pub(crate) fn run(lines: &str) {
 
 #[test]
 fn bits() {
-    run("setbit b 7 1
+    run_with(
+        Server::Redis8,
+        "setbit b 7 1
          setbit b 7 0
          setbit b 100 1
          getbit b 100
@@ -55,7 +63,8 @@ fn bits() {
          bitpos full 0
          bitpos full 0 0
          bitpos full 0 0 -1
-         bitpos full 1 5");
+         bitpos full 1 5",
+    );
 }
 
 #[test]

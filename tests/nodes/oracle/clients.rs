@@ -57,6 +57,15 @@ fn client_subcommands() {
 }
 
 #[test]
+fn the_list_of_commands_has_subcommands() {
+    let Some(mut pair) = Pair::start() else { return };
+    for list in pair.replies(&super::words("command list")) {
+        let Reply::Array(names) = list else { panic!("{list:?}") };
+        assert!(names.iter().any(|it| matches!(it, Reply::Bulk(it) if **it == *b"client|list")));
+    }
+}
+
+#[test]
 fn invalid_client_arguments_are_refused() {
     let Some(mut pair) = Pair::start() else { return };
     pair.script(

@@ -1,9 +1,10 @@
 //! Sends the same requests to Chickadee and to a real server, and compares the replies byte for
-//! byte. The server is Redis 7.0, except in `newer`. A test is skipped if its server is missing.
+//! byte. The server is Redis 7.0, unless a test names Redis 8 or Valkey for what 7.0 lacks or answers
+//! otherwise. A test is skipped if its server is missing.
 //!
 //! This file has the harness, and the tests of strings, keys and the protocol. Then come `types`,
 //! `bits` and `streams` (values), `transactions`, `scripts` and `slots` (several commands or keys),
-//! and `channels`, `clients`, `users` and `exporter` (the server).
+//! `channels`, `clients`, `sessions`, `users` and `exporter` (the server), and `newer`.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
@@ -29,6 +30,7 @@ mod clients;
 mod exporter;
 mod newer;
 mod scripts;
+mod sessions;
 mod slots;
 mod streams;
 mod transactions;
@@ -182,6 +184,13 @@ impl Pair {
     fn with(users: Option<&Path>) -> Option<Self> {
         let oracle = Oracle::start(users)?;
         let node = Chickadee::start(users);
+        Some(Self::of(node.address, Box::new(node), oracle))
+    }
+
+    /// Like [`Self::start`], for commands whose replies have changed since Redis 7.0.
+    fn with_server(server: Server) -> Option<Self> {
+        let oracle = Oracle::of(server, None)?;
+        let node = Chickadee::start(None);
         Some(Self::of(node.address, Box::new(node), oracle))
     }
 

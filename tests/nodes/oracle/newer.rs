@@ -39,7 +39,6 @@ fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<S
     });
     let events = events.take_while(|event| event != "mark del");
     let mut events: Vec<_> = events.filter(|event| event != "mark set").collect();
-    events.retain(|event| !event.ends_with("createconsumer"));
     // Only the events of one key have an order.
     events.sort_by_key(|event| event.split(' ').next().map(str::to_owned));
     events
@@ -99,7 +98,10 @@ const DELETIONS: &str = "\
     xackdel s g delref ids 2 4 5; xrange s - +; xadd s acked maxlen 1 7 f v
     xadd s delref maxlen 2 8 f v; xadd s acked acked 9 f v; xtrim s acked delref
     xtrim s limit 5; xtrim s acked limit 0; xtrim s maxlen ~; xtrim s maxlen 1 minid 1
-    xadd s limit 1 * f v; xtrim s keepref maxlen 1; xrange s - +";
+    xadd s limit 1 * f v; xtrim s keepref maxlen 1; xrange s - +
+    xreadgroup group g first streams s >; xreadgroup group g second streams s >
+    xclaim s g third 0 9; xautoclaim s h fourth 0 0; xgroup create s ahead 0 entriesread 99
+    xinfo groups s";
 
 #[test]
 fn commands_of_redis_8() {
@@ -121,6 +123,49 @@ fn commands_of_redis_8() {
         .split(';')
     {
         compare(&mut pair, &format!("command getkeysandflags {request}"));
+    }
+}
+
+#[test]
+fn arguments_at_their_limits() {
+    let Some(mut pair) = Pair::with_server(Server::Redis8) else { return };
+    compare(&mut pair, "sadd set a; hset hash a 1; zadd sorted 1 a; rpush list a; set text a");
+    let half = i64::MAX / 2;
+    for count in [i64::MIN, -i64::MAX, -half - 1, -half, half, half + 1, i64::MAX] {
+        // With a key, Redis would try to build a reply of that size.
+        let keys = if count < 0 { ["none"; 3] } else { ["set", "hash", "sorted"] };
+        let [set, hash, sorted] = keys.map(|key| format!("{key} {count}"));
+        compare(
+            &mut pair,
+            &format!(
+                "srandmember {set}; hrandfield {hash}; hrandfield {hash} withvalues
+                 zrandmember {sorted}; zrandmember {sorted} withscores; zrandmember {sorted} foo
+                 lpos list a rank {count}; lpos list a count {count}; lpos list a maxlen {count}
+                 xautoclaim none g c 0 0 count {count}"
+            ),
+        );
+    }
+    compare(
+        &mut pair,
+        "srandmember set x y; hrandfield hash x y; lpos list a count x; lpos list a maxlen x
+         lpos list a rank 0 count; zintercard 0 z; zintercard x z; zintercard 2 z
+         xread streams a b c; xreadgroup group g c streams a b c; blpop q 0x7FFFFFFFFFFFFF
+         blpop list 0x.8p1; bitcount none 0; bitcount none 0 x; bitcount none -1 -2 foo
+         bitcount set 0; bitpos none 0 a b; bitpos none 0 0 y foo; bitpos set 0 x
+         command getkeys zinterstore d 99 z; command getkeysandflags zunion 0 a
+         zrange sorted 0 -1 limit 1 -1; zrank sorted a withscore 1; zcount sorted '' 5
+         command getkeys eval x 5; command getkeys spublish a b",
+    );
+}
+
+/// Redis 8 refuses leading white space, which Redis 7 accepts.
+#[test]
+fn sort_reads_numbers_as_redis_7_does() {
+    let Some(mut pair) = Pair::start() else { return };
+    for number in [" 1", "\t2", "1 ", " ", ""] {
+        compare(&mut pair, "del list; rpush list 1.5");
+        pair.same(&[b"rpush", b"list", number.as_bytes()], "");
+        compare(&mut pair, "sort list");
     }
 }
 

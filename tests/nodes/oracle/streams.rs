@@ -2,8 +2,9 @@
 
 use chickadee::resp::Reply;
 
-use super::bits::run;
+use super::bits::{run, run_with};
 use super::{Pair, SeededRng, words};
+use crate::support::servers::Server;
 
 #[test]
 fn entries() {
@@ -56,7 +57,7 @@ fn entries() {
 
 #[test]
 fn a_trim_removes_no_more_than_its_limit() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::with_server(Server::Redis8) else { return };
     for id in 1..=11_000 {
         pair.script(&format!("xadd s {id} f v"));
     }
@@ -83,7 +84,9 @@ fn a_trim_removes_no_more_than_its_limit() {
 
 #[test]
 fn reading_after_ids() {
-    run("xadd s 1-1 a 1
+    run_with(
+        Server::Redis8,
+        "xadd s 1-1 a 1
          xadd s 2-1 a 2 b 3
          xadd t 3-1 c 4
          xread streams s 0
@@ -108,7 +111,8 @@ fn reading_after_ids() {
          xread foo streams s 0
          xread count 1 foo
          set text x
-         xread streams text 0");
+         xread streams text 0",
+    );
 }
 
 const GROUPS: &str = "xadd s 1-1 a 1
@@ -196,7 +200,8 @@ const GROUPS: &str = "xadd s 1-1 a 1
 
 #[test]
 fn groups() {
-    run(GROUPS);
+    // In `XINFO STREAM`, Valkey has the fields of Redis 7.4, and Redis 8 has more.
+    run_with(Server::Valkey, GROUPS);
 }
 
 /// Formats a reply without its times, which differ between the two servers.
@@ -209,6 +214,15 @@ fn timeless(command: &str, reply: &Reply) -> String {
             if command.starts_with("xpending") && parts.len() == 4 {
                 parts[2].clear();
             }
+            // Redis 8 has fields for features that 7.4 lacks, and tracks a second time.
+            let is_newer = |name: &String| {
+                ["idmp-", "pids-", "iids-", "nacked-", "active-time"]
+                    .iter()
+                    .any(|it| name.starts_with(it))
+            };
+            while let Some(at) = parts.iter().position(is_newer) {
+                parts.drain(at..at + 2);
+            }
             format!("[{}]", parts.join(" "))
         }
         other => format!("{other:?}"),
@@ -217,7 +231,7 @@ fn timeless(command: &str, reply: &Reply) -> String {
 
 #[test]
 fn random_commands_on_groups() {
-    let Some(mut pair) = Pair::start() else { return };
+    let Some(mut pair) = Pair::with_server(Server::Redis8) else { return };
     for seed in 0..60 {
         let mut random = SeededRng(seed);
         let mut story = String::new();
@@ -255,8 +269,6 @@ fn random_commands_on_groups() {
             };
             story.extend([&line, "\n"]);
             let [chickadee, redis] = pair.replies(&words(&line)).map(|it| timeless(&line, &it));
-            // Since Redis 7.2 a consumer has a second time, `active-time`.
-            let chickadee = chickadee.replace(" active-time time", "");
             assert!(chickadee == redis, "seed {seed}\n{story}{chickadee}\n{redis}");
         }
     }

@@ -23,9 +23,10 @@ use crate::cluster::transaction::snapshot_read::ledger_age;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
+use crate::command::annotation::Annotation;
 use crate::command::{
     self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
-    blocking,
+    blocking, transaction,
 };
 use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
 use crate::peer::wire::message::SlotOperation;
@@ -34,7 +35,7 @@ use crate::resp::Encoder;
 use crate::store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
 use crate::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
-    Version, WallMillis,
+    Version, WallMillis, WriterTag,
 };
 
 use super::execute::{Operation, ReplyTo};
@@ -65,6 +66,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     db: Db,
     /// The command that runs.
     command: Id,
+    /// The caching client whose command it is, for its events.
+    writer: Option<WriterTag>,
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
@@ -128,6 +131,7 @@ impl<'a> SlotKeyspace<'a> {
             slot,
             db: Db::default(),
             command: Id::Exec,
+            writer: None,
             now,
             term: shard.header(slot).copy.term(),
             is_committed: false,
@@ -151,6 +155,18 @@ impl<'a> SlotKeyspace<'a> {
                 && view.replica_set(self.slot).any(|placed| placed.link.is_some());
         if self.is_replicated {
             self.items = Group::with_capacity(bytes);
+        }
+    }
+
+    /// Tags the events of an operation with its writer, if it names one.
+    #[inline]
+    pub(in crate::cluster) fn tag_events(&mut self, row: &CommandSpec, run: &SlotOperation<'_>) {
+        if self.shared.events.are_wanted() {
+            let mut steps = transaction::steps(row, run.db, &run.args);
+            self.writer = steps.find_map(|step| match Annotation::of(step.row, step.args)? {
+                Annotation::Writer(tag) => Some(tag),
+                Annotation::Trace(_) => None,
+            });
         }
     }
 
@@ -229,7 +245,7 @@ impl<'a> SlotKeyspace<'a> {
 
     fn note_event(&self, event: Event, name: &[u8]) {
         if self.shared.events.are_wanted() {
-            self.shared.events.note(event, self.place(name).stored());
+            self.shared.events.note_by(self.writer, event, self.place(name).stored());
         }
     }
 
@@ -470,6 +486,10 @@ impl Keyspace for SlotKeyspace<'_> {
         WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, self.now)) }
     }
 
+    fn stayed_missing(&self, name: &[u8], before: Version, after: Version) -> bool {
+        self.shared.missed_deletions.explain(self.place(name).hash(), before, after)
+    }
+
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let place = self.place(name);
         let found = self.shard.get(&place, self.now).filter(|entry| is_visible(*entry, self.now));
@@ -610,7 +630,12 @@ impl Keyspace for SlotKeyspace<'_> {
                 self.shared.metrics.store.refused.increment(1);
                 return Err(CommandError::TooManyTombstones);
             }
+            let before = found.map_or(Version::ZERO, EntryRef::version);
             self.write(name, BodyRef::Tombstone, None);
+            if !was_live && self.shortage.is_none() {
+                let after = self.seen(name).version;
+                self.shared.missed_deletions.record(self.place(name).hash(), before, after);
+            }
         } else if is_kept {
             self.notify_if_expired(name);
             let place = self.place(name);

@@ -1,0 +1,93 @@
+//! Counts hits and misses from the replies that clients get.
+//!
+//! The primary of a key knows whether a read found it, but only the reply reaches the client's node.
+//! So a read counts as a miss if its reply is that of a missing key.
+
+use crate::command::script_trace::Lookups;
+use crate::command::{CommandSpec, Flags, Id, Runs};
+
+/// A read, as far as it is needed to interpret its reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Read {
+    command: Id,
+    /// The number of its arguments after the name.
+    args: u32,
+}
+
+impl Read {
+    /// Returns `None` for a command that is not counted. `args` includes the name.
+    #[inline]
+    pub(super) fn of(row: &CommandSpec, args: usize) -> Option<Self> {
+        let reads = row.flags.has(Flags::READONLY) && !row.flags.has(Flags::BLOCKING)
+            || matches!(row.id, Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetEx | Id::HGetDel);
+        let args = u32::try_from(args.saturating_sub(1)).unwrap_or(u32::MAX);
+        (reads && matches!(row.runs, Runs::Slot | Runs::FanOut(_)))
+            .then_some(Self { command: row.id, args })
+    }
+
+    /// Adds the hits and misses that the reply shows.
+    #[inline]
+    pub(super) fn count(self, reply: &[u8], lookups: &mut Lookups) {
+        let (keys, hits) = match (reply, self.command) {
+            ([] | [b'-', ..], _) => return,
+            ([b'_', ..] | [b'$' | b'*', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..], _) => (1, 0),
+            (_, Id::MGet) => (self.args.into(), count_values(reply)),
+            (_, Id::Exists | Id::Touch) => (self.args.into(), header(reply).map_or(0, |it| it.0)),
+            (_, Id::HMGet | Id::HGetEx | Id::HGetDel) => (1, count_values(reply).min(1)),
+            (b":0\r\n", Id::StrLen | Id::HLen | Id::LLen | Id::SCard | Id::ZCard)
+            | (b":-2\r\n", Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime)
+            | (b"+none\r\n", Id::Type) => (1, 0),
+            _ => (1_u64, 1),
+        };
+        lookups.hits += hits;
+        lookups.misses += keys.saturating_sub(hits);
+    }
+}
+
+/// Returns the number in the first line of a reply, and the bytes after that line. A null has the
+/// number 0.
+fn header(reply: &[u8]) -> Option<(u64, &[u8])> {
+    let end = reply.iter().position(|byte| *byte == b'\r')?;
+    let number = str::from_utf8(reply.get(1..end)?).ok()?.parse().unwrap_or(0);
+    Some((number, reply.get(end + 2..)?))
+}
+
+/// Returns the number of strings in an array of strings and nulls.
+fn count_values(reply: &[u8]) -> u64 {
+    let mut rest = header(reply).map(|(_, elements)| elements);
+    let mut values = 0;
+    while let Some(element) = rest
+        && let Some((length, after)) = header(element)
+    {
+        let is_value = matches!(element, [b'$', b'0'..=b'9', ..]);
+        values += u64::from(is_value);
+        let skipped = if is_value { length.saturating_add(2) } else { 0 };
+        rest = usize::try_from(skipped).ok().and_then(|skipped| after.get(skipped..));
+    }
+    values
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reply_of_a_missing_key_is_a_miss() {
+        for (command, args, reply, expected) in [
+            (Id::Get, 2, "$0\r\n\r\n", (1, 0)),
+            (Id::Get, 2, "$-1\r\n", (0, 1)),
+            (Id::Get, 2, "-TRYAGAIN\r\n", (0, 0)),
+            (Id::HGetAll, 2, "%0\r\n", (0, 1)),
+            (Id::MGet, 5, "*4\r\n$3\r\n_\r\n\r\n_\r\n$-1\r\n$0\r\n\r\n", (2, 2)),
+            (Id::Exists, 4, ":1\r\n", (1, 2)),
+            (Id::HMGet, 4, "*2\r\n_\r\n_\r\n", (0, 1)),
+            (Id::LLen, 2, ":0\r\n", (0, 1)),
+            (Id::GetBit, 3, ":0\r\n", (1, 0)),
+        ] {
+            let mut lookups = Lookups::default();
+            Read::of(command.row(), args).unwrap().count(reply.as_bytes(), &mut lookups);
+            assert_eq!((lookups.hits, lookups.misses), expected, "{command:?} {reply:?}");
+        }
+        assert!([Id::Set, Id::Scan, Id::EvalRo].iter().all(|id| Read::of(id.row(), 3).is_none()));
+    }
+}

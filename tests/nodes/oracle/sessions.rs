@@ -1,0 +1,207 @@
+//! Several connections that affect each other, compared with Redis 8: `WATCH`, blocking commands,
+//! client-side caching, `MONITOR` and the statistics.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::SocketAddr;
+
+use super::{Pair, Side, request, words};
+use crate::support::servers::Server;
+use crate::support::wait_for;
+
+/// Hash tags for the keys of a scenario. With two nodes, some are local and some are remote.
+const TAGS: [&str; 6] = ["{a}", "{b}", "{c}", "{d}", "{e}", "{f}"];
+
+fn ask(side: &mut Side, line: &str) -> String {
+    String::from_utf8(side.ask(&request(&words(line)), 1)).unwrap()
+}
+
+/// Plays a scenario on three new connections, and returns what they have received.
+///
+/// Steps are separated by `;` or a line break, and begin with a connection: `a`, `b` or `c`. Then
+/// `:` runs a command, `?` runs it and ignores the reply, `&` only sends it, `~` sends it and waits
+/// until it blocks, and `<` receives. `|` joins commands into one write. `$id` stands for the id of
+/// `b`.
+fn play(address: SocketAddr, scenario: &str) -> Vec<String> {
+    let mut sides = [address; 3].map(Side::connect);
+    let mut observer = Side::connect(address);
+    let id = ask(&mut sides[1], "client id");
+    let scenario = scenario.replace("$id", id.trim_matches([':', '\r', '\n']));
+    let mut received = Vec::new();
+    for step in scenario.split([';', '\n']).map(str::trim) {
+        let (side, how) = (&mut sides[usize::from(step.as_bytes()[0] - b'a')], &step[1..2]);
+        let commands = step[2..].trim().split(" | ").filter(|line| !line.is_empty());
+        let bytes: Vec<u8> = commands.flat_map(|line| request(&words(line))).collect();
+        side.stream.write_all(&bytes).unwrap();
+        match how {
+            ":" | "<" => received.push(side.ask(b"", 1).escape_ascii().to_string()),
+            "?" => drop(side.ask(b"", 1)),
+            "~" => wait_for("the client blocks", || {
+                ask(&mut observer, "info clients").contains("blocked_clients:1").then_some(())
+            }),
+            _ => {}
+        }
+    }
+    received
+}
+
+/// Compares a scenario once for each hash tag, which replaces `#`.
+fn compare(pair: &Pair, scenario: &str) {
+    for tag in TAGS {
+        let scenario = scenario.replace('#', tag);
+        let [chickadee, redis] = pair.addresses.map(|address| play(address, &scenario));
+        assert_eq!(chickadee, redis, "{scenario}");
+    }
+}
+
+#[test]
+fn a_watched_key_that_stays_missing_has_not_changed() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    for change in [
+        "b: del #k",
+        "b: del #k; b: getdel #k; b: sunionstore #k #none",
+        "b: set #k 1; b: del #k",
+        "b: del #k; b: set #k 1; b: del #k; b: del #k",
+        "b: set #k 1",
+    ] {
+        // The second transaction spans slots.
+        for commands in ["a: incr #n", "a: incr #n; a: incr other"] {
+            let watch = "a: del #k; a: watch #k";
+            compare(&pair, &format!("{watch}; {change}; a: multi; {commands}; a: exec"));
+        }
+    }
+    let flush = "a: del k; a: watch k; b: flushall; a: multi; a: ping; a: exec
+                 a: set k 1; a: watch k; b: flushall; a: multi; a: ping; a: exec";
+    let [chickadee, redis] = pair.addresses.map(|address| play(address, flush));
+    assert_eq!(chickadee, redis);
+}
+
+/// A client counts as blocked just before its primary has queued it, and a woken one loses its turn
+/// if it is slow. So a single attempt may fail.
+#[test]
+fn a_pop_leaves_a_blocked_client_its_item() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    for tag in TAGS {
+        for scenario in [
+            "a~ blpop # 1; b& rpush # x y | lpop # | rpush # z; b<; b<; b<; a<; b: lpop #",
+            "a~ bzpopmin # 1; b& zadd # 1 x | zpopmin #; b<; b<; a<",
+        ] {
+            let scenario = format!("c? del #; {scenario}").replace('#', tag);
+            let redis = play(pair.addresses[1], &scenario);
+            wait_for(&scenario, || (play(pair.addresses[0], &scenario) == redis).then_some(()));
+        }
+    }
+}
+
+#[test]
+fn a_new_consumer_blocks() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    compare(
+        &pair,
+        "b: xgroup create # g $ mkstream; a~ xreadgroup group g new block 0 streams # >
+         b: xgroup createconsumer # g new; b: xadd # 1 f v; a<",
+    );
+}
+
+/// A write to `#mark` ends each scenario. Its invalidation comes after all others of the slot.
+#[test]
+fn invalidations() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    // A node invalidates everything when it begins to read the events of another.
+    let mut listener = Side::connect(pair.addresses[0]);
+    let mut writer = Side::connect(pair.addresses[0]);
+    ask(&mut listener, "hello 3");
+    ask(&mut listener, "client tracking on bcast prefix {");
+    for tag in TAGS {
+        play(pair.addresses[1], &format!("c: set {tag}mark 1"));
+        wait_for("the events of the slot arrive", || {
+            ask(&mut writer, &format!("set {tag}mark 1"));
+            String::from_utf8(listener.ask(b"", 1)).unwrap().contains(tag).then_some(())
+        });
+    }
+    for (options, steps) in [
+        ("noloop", "a: mget #k #mark; a: set #k 1; a: multi; a: incr #k; a: exec"),
+        ("bcast prefix # noloop", "a: set #k 1 ex 100; a: mset #k 1 #l 2; a: del #l"),
+        ("bcast prefix #", "a: set #k 1 ex 100; a<; a: mset #k 1 #l 2; a<"),
+        ("optout", "a: mget #k #mark; a: set #k 2; a<; a: get #k"),
+        ("optout", "a: eval return(redis.call('get',KEYS[1])) 2 #mark #k; c: set #k 3"),
+        (
+            "optout",
+            "a: llen #to; a: get #mark; a~ blmove #from #to left left 0; c: rpush #from x; a<; a<",
+        ),
+    ] {
+        let begin = format!("a? hello 3; a: client tracking on {options}");
+        compare(&pair, &format!("{begin}; {steps}; c: set #mark 1; a<"));
+    }
+}
+
+#[test]
+fn a_redirect_is_broken_once_its_client_has_quit() {
+    let Some(pair) = Pair::against(Server::Redis8, 1) else { return };
+    let scenario =
+        "b: subscribe __redis__:invalidate; a? hello 3; a: client tracking on redirect $id
+                    a: get k; b: quit; a: set k 1; a<";
+    for address in pair.addresses {
+        let received = play(address, scenario).concat();
+        assert!(received.contains("tracking-redir-broken"), "{received}");
+    }
+}
+
+#[test]
+fn a_monitor_sees_the_commands_of_transactions_and_scripts() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    for tag in TAGS {
+        let scenario = "b: monitor; a: multi; a: set # 1; a: exec
+                        a: eval redis.call('get','other')return(redis.call('incr',KEYS[1])) 1 #
+                        a: eval return(redis.call('get',KEYS[1])) 1 #; b<; b<; b<; b<; b<; b<; b<; b<";
+        let [chickadee, redis] = pair.addresses.map(|address| {
+            let shown = |line: String| match line.split_once("] ") {
+                Some((origin, command)) => format!("{} {command}", origin.ends_with("lua")),
+                None => line,
+            };
+            play(address, &scenario.replace('#', tag)).into_iter().map(shown).collect::<Vec<_>>()
+        });
+        assert_eq!(chickadee, redis);
+    }
+}
+
+#[test]
+fn statistics_cover_the_clients_of_the_node() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 2) else { return };
+    pair.script("config resetstat");
+    compare(
+        &pair,
+        "a: set #k 1; a: get #k; a: get #none; a: mget #k #none other; a: exists #k #none
+         a: hgetall #none; a: multi; a: get #k; a: incr #k; a: ttl #none; a: exec
+         a: eval return(redis.call('mget',KEYS[1],KEYS[2])) 2 #k #none
+         a: xadd #s 1 f v; a: xgroup setid #s g 0; a? eval return(redis.error_reply('MINE\\32x')) 0",
+    );
+    let [chickadee, redis] = [&mut pair.chickadee, &mut pair.redis].map(|side| {
+        let wanted = ["keyspace_hits", "keyspace_misses", "errorstat_", "cmdstat_mget"];
+        let info = ask(side, "info everything");
+        let lines = info.lines().filter(|line| wanted.iter().any(|name| line.starts_with(name)));
+        lines.map(|line| line.split(',').next().unwrap().to_owned()).collect::<BTreeSet<_>>()
+    });
+    assert_eq!(chickadee, redis);
+    assert_eq!(redis.len(), 5, "{redis:?}");
+}
+
+#[test]
+fn a_client_is_described_with_the_fields_of_redis() {
+    let Some(pair) = Pair::against(Server::Redis8, 1) else { return };
+    let scenario = "b: client tracking on bcast; b: watch k l; b: multi; b: get k
+                    a: client list id $id; a: client info";
+    let [chickadee, redis] = pair.addresses.map(|address| play(address, scenario).split_off(4));
+    for (chickadee, redis) in chickadee.iter().zip(&redis) {
+        let same = ["flags", "multi", "watch", "cmd", "redir", "events", "omem", "db", "user"];
+        assert!(!chickadee.contains("fd=-1") && chickadee.contains(" tot-mem="), "{chickadee}");
+        for (name, value) in chickadee.split(' ').skip(1).filter_map(|it| it.split_once('=')) {
+            let field = if same.contains(&name) {
+                format!(" {name}={value} ")
+            } else {
+                format!(" {name}=")
+            };
+            assert!(redis.contains(&field), "{field}\n{chickadee}\n{redis}");
+        }
+    }
+}
