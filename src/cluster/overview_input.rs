@@ -55,7 +55,7 @@ impl CopyCounts {
         let mut slots = SlotsShort { unserved, ..SlotsShort::default() };
         for slot in Slot::all() {
             let copies = self.of(slot);
-            let wanted = view.replica_set(slot).count();
+            let wanted = view.placement.replicas(slot).len();
             slots.gone += u32::from(copies == 0 && wanted > 0);
             slots.single += u32::from(copies == 1 && wanted > 1);
             slots.short += u32::from(copies < wanted);
@@ -84,7 +84,10 @@ impl ClusterState {
             peers.iter().filter(|(node, _)| self.replication.is_answering(&view, **node));
         reports.extend(answering.map(|(node, peer)| (*node, &peer.report)));
         let copies = CopyCounts::count(reports.values().copied());
-        let served: SlotSet = reports.values().flat_map(|report| report.primary.iter()).collect();
+        let mut served = SlotSet::new();
+        for report in reports.values() {
+            served.union_with(&report.primary);
+        }
         let mut by_node = lock(&self.figures.0).clone();
         by_node.insert(view.me, self.figures.own_figures(&self.ownership, &self.options));
         let mut members = Vec::new();
@@ -159,21 +162,20 @@ fn describe_member(
     let identity = &member.identity;
     let meta = member.meta.as_ref();
     let placement = if identity.node == view.me { &view.target } else { &view.placement };
-    let its_slots = Slot::all().filter(|slot| placement.holds(identity.node, *slot));
+    let its_slots = placement.slots_of(identity.node);
     let share = match report {
         Some(report) => {
-            let alone = |slot: &Slot| copies.of(*slot) <= 1 && view.replica_set(*slot).count() > 1;
-            let replicas = report.in_sync.iter().filter(|slot| !report.primary.contains(*slot));
-            let awaited = its_slots.filter(|slot| !report.in_sync.contains(*slot));
+            let alone =
+                |slot: &Slot| copies.of(*slot) <= 1 && view.placement.replicas(*slot).len() > 1;
             Share {
                 serves: saturating_u32(report.primary.len()),
                 only: saturating_u32(report.primary.iter().filter(alone).count()),
-                copies: saturating_u32(replicas.count()),
-                awaits: saturating_u32(awaited.count()),
+                copies: saturating_u32(report.in_sync.count_outside(&report.primary)),
+                awaits: saturating_u32(its_slots.count_outside(&report.in_sync)),
                 missing: 0,
             }
         }
-        None => Share { missing: saturating_u32(its_slots.count()), ..Share::default() },
+        None => Share { missing: saturating_u32(its_slots.len()), ..Share::default() },
     };
     Member {
         node: identity.node,

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
-use crate::types::{MemberState, NodeId, Phase, Slot};
+use crate::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
 
 use super::fault_injection::Rule;
 use super::replication::link::Link;
@@ -118,9 +118,16 @@ impl View {
         let on_ring =
             table.members.iter().filter(|member| table.formed && is_placed(&table, member));
         let ring: Vec<RingMember> = on_ring.map(ring_member).collect();
+        let may_need_custodians = table.members.iter().any(|it| it.identity.phase == Phase::Paused);
         let place = |members: &[RingMember], known: Option<&Arc<Placement>>| {
-            let placement =
-                Placement::compute(members, table.facts.replicas, table.facts.virtual_nodes);
+            let ClusterFacts { replicas, virtual_nodes, .. } = table.facts;
+            if let Some(old) = known
+                && !may_need_custodians
+                && old.is_of(members, replicas, virtual_nodes)
+            {
+                return Arc::clone(old);
+            }
+            let placement = Placement::compute(members, replicas, virtual_nodes);
             let placement = with_custodians(placement, &table);
             match known {
                 Some(old) if old.id() == placement.id() => Arc::clone(old),

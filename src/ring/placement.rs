@@ -15,11 +15,12 @@
 //! between nodes with different histories.
 
 use std::fmt;
+use std::sync::{LazyLock, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::types::{NodeId, SLOTS, Slot, Weight};
+use crate::types::{NodeId, SLOTS, Slot, SlotSet, Weight};
 
 use super::tokens::{Token, tokens};
 
@@ -92,16 +93,24 @@ pub struct Placement {
     stride: usize,
     sharing_zone: usize,
     id: PlacementId,
+    /// The slots of each member, built on first use.
+    slots: OnceLock<Vec<SlotSet>>,
+}
+
+/// Returns the members in the order of their ids, each once.
+fn normalized(members: &[RingMember]) -> Vec<RingMember> {
+    let mut members = members.to_vec();
+    members.sort_unstable();
+    members.dedup_by_key(|member| member.node);
+    members.truncate(MEMBERS_MAX);
+    members
 }
 
 impl Placement {
     /// Computes the placement of these members, given in any order. `replicas` counts all copies,
     /// including the primary's. A duplicate node id counts once; members beyond 65,535 are ignored.
     pub fn compute(members: &[RingMember], replicas: u8, virtual_nodes: u16) -> Self {
-        let mut members = members.to_vec();
-        members.sort_unstable();
-        members.dedup_by_key(|member| member.node);
-        members.truncate(MEMBERS_MAX);
+        let members = normalized(members);
         let id = PlacementId::of(&members, replicas, virtual_nodes);
         let width = usize::from(replicas).min(members.len());
         let mut table = Vec::with_capacity(width * usize::from(SLOTS));
@@ -113,7 +122,12 @@ impl Placement {
                 sharing_zone += usize::from(walk.place(slot, &mut table));
             }
         }
-        Self { members, table, width, stride: width, sharing_zone, id }
+        Self { members, table, width, stride: width, sharing_zone, id, slots: OnceLock::new() }
+    }
+
+    /// Returns whether [`Placement::compute`] gives this placement for these inputs.
+    pub(crate) fn is_of(&self, members: &[RingMember], replicas: u8, virtual_nodes: u16) -> bool {
+        self.id == PlacementId::of(&normalized(members), replicas, virtual_nodes)
     }
 
     /// Appends a custodian to each replica set that satisfies `needs_one`. The custodian is the
@@ -142,7 +156,7 @@ impl Placement {
             table.push(custodian);
             inputs.extend(custodian.to_le_bytes());
         }
-        Self { table, stride, id: PlacementId(xxh3_64(&inputs)), ..self }
+        Self { table, stride, id: PlacementId(xxh3_64(&inputs)), slots: OnceLock::new(), ..self }
     }
 
     /// Returns whether any slot has a custodian.
@@ -193,6 +207,22 @@ impl Placement {
     /// Returns whether the node is in the slot's replica set.
     pub fn holds(&self, node: NodeId, slot: Slot) -> bool {
         self.replica_set(slot).any(|holder| holder == node)
+    }
+
+    /// Returns the slots whose replica sets have the node.
+    pub(crate) fn slots_of(&self, node: NodeId) -> &SlotSet {
+        static NONE: LazyLock<SlotSet> = LazyLock::new(SlotSet::new);
+        let Some(index) = self.index_of(node) else { return &NONE };
+        let by_member = self.slots.get_or_init(|| {
+            let mut by_member = vec![SlotSet::new(); self.members.len()];
+            for slot in Slot::all() {
+                for index in self.replicas(slot) {
+                    by_member[usize::from(*index)].insert(slot);
+                }
+            }
+            by_member
+        });
+        &by_member[usize::from(index)]
     }
 
     /// Returns the hash of the inputs.

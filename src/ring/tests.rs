@@ -239,3 +239,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_slots_of_a_member_are_those_that_it_holds() {
+    let members = equal_members(5);
+    let plain = Placement::compute(&members, 2, 64);
+    assert!(plain.slots_of(NodeId(0)).is_empty(), "not a member");
+    assert!(!plain.slots_of(members[0].node).is_empty());
+    let candidates = || Placement::compute(&members[..1], 1, 64);
+    let first = plain.index_of(members[0].node).unwrap();
+    let custody = plain.clone().with_custodians(|set| !set.contains(&first), candidates);
+    for placement in [&plain, &custody] {
+        for RingMember { node, .. } in &members {
+            let held = Slot::all().filter(|slot| placement.holds(*node, *slot));
+            assert!(placement.slots_of(*node).iter().eq(held));
+        }
+    }
+    assert!(plain.is_of(&members, 2, 64));
+    assert!(!plain.is_of(&members[1..], 2, 64) && !custody.is_of(&members, 2, 64));
+}

@@ -169,6 +169,12 @@ impl SlotSet {
         }
     }
 
+    /// Returns the number of slots that are in this set and not in `other`.
+    pub(crate) fn count_outside(&self, other: &Self) -> usize {
+        let words = self.0.iter().zip(other.0.iter());
+        words.map(|(mine, theirs)| (mine & !theirs).count_ones() as usize).sum()
+    }
+
     const fn word_and_bit(slot: Slot) -> (usize, u64) {
         (slot.index() / 64, 1 << (slot.0 % 64))
     }

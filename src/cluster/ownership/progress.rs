@@ -7,7 +7,7 @@ use crate::cluster::view::View;
 use crate::metrics::Metrics;
 use crate::metrics::level;
 use crate::runtime::tasks::lock;
-use crate::types::{Phase, Slot, SlotSet};
+use crate::types::Phase;
 
 /// The slot counts of the last round.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,7 +35,7 @@ impl ClusterState {
     /// Updates the metric for the fraction of this node's slots that is in sync. Rounds are too
     /// infrequent for that.
     pub(in crate::cluster) fn publish_sync_progress(&self, view: &View) {
-        let assigned: SlotSet = Slot::all().filter(|it| view.target.holds(view.me, *it)).collect();
+        let assigned = view.target.slots_of(view.me);
         let in_sync = assigned.intersection(&self.own_report().in_sync).len();
         let ratio = if assigned.is_empty() { 1.0 } else { level(in_sync) / level(assigned.len()) };
         self.metrics.cluster.sync_progress.set(ratio);

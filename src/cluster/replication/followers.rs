@@ -32,9 +32,8 @@ impl ClusterState {
         let primary = self.own_report().primary;
         let mut is_waiting = false;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
-            let held = peer.report.in_sync.intersection(&primary);
-            let is_outside = |slot: &Slot| !view.placement.holds(*node, *slot);
-            let held: SlotSet = held.iter().filter(is_outside).collect();
+            let mut held = peer.report.in_sync.intersection(&primary);
+            held.subtract(view.placement.slots_of(*node));
             if held.is_empty() {
                 continue;
             }

@@ -17,6 +17,9 @@ impl ClusterState {
         let mut lagging = SlotSet::new();
         let primary = self.own_report().primary;
         for link in self.replication.links.load().values().filter(|link| !link.health.is_gone()) {
+            if link.dirty_slots().is_empty() {
+                continue;
+            }
             let lacking = link.dirty_slots().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
                 let mut replicas = view.replica_set(*slot);
@@ -64,9 +67,11 @@ impl ClusterState {
         for link in self.replication.links.load_full().values() {
             let losses = link.losses();
             let drops = link.drops();
+            // Read before the dirty slots: a lost write is marked there before it leaves the queue.
+            let is_empty = link.queued_bytes() == 0;
             if link.health.is_unresponsive() && !link.health.is_gone()
                 || self.is_behind(&self.view(), link)
-                || !link.drain(&link.ends(&queues), drops).await
+                || !(is_empty || link.drain(&link.ends(&queues), drops).await)
                 || link.losses() != losses
             {
                 return false;
@@ -78,6 +83,9 @@ impl ClusterState {
     /// Returns whether a peer missed a write to a slot of this primary that the peer holds or
     /// should hold.
     fn is_behind(&self, view: &View, link: &Link) -> bool {
+        if link.dirty_slots().is_empty() {
+            return false;
+        }
         let mut missed = link.dirty_slots().all();
         missed.intersect_with(&self.own_report().primary);
         missed.iter().any(|slot| {
@@ -95,8 +103,8 @@ impl Ownership {
         view.peers().all(|node| {
             let peer = peers.get(&node).filter(|peer| peer.is_reliable()).map(|peer| &peer.report);
             peer.is_some_and(|peer| {
-                let has = |slot| !view.placement.holds(node, slot) || peer.in_sync.contains(slot);
-                peer.doubtful.is_empty() && Slot::all().all(has)
+                let assigned = view.placement.slots_of(node);
+                peer.doubtful.is_empty() && assigned.count_outside(&peer.in_sync) == 0
             })
         })
     }

@@ -153,7 +153,7 @@ impl Link {
 
     /// Returns the number of bytes that are queued or in flight.
     pub(in crate::cluster) fn queued_bytes(&self) -> usize {
-        self.queued_bytes.load(Ordering::Relaxed)
+        self.queued_bytes.load(Ordering::Acquire)
     }
 
     /// Marks the peer as unreachable, and stops waiting for its acknowledgements.
@@ -313,8 +313,8 @@ impl Link {
         }
         let alone = groups.iter().filter_map(|group| group.alone.as_ref()).map(|it| &*it.items);
         for items in alone.chain([&*bytes]) {
-            self.queued_bytes.fetch_sub(items.len(), Ordering::Relaxed);
             self.mark_dirty(items);
+            self.queued_bytes.fetch_sub(items.len(), Ordering::Release);
         }
         for acks in groups.into_iter().filter_map(|group| group.acks) {
             acks.give_up_one();
@@ -365,7 +365,7 @@ impl Link {
             ended.extend(queue.sent.drain(..));
         }
         self.drained.notify_waiters();
-        self.queued_bytes.fetch_sub(message.items.len(), Ordering::Relaxed);
+        self.queued_bytes.fetch_sub(message.items.len(), Ordering::Release);
         let mut items = 0;
         let mut lacking = Vec::new();
         for QueuedGroup { count, acks, .. } in ended {

@@ -82,7 +82,12 @@ struct ReportSummary<'a> {
 pub(in crate::cluster) fn plan(known: &PlanInput<'_>) -> Plan {
     let summary = ReportSummary::new(known);
     let mut plan = Plan::default();
-    for slot in Slot::all() {
+    // No other slot needs a decision: it is not assigned here, and this node has no copy of it.
+    let mut slots = known.view.target.slots_of(known.view.me).clone();
+    for held in [&known.own.primary, &known.own.in_sync, known.synced] {
+        slots.union_with(held);
+    }
+    for slot in slots.iter() {
         plan_slot(&summary, slot, &mut plan);
     }
     plan
