@@ -83,6 +83,9 @@ pub(crate) const WALK_STEP: usize = 256;
 /// Maximum entries in one `List` response.
 pub(crate) const LIST_MAX: usize = 2048;
 
+/// Maximum syncs that a node receives at once, and that it sends at once. Others wait their turn.
+pub(crate) const SYNCS_MAX: usize = 8;
+
 /// How long nodes wait for each other's slot reports.
 pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 

@@ -35,7 +35,7 @@ const ME: NodeId = NodeId(0);
 
 /// Returns the member table of `me` in a cluster with two copies of each slot. `members` are the
 /// ids and phases.
-pub(super) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
+pub(crate) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     let member = |(node, phase): &(u128, Phase)| MemberInfo {
         identity: Identity {
             node: NodeId(*node),

@@ -34,6 +34,7 @@ mod error;
 mod golden;
 mod key_file;
 mod liveness;
+mod member_tables;
 mod minority;
 mod node_file_writer;
 mod overview;

@@ -23,13 +23,14 @@ use crate::runtime::net::{Net, TcpListener};
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
 use crate::server::{ListenerKind, Server};
-use crate::types::{MemberState, NodeId, Phase};
+use crate::types::{NodeId, Phase};
 
 use super::backend::FrontEnd;
 use super::bootstrap::Bootstrap;
 use super::client::ShardHandle;
 use super::descriptors::Descriptors;
 use super::disk::Disk;
+use super::member_tables::follow_members;
 use super::minority::MinorityGuard;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
@@ -171,30 +172,6 @@ fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
         // Delivering events to many clients must not delay the control thread.
         let heard = shard.cache.clone().run_event_reader(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "hear events", heard);
-    }
-}
-
-/// Publishes every member table to the cluster layer, and disconnects dead members.
-async fn follow_members(inner: Arc<NodeState>) {
-    let mut tables = inner.members.subscribe();
-    let mut stop = inner.tasks.stop_signal();
-    loop {
-        let table = Arc::clone(&tables.borrow_and_update());
-        for member in &table.members {
-            // The hello checks the level, but only for connections opened after it was raised.
-            let is_too_old = member.newest_level.is_some_and(|it| it < table.level.current);
-            if member.state == MemberState::Dead || is_too_old {
-                inner.transport.disconnect(member.identity.node);
-            } else {
-                inner.transport.disconnect_older(member.identity.node, member.identity.generation);
-            }
-        }
-        inner.shared.publish(table);
-        tokio::select! {
-            biased;
-            () = stop.stopped() => return,
-            changed = tables.changed() => if changed.is_err() { return },
-        }
     }
 }
 

@@ -56,6 +56,9 @@ pub(crate) enum Kind {
     Stall,
     /// Traffic between the node and its peers is held for 200 ms in every 500 ms.
     Lag,
+    /// Like `Lag`, but for 800 ms in every second, which exceeds the timeouts of rounds and pings.
+    /// Only `stories` use this.
+    Crawl,
     /// Datagrams of all nodes are dropped and duplicated at random.
     Noise,
     /// The link to the node is throttled from now on. Only `stories` use this.
@@ -267,7 +270,7 @@ impl Fault {
             Kind::Noise => add_noise(self.lasts),
             Kind::Narrow => throttle(sim.lookup(own)),
             Kind::Join => sim.bounce(own),
-            Kind::Lag | Kind::Restart | Kind::Stop | Kind::Leave | Kind::Skew => {}
+            Kind::Lag | Kind::Crawl | Kind::Restart | Kind::Stop | Kind::Leave | Kind::Skew => {}
         }
     }
 
@@ -275,8 +278,9 @@ impl Fault {
     pub(crate) fn advance(&self, sim: &mut Sim<'_>, names: &HostNames, since: u64) {
         let own = names.nodes[self.node].as_str();
         match self.kind {
-            Kind::Lag => {
-                let held = since / 100 % 5 < 2;
+            Kind::Lag | Kind::Crawl => {
+                let held =
+                    if self.kind == Kind::Lag { since % 500 < 200 } else { since % 1_000 < 800 };
                 self.others(names).for_each(|other| {
                     if held { sim.hold(own, other) } else { sim.release(own, other) }
                 });
@@ -303,7 +307,7 @@ impl Fault {
             Kind::OneWay { mute: false } => {
                 self.others(names).for_each(|other| sim.repair_oneway(other, own));
             }
-            Kind::Stall | Kind::Lag => {
+            Kind::Stall | Kind::Lag | Kind::Crawl => {
                 let clients = names.clients.iter().map(String::as_str);
                 self.others(names).chain(clients).for_each(|other| sim.release(own, other));
             }

@@ -87,6 +87,15 @@ fn a_large_set_and_waiting_clients_follow_their_slots() {
     run_story_with(&crashes_and_join(), 1..2);
 }
 
+/// Calls time out everywhere, so nodes suspect each other, fail over and fence themselves. The world
+/// must settle afterwards without a restart.
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn a_cluster_that_was_slow_for_a_minute_recovers_by_itself() {
+    let slow: Vec<Fault> = (0..5).map(|node| fault(Kind::Crawl, node, 60_000)).collect();
+    run_story_with(&Script { nodes: slow.len(), short_grace: false, ..strict(&[&slow]) }, 0..2);
+}
+
 fn run_story(script: &Script) {
     run_story_with(script, SEEDS);
 }

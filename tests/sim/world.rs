@@ -405,6 +405,7 @@ impl World {
             | Kind::OneWay { .. }
             | Kind::Stall
             | Kind::Lag
+            | Kind::Crawl
             | Kind::Noise
             | Kind::Narrow => {}
         }
@@ -426,6 +427,7 @@ impl World {
             | Kind::Flap
             | Kind::OneWay { .. }
             | Kind::Lag
+            | Kind::Crawl
             | Kind::Noise
             | Kind::Narrow
             | Kind::Join

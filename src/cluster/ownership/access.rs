@@ -50,6 +50,11 @@ impl Ownership {
         lock(&self.publishing)
     }
 
+    /// Returns the factor by which overload stretches the timeouts of rounds and pings.
+    pub(in crate::cluster) fn timeout_stretch(&self) -> u32 {
+        lock(&self.pacing).stretch()
+    }
+
     /// Returns the result of the last round.
     pub(in crate::cluster) fn progress(&self) -> Progress {
         *lock(&self.progress)

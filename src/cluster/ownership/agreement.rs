@@ -42,7 +42,8 @@ impl ClusterHandle {
         let shared = &self.shared;
         let view = self.view();
         let request = Request::SlotReport { known: None, heard: view.live_fingerprint() };
-        let calls = self.call_each(view.peers(), &request.encode(), REPORT_TIMEOUT);
+        let timeout = REPORT_TIMEOUT * shared.ownership.timeout_stretch();
+        let calls = self.call_each(view.peers(), &request.encode(), timeout);
         let mut reports = BTreeMap::from([(view.me, Some(shared.own_report()))]);
         let mut lagging = shared.lagging(&view);
         for (node, call) in calls {

@@ -19,6 +19,7 @@
 //! - `table`, `reachability`: the members, and whether they answer.
 //! - `reports`, `exchange`, `hints`, `role`: slot reports, and the believed primary of each slot.
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
+//! - `pacing`: the rate of rounds, and their timeouts under overload.
 //! - `attempt`, `terms`, `take`, `failover`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `fence`, `after_fence`: dropping all roles, and validating the copies afterwards.
@@ -42,6 +43,7 @@ pub(super) mod reports;
 pub(super) mod attempt;
 pub(super) mod failover;
 pub(super) mod handover;
+mod pacing;
 pub(super) mod pending_handovers;
 pub(super) mod plan;
 pub(super) mod progress;
@@ -68,6 +70,7 @@ use attempt::ClaimCounter;
 use custody::CustodyDeclined;
 use fence::Fence;
 use hints::Hints;
+use pacing::Pacing;
 use pending_handovers::PendingHandovers;
 use progress::Progress;
 use reports::SlotReports;
@@ -88,6 +91,7 @@ pub(super) struct Ownership {
     term_placement: Mutex<Arc<Placement>>,
     /// The result of the reconciler's last round.
     progress: Mutex<Progress>,
+    pacing: Mutex<Pacing>,
     /// Wakes the reconciler for a round.
     round_request: Notify,
     /// The number of rounds that have ended.
@@ -121,6 +125,7 @@ impl Ownership {
             custody_declined: CustodyDeclined::default(),
             term_placement: Mutex::new(placement),
             progress: Mutex::default(),
+            pacing: Mutex::default(),
             round_request: Notify::new(),
             rounds: watch::Sender::new(0),
             views: watch::Sender::new(0),

@@ -74,7 +74,8 @@ impl Replication {
 impl ClusterHandle {
     /// Pings a node on behalf of a peer.
     pub(in crate::cluster) fn probe(&self, node: NodeId) -> ServerAnswer {
-        let call = self.peers.call(node, Request::Present.encode(), PING_TIMEOUT);
+        let timeout = PING_TIMEOUT * self.shared.ownership.timeout_stretch();
+        let call = self.peers.call(node, Request::Present.encode(), timeout);
         ServerAnswer::Later(Box::pin(async move {
             let answered = call.await.is_ok();
             Response::Present(answered).encode()

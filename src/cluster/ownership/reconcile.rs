@@ -1,7 +1,8 @@
 //! The reconciler: runs this node's rounds one at a time. It performs the actions of a `Round`, and
 //! makes no decisions itself.
 //!
-//! A round runs after every change, and at least once a second.
+//! A round runs after every change, and otherwise once a second. `pacing` lowers that rate in large
+//! or overloaded clusters.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::cluster::{ClusterHandle, MemberPort};
 use crate::limits::RECONCILE_INTERVAL;
 use crate::peer::{Answer, CallError};
-use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup};
+use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
 use crate::types::{NodeId, Phase, SlotSet};
 
 use super::round::{Action, Subject};
@@ -21,8 +22,6 @@ use super::round_effects::{begin_round, run_effects};
 
 /// The minimum time between rounds, so that a burst of changes causes only one.
 const SETTLE: Duration = Duration::from_millis(10);
-/// The interval between rounds while slots need to move.
-const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reconciles until the group stops.
 pub(in crate::cluster) async fn run(
@@ -45,14 +44,28 @@ pub(in crate::cluster) async fn run(
             pause = RECONCILE_INTERVAL;
             continue;
         }
+        let delay = lock(&cache.shared.ownership.pacing).delay(cache.shared.clock.now());
+        if !delay.is_zero() && !stop.sleep(delay).await {
+            return;
+        }
         let roles = cache.shared.ownership.roles_lost.swap(0, Ordering::Relaxed);
         if roles > 0 {
             tracing::info!(slots = roles, "primary roles lost to higher terms");
         }
-        let is_idle = cache.round(&*members, &tasks).await;
+        let RoundResult { is_idle, late } = cache.round(&*members, &tasks).await;
         cache.shared.ownership.rounds.send_modify(|count| *count += 1);
-        pause = if is_idle { RECONCILE_INTERVAL } else { BUSY_INTERVAL };
+        let mut pacing = lock(&cache.shared.ownership.pacing);
+        pacing.record(cache.shared.clock.now(), cache.view().peers().count(), late);
+        pause = pacing.pause(is_idle);
     }
+}
+
+/// The result of a round, from which the time of the next one follows.
+struct RoundResult {
+    /// Whether nothing is left to do.
+    is_idle: bool,
+    /// The number of members that were asked for their slot report and sent none.
+    late: usize,
 }
 
 /// A completed operation that a round was waiting for.
@@ -62,16 +75,18 @@ enum RoundInput {
 }
 
 impl ClusterHandle {
-    /// Runs one round. Returns whether nothing is left to do.
-    async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> bool {
+    /// Runs one round.
+    async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> RoundResult {
         let shared = &self.shared;
+        let stretch = shared.ownership.timeout_stretch();
+        let mut late = 0;
         let mut round = begin_round(shared);
         let mut awaited: FuturesUnordered<BoxFuture<'static, RoundInput>> = FuturesUnordered::new();
         loop {
             while let Some(act) = round.poll() {
                 match act {
                     Action::Ask { node: of, about, request, timeout } => {
-                        let call = self.peers.call(of, request, timeout);
+                        let call = self.peers.call(of, request, timeout * stretch);
                         awaited.push(Box::pin(
                             async move { RoundInput::Answer(of, about, call.await) },
                         ));
@@ -100,10 +115,11 @@ impl ClusterHandle {
                 }
             }
             if round.is_over() {
-                return round.is_idle();
+                return RoundResult { is_idle: round.is_idle(), late };
             }
             match awaited.next().await {
                 Some(RoundInput::Answer(node, about, answer)) => {
+                    late += usize::from(about == Subject::Report && answer.is_err());
                     round.handle_answer(node, about, answer);
                 }
                 Some(RoundInput::Pulled(node, done, ended)) => {
@@ -113,7 +129,7 @@ impl ClusterHandle {
                     }
                     round.handle_pulled(&done);
                 }
-                None => return false,
+                None => return RoundResult { is_idle: false, late },
             }
             run_effects(shared, &mut round);
         }

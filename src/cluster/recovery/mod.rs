@@ -2,7 +2,7 @@
 //!
 //! In reading order:
 //!
-//! - `sync`, `active_syncs`: bring a slot in sync on a node.
+//! - `sync`, `active_syncs`, `admission`: bring a slot in sync on a node.
 //! - `repair`, `watermarks`: compare in-sync copies, and resolve their differences.
 //! - `pull`: merges other copies before this node takes a slot.
 //! - `chunked`, `chunk_waiters`: transfer large collections in parts.
@@ -11,6 +11,7 @@
 
 mod access;
 pub(super) mod active_syncs;
+mod admission;
 pub(super) mod chunk_waiters;
 pub(super) mod chunked;
 pub(super) mod outdated;
@@ -26,6 +27,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use crate::types::{ByteSize, Instant, NodeId};
 
 use active_syncs::ActiveSyncs;
+use admission::SyncAdmission;
 use chunk_waiters::ChunkWaiters;
 use warm_restart::WarmRestart;
 
@@ -34,6 +36,7 @@ pub(super) struct Recovery {
     /// Bytes per second that syncs may send; 0 for unlimited.
     sync_rate: AtomicU64,
     syncs: ActiveSyncs,
+    admission: SyncAdmission,
     /// The number of slots that were synced to this node.
     synced: AtomicUsize,
     chunk_waiters: ChunkWaiters,
@@ -47,6 +50,7 @@ impl Recovery {
         Self {
             sync_rate: AtomicU64::new(sync_rate.0),
             syncs: ActiveSyncs::default(),
+            admission: SyncAdmission::default(),
             synced: AtomicUsize::new(0),
             chunk_waiters: ChunkWaiters::default(),
             warm_restart: WarmRestart::new(former, now),

@@ -1,6 +1,7 @@
 //! QUIC configuration, endpoints, and dialling up to the acknowledged hello.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,6 +11,7 @@ use quinn::{
     TransportConfig, ValidationTokenConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
+use tokio::sync::Semaphore;
 
 use crate::limits::{
     CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, STREAM_WINDOW, TRANSPORT_STREAMS,
@@ -50,6 +52,14 @@ const INITIAL_RTT: Duration = Duration::from_millis(50);
 
 /// The time limit for dialling, up to the acknowledged hello.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The number of lanes that a thread dials at once. Nodes that all dial each other at the same time
+/// would otherwise finish no handshake within [`DIAL_TIMEOUT`].
+const LANE_DIALS_MAX: usize = 8;
+
+/// The time after which a dial no longer counts towards [`LANE_DIALS_MAX`], so that dead hosts
+/// delay the others only briefly.
+const LANE_DIAL_TURN: Duration = Duration::from_millis(500);
 
 /// The application error codes for closing a connection.
 pub(super) mod close {
@@ -216,6 +226,7 @@ impl OutgoingConnection {
 pub(super) struct Dialer {
     endpoint: Endpoint,
     context: Arc<Context>,
+    lane_dials: Semaphore,
 }
 
 impl Dialer {
@@ -231,12 +242,27 @@ impl Dialer {
         let socket = context.net.bind_quic(address, UDP_BUFFER)?.socket;
         let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new_with_abstract_socket(config, None, socket, runtime)?;
-        Ok(Self { endpoint, context })
+        Ok(Self { endpoint, context, lane_dials: Semaphore::new(LANE_DIALS_MAX) })
     }
 
     /// Closes every connection of this endpoint.
     pub(super) fn close(&self) {
         self.endpoint.close(close::STOPPING, b"node stops");
+    }
+
+    /// Dials a lane when it is its turn.
+    pub(super) async fn dial_lane(
+        &self,
+        address: SocketAddr,
+        node: NodeId,
+    ) -> Result<OutgoingConnection, CallError> {
+        let turn = self.lane_dials.acquire().await;
+        let mut dial = pin!(self.dial(address, Target::Node(node), Purpose::Lane, DIAL_TIMEOUT));
+        if let Ok(result) = tokio::time::timeout(LANE_DIAL_TURN, &mut dial).await {
+            return result;
+        }
+        drop(turn);
+        dial.await
     }
 
     /// Dials and waits for the acknowledgement of the hello, for at most `timeout` or

@@ -33,6 +33,7 @@ use tokio::sync::mpsc;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::Link;
+use crate::cluster::view::Liveness;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::metrics::GaugeGuard;
@@ -107,15 +108,20 @@ impl ClusterHandle {
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
         let mut left = self.shared.recovery.syncs.begin(&slots);
         let metrics = &self.shared.metrics.cluster;
+        let admission = &self.shared.recovery.admission;
+        let turn = admission.receive(source, &self.shared.rng).await;
         let in_flight = GaugeGuard::new(&metrics.sync_receiving);
-        match self.receive(source, &mut left).await {
+        let result = self.receive(source, &mut left).await;
+        admission.record(source, result.is_ok());
+        admission.keep_only(|node| self.view().standing(node) != Liveness::Gone);
+        match result {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
                 metrics.sync_received_failed.increment(1);
                 tracing::warn!(node = %self.shared.name(source), slots = left.len(), %error, "sync was interrupted");
             }
         }
-        drop(in_flight);
+        drop((turn, in_flight));
         left.iter().for_each(|slot| self.shared.recovery.syncs.end(slot, false));
         self.shared.ownership.request_round();
     }
@@ -176,13 +182,14 @@ impl ClusterHandle {
         let BulkStream { outgoing, mut incoming } = stream;
         let Some(first) = incoming.recv().await else { return Ok(()) };
         let request: SyncRequest = decode(&first?)?;
+        let turn = self.shared.recovery.admission.send().await;
         let mut sender = SyncSender::new(self, outgoing);
         for slot in request.slots.iter() {
             self.send_slot(target, slot, request.existing.get(&slot), &mut sender).await?;
             sender.end_step().await?;
         }
         sender.send_all_ends().await?;
-        drop(sender);
+        drop((turn, sender));
         let Some(last) = incoming.recv().await else { return Ok(()) };
         for (slot, (term, primary)) in decode::<Refusals>(&last?)? {
             self.shared.deposed(slot, term, primary);

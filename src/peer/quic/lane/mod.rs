@@ -29,13 +29,12 @@ use crate::limits::{
     LANE_READ_BUFFER, LARGE_CALLS_MAX,
 };
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
-use crate::peer::wire::hello::Purpose;
 use crate::peer::{Call, CallError};
 use crate::runtime::clock::sleep_until;
 use crate::types::{Instant, NodeId};
 
 use super::Context;
-use super::endpoint::{DIAL_TIMEOUT, Dialer, OutgoingConnection, Target, close};
+use super::endpoint::{Dialer, OutgoingConnection, close};
 use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
 use super::stream::ReadError;
@@ -256,7 +255,7 @@ impl Lane {
 
     async fn dial(&self) -> Result<OutgoingConnection, CallError> {
         let address = self.context.directory.locate(self.node).ok_or_else(unknown)?;
-        self.dialer.dial(address, Target::Node(self.node), Purpose::Lane, DIAL_TIMEOUT).await
+        self.dialer.dial_lane(address, self.node).await
     }
 
     /// Dials again once the peer has dialled this node. A dial that began while the peer was down

@@ -1,0 +1,117 @@
+//! Passes member tables on to the transport and the cluster layer.
+//!
+//! Each change of the placement moves slots. So in a large cluster, joins that arrive together are
+//! collected into one change. To the protocol that is the same as slow gossip. Every other change
+//! is passed on at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::membership::service::{MemberInfo, MemberTable};
+use crate::runtime::clock::within;
+use crate::types::{MemberState, Phase};
+
+use super::NodeState;
+
+/// The number of members up to which each join is published at once.
+const SMALL_CLUSTER: usize = 8;
+/// The time for which joins are collected, for each member.
+const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
+/// The longest time for which joins are collected.
+const WINDOW_MAX: Duration = Duration::from_secs(3);
+
+/// Publishes member tables to the cluster layer, and disconnects dead members.
+pub(super) async fn follow_members(inner: Arc<NodeState>) {
+    let mut tables = inner.members.subscribe();
+    let mut stop = inner.tasks.stop_signal();
+    loop {
+        let table = Arc::clone(&tables.borrow_and_update());
+        disconnect_former(&inner, &table);
+        inner.shared.publish(Arc::clone(&table));
+        let next = async {
+            tables.changed().await.ok()?;
+            let window = join_window(tables.borrow().members.len());
+            if let Some(window) = window {
+                let other_change = tables.wait_for(|next| !differs_only_by_joins(&table, next));
+                // A closed channel ends the loop in the next iteration.
+                let _changed_or_elapsed =
+                    within(window, async { other_change.await.is_ok() }).await;
+            }
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            () = stop.stopped() => return,
+            next = next => if next.is_none() { return },
+        }
+    }
+}
+
+/// Closes the connections with dead members, earlier generations, and releases below the level.
+fn disconnect_former(inner: &NodeState, table: &MemberTable) {
+    for member in &table.members {
+        // The hello checks the level, but only for connections opened after it was raised.
+        let is_too_old = member.newest_level.is_some_and(|it| it < table.level.current);
+        if member.state == MemberState::Dead || is_too_old {
+            inner.transport.disconnect(member.identity.node);
+        } else {
+            inner.transport.disconnect_older(member.identity.node, member.identity.generation);
+        }
+    }
+}
+
+/// Returns the time for which a cluster of this size collects joins.
+fn join_window(members: usize) -> Option<Duration> {
+    let window = WINDOW_PER_MEMBER.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX));
+    (members > SMALL_CLUSTER).then_some(window.min(WINDOW_MAX))
+}
+
+/// Returns whether no member has changed other than by being admitted, or by ending its join.
+fn differs_only_by_joins(last: &MemberTable, next: &MemberTable) -> bool {
+    let is_unchanged = |last: &MemberInfo| {
+        next.get(last.identity.node).is_some_and(|next| {
+            let phases = (last.identity.phase, next.identity.phase);
+            (phases.0 == phases.1 || phases == (Phase::Joining, Phase::Active))
+                && next.identity.generation == last.identity.generation
+                && next.state == last.state
+                && next.removed == last.removed
+        })
+    };
+    last.formed
+        && last.refutations == next.refutations
+        && last.level.current == next.level.current
+        && last.facts == next.facts
+        && last.members.iter().all(is_unchanged)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::table_of;
+    use crate::types::Phase::{Active, Joining, Paused};
+    use crate::types::{Generation, NodeId};
+
+    #[test]
+    fn only_joins_are_collected() {
+        let table = |members: &[(u128, Phase)]| table_of(NodeId(0), members);
+        let last = table(&[(0, Active), (1, Joining)]);
+        let joined = table(&[(0, Active), (1, Active), (2, Joining)]);
+        assert!(differs_only_by_joins(&last, &joined));
+        let changes: [fn(&mut MemberTable); 7] = [
+            |next| next.members[0].identity.phase = Paused,
+            |next| next.members[1].state = MemberState::Suspect,
+            |next| next.members[1].identity.generation = Generation(2),
+            |next| next.members[1].removed = true,
+            |next| next.refutations += 1,
+            |next| next.level.current += 1,
+            |next| next.facts.replicas += 1,
+        ];
+        for (index, change) in changes.into_iter().enumerate() {
+            let mut next = joined.clone();
+            change(&mut next);
+            assert!(!differs_only_by_joins(&last, &next), "change {index}");
+        }
+        assert_eq!(join_window(SMALL_CLUSTER), None);
+        assert_eq!(join_window(1_000), Some(WINDOW_MAX));
+    }
+}
