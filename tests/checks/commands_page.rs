@@ -40,6 +40,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("object|idletime", "Always an error for an existing key: access times are not tracked."),
     ("object|refcount", "Always 1."),
     ("wait", "Never blocks. Returns the number of replicas that a write currently waits for."),
+    ("waitaof", "Never blocks. No copy has an append-only file, so both counts are 0."),
+    ("lolwut", "Shows another picture."),
+    (
+        "cluster|countkeysinslot cluster|getkeysinslot",
+        "Answers for any slot on both ports, in the selected database.",
+    ),
     ("hlen", "Scans all fields once any field has an expiry."),
     (
         "hrandfield",

@@ -1,5 +1,6 @@
 //! Tests of real processes on loopback, and the comparison with Redis.
 
+mod administration;
 mod changes;
 mod channels;
 mod cli;

@@ -11,7 +11,7 @@ use crate::command::number::{parse_cursor, parse_integer};
 use crate::command::table::Id;
 use crate::command::table::spec::CommandSpec;
 use crate::resp::Encoder;
-use crate::types::Kind;
+use crate::types::{Kind, Slot};
 
 /// A parsed command over the whole keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +42,36 @@ pub struct Scan<'a> {
     pub pattern: Option<&'a [u8]>,
     /// The type that values must have, or `None` for all.
     pub kind: Option<&'a [u8]>,
+}
+
+/// A parsed command about the keys of one slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SlotKeysCommand {
+    /// `CLUSTER COUNTKEYSINSLOT`.
+    Count(Slot),
+    /// `CLUSTER GETKEYSINSLOT`, with the most names to return.
+    Names { slot: Slot, count: usize },
+}
+
+impl SlotKeysCommand {
+    /// Parses the arguments. Returns `None` for any other command.
+    pub(crate) fn parse(row: &CommandSpec, args: &[&[u8]]) -> Result<Option<Self>, CommandError> {
+        let slot_of = |number: i64| u16::try_from(number).ok().and_then(Slot::new);
+        match (row.id, args) {
+            (Id::ClusterCountKeysInSlot, [_, _, slot]) => {
+                let slot = slot_of(parse_integer(slot)?);
+                Ok(Some(Self::Count(slot.ok_or(CommandError::Refused("ERR Invalid slot"))?)))
+            }
+            (Id::ClusterGetKeysInSlot, [_, _, slot, count]) => {
+                let slot = slot_of(parse_integer(slot)?);
+                let (Some(slot), Ok(count)) = (slot, usize::try_from(parse_integer(count)?)) else {
+                    return Err(CommandError::Refused("ERR Invalid slot or number of keys"));
+                };
+                Ok(Some(Self::Names { slot, count }))
+            }
+            _ => Ok(None),
+        }
+    }
 }
 
 /// The default `COUNT` of `SCAN`.

@@ -562,6 +562,11 @@ commands! {
             "3.0.0" "Return the node id";
         266 ClusterKeySlot "cluster|keyslot" 3, Node, STALE,
             "3.0.0" "Returns the hash slot of the specified key";
+        720 ClusterCountKeysInSlot "cluster|countkeysinslot" 3, Keyspace, STALE,
+            "3.0.0" "Return the number of keys in a slot";
+        721 ClusterGetKeysInSlot "cluster|getkeysinslot" 4, Keyspace, STALE,
+            "3.0.0" "Return the names of keys in a slot"
+            ["nondeterministic_output"];
         267 ClusterHelp "cluster|help" 2, Node, LOADING | STALE,
             "5.0.0" "Show helpful text about the different subcommands";
         268 ClusterAddSlots "cluster|addslots" -3, Node, ADMIN | STALE | NO_ASYNC_LOADING,
@@ -615,6 +620,13 @@ commands! {
     131 Wait "wait" 3, Connection, none, NOSCRIPT | CONNECTION,
         Generic "3.0.0" "Tell how many other copies have all writes of the current connection"
         ["request_policy:all_shards", "response_policy:agg_min"];
+    722 WaitAof "waitaof" 4, Connection, none, NOSCRIPT | CONNECTION,
+        Generic "7.2.0" "Tell how many copies have the writes of the current connection on disk"
+        ["request_policy:all_shards", "response_policy:agg_min"];
+    723 Lolwut "lolwut" -1, Node, none, READONLY | FAST,
+        Server "5.0.0" "Show a picture and the version";
+    724 SwapDb "swapdb" 3, Node, none, WRITE | FAST | KEYSPACE | DANGEROUS,
+        Server "4.0.0" "Refused: the database is a part of each stored key, so all keys would be rewritten";
     125 Time "time" 1, Node, none, LOADING | STALE | FAST,
         Server "2.6.0" "Return the current server time"
         ["nondeterministic_output"];
@@ -1053,7 +1065,7 @@ mod tests {
              expiretime=29 pexpiretime=30 expire=31 pexpire=32 expireat=33 pexpireat=34 persist=35 \
              object|encoding=281 object|freq=282 object|idletime=283 object|refcount=284 \
              memory|usage=291 scan=36 keys=37 dbsize=38 randomkey=39 flushdb=40 flushall=41 watch=44 exec=45 eval=48 evalsha=49 \
-             eval_ro=50 evalsha_ro=51 \
+             eval_ro=50 evalsha_ro=51 cluster|countkeysinslot=720 cluster|getkeysinslot=721 \
              hset=400 hsetnx=401 hget=402 hmset=403 hmget=404 hgetall=405 hdel=406 hlen=407 \
              hstrlen=408 hexists=409 hkeys=410 hvals=411 hincrby=412 hincrbyfloat=413 \
              hrandfield=414 hscan=415 hexpire=580 hpexpire=581 hexpireat=582 hpexpireat=583 \

@@ -298,6 +298,11 @@ impl Client {
         self.entrance.tls
     }
 
+    /// Returns how long the client has been connected.
+    pub(super) fn age(&self, now: Instant) -> Duration {
+        now.saturating_since(self.since)
+    }
+
     /// Returns the client's subscription to the `MOVING` notification.
     pub(super) const fn moving(&self) -> &MovingNotice {
         &self.moving

@@ -66,6 +66,9 @@ fn execute(
             check_reply_size(&mut reply)?;
         }
         (Id::Wait, [_, count, timeout]) => reply.count(wait(count, timeout, context)?),
+        (Id::WaitAof, [_, local, replicas, timeout]) => {
+            wait_aof([local, replicas, timeout], &mut reply)?;
+        }
         (Id::Select, [_, number]) => select(number, context, &mut reply)?,
         (Id::Auth, [_, credentials @ ..]) => auth(credentials, context, &mut reply)?,
         (Id::Hello, _) => hello(args, context, out)?,
@@ -276,8 +279,34 @@ fn valid_name(name: &[u8]) -> Option<Vec<u8>> {
 /// answered.
 fn wait(count: &[u8], timeout: &[u8], context: &CommandContext<'_>) -> Result<usize, ErrorReply> {
     parse_integer(count)?;
+    check_timeout(timeout)?;
+    Ok(context.backend.acked_replicas())
+}
+
+/// Runs `WAITAOF` like a Redis without an append-only file. No copy has one, so nothing is awaited.
+fn wait_aof(args: [&[u8]; 3], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
+    let [local, replicas, timeout] = args;
+    let local = parse_integer(local)?;
+    if !(0..=1).contains(&local) {
+        return Err(ErrorReply::Fixed("ERR value is out of range, value must between 0 and 1"));
+    }
+    if !matches!(parse_integer(replicas), Ok(0..)) {
+        return Err(ErrorReply::Fixed("ERR value is out of range, must be positive"));
+    }
+    check_timeout(timeout)?;
+    if local == 1 {
+        let text = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
+        return Err(ErrorReply::Fixed(text));
+    }
+    reply.array(2);
+    reply.integer(0);
+    reply.integer(0);
+    Ok(())
+}
+
+fn check_timeout(timeout: &[u8]) -> Result<(), ErrorReply> {
     match parse_integer(timeout) {
-        Ok(0..) => Ok(context.backend.acked_replicas()),
+        Ok(0..) => Ok(()),
         Ok(_) => Err(ErrorReply::Fixed("ERR timeout is negative")),
         Err(_) => Err(ErrorReply::Fixed("ERR timeout is not an integer or out of range")),
     }
@@ -484,18 +513,29 @@ struct KillFilter<'a> {
     to: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
     kind: Option<ClientType>,
+    /// The age from which a client matches.
+    age: Option<Duration>,
     skip_me: bool,
 }
 
 impl KillFilter<'_> {
-    fn matches(&self, client: &Client, me: u64) -> bool {
+    fn matches(&self, client: &Client, me: u64, now: Instant) -> bool {
         let is = |address: &[u8], real: String| real.as_bytes() == address;
         !(self.kind.is_some_and(|kind| kind != ClientType::of(client))
             || self.skip_me && client.id() == me
             || self.id.is_some_and(|id| id != client.id())
+            || self.age.is_some_and(|age| client.age(now) < age)
             || self.user.is_some_and(|name| client.info().user_name().as_bytes() != name)
             || self.from.is_some_and(|from| !is(from, client.from().to_string()))
             || self.to.is_some_and(|to| !is(to, client.to().to_string())))
+    }
+}
+
+fn parse_max_age(seconds: &[u8]) -> Result<Duration, ErrorReply> {
+    match parse_integer(seconds) {
+        Ok(seconds @ 1..) => Ok(Duration::from_secs(seconds.unsigned_abs())),
+        Ok(_) => Err(ErrorReply::Fixed("ERR maxage should be greater than 0")),
+        Err(_) => Err(ErrorReply::Fixed("ERR maxage is not an integer or out of range")),
     }
 }
 
@@ -521,6 +561,7 @@ fn parse_kill_filter<'a>(filter: &[&'a [u8]], users: &Users) -> Result<KillFilte
                 }
                 victims.user = Some(value);
             }
+            b"maxage" => victims.age = Some(parse_max_age(value)?),
             b"skipme" => {
                 victims.skip_me = match value.to_ascii_lowercase().as_slice() {
                     b"yes" => true,
@@ -541,10 +582,11 @@ fn kill(filter: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>)
         _ => parse_kill_filter(filter, &context.server.live().users)?,
     };
     let me = context.client.id();
+    let now = context.server.clock.now();
     let mut killed = 0_usize;
     let mut after = AfterCommand::Continue;
     for client in context.server.clients.all() {
-        if !victims.matches(&client, me) {
+        if !victims.matches(&client, me, now) {
             continue;
         }
         killed = killed.saturating_add(1);

@@ -1,7 +1,7 @@
 //! Commands about the node. Runs `CONFIG`, `TIME` and `ROLE`, and dispatches the others.
 
 use crate::command::number::parse_integer;
-use crate::command::{CommandError, CommandSpec, Id, glob};
+use crate::command::{CommandError, CommandSpec, Id, REDIS_VERSION, glob};
 use crate::resp::{Encoder, errors};
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
@@ -9,8 +9,12 @@ use crate::server::commands::context::{
 use crate::server::commands::help::help;
 use crate::server::commands::{acl, command_docs, diagnostics, info, topology};
 use crate::server::stats::StatsBaseline;
-use crate::server::{Port, slow_log};
+use crate::server::{CHICKADEE_VERSION, Port, slow_log};
 use crate::types::{Db, Notices};
+
+/// The error reply to `SWAPDB`.
+const NO_SWAP: &str = "ERR SWAPDB is not supported, because every key would have to be rewritten: \
+                       use MOVE, or have the clients SELECT the other database";
 
 /// Runs a command about the node and appends its reply.
 pub(in crate::server) fn run(
@@ -60,6 +64,8 @@ fn execute(
             reply.ok();
             Ok(())
         }
+        (Id::Lolwut, [_, options @ ..]) => lolwut(options, reply),
+        (Id::SwapDb, _) => Err(ErrorReply::Fixed(NO_SWAP)),
         (Id::Time, _) => {
             time(context, reply);
             Ok(())
@@ -91,6 +97,19 @@ fn execute(
 fn is_diagnostic(row: &CommandSpec) -> bool {
     let families = ["slowlog", "latency", "memory", "module", "lastsave"];
     families.iter().any(|family| row.name.starts_with(family))
+}
+
+/// Runs `LOLWUT`. Every version has the same picture.
+fn lolwut(options: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
+    const BIRD: &str = "   ,#.\n <(o#)\n  (  \\\\__\n   `--,--'\n ----^^----\n";
+    if let [option, version, ..] = options
+        && option.eq_ignore_ascii_case(b"VERSION")
+    {
+        parse_integer(version)?;
+    }
+    let text = format!("{BIRD}Chickadee {CHICKADEE_VERSION}, Redis ver. {REDIS_VERSION}\n");
+    reply.verbatim(*b"txt", text);
+    Ok(())
 }
 
 fn time(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {

@@ -1,4 +1,5 @@
-//! Commands over the whole keyspace: `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE`.
+//! Commands over the whole keyspace: `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE`, and those on the keys
+//! of one slot.
 //!
 //! The coordinator asks all nodes in parallel, each for a page (`page`) of the slots whose believed
 //! primary it is, so no slot is requested from two nodes. If a node no longer serves a slot, or
@@ -26,7 +27,7 @@ use crate::cluster::view::View;
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
 use crate::command::KeyspaceCommand;
 use crate::command::glob::GlobMatcher;
-use crate::command::key::scan::{Scan, keys_reply};
+use crate::command::key::scan::{Scan, SlotKeysCommand, keys_reply};
 use crate::limits::SCAN_COUNT_MAX;
 use crate::peer::wire::message::{KeyNameFilter, KeysRequest, Request, Response};
 use crate::peer::wire::raw::Raw;
@@ -77,10 +78,19 @@ impl ClusterHandle {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        if let Err(error) = KeyspaceCommand::parse(call.row, call.args) {
-            error.encode(&mut Encoder::new(out, call.proto));
-            return StartResult::Done;
-        }
+        let of_slot = SlotKeysCommand::parse(call.row, call.args).and_then(|of_slot| {
+            if of_slot.is_none() {
+                KeyspaceCommand::parse(call.row, call.args)?;
+            }
+            Ok(of_slot)
+        });
+        let of_slot = match of_slot {
+            Ok(of_slot) => of_slot,
+            Err(error) => {
+                error.encode(&mut Encoder::new(out, call.proto));
+                return StartResult::Done;
+            }
+        };
         let (cache, CommandCall { row, db, proto, port, reply_limit: room, .. }) =
             (self.clone(), *call);
         let args: Vec<Bytes> = call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
@@ -88,9 +98,12 @@ impl ClusterHandle {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             let mut out = Vec::new();
             let mut reply = Encoder::within(&mut out, proto, room);
-            let done = match KeyspaceCommand::parse(row, &args) {
-                Ok(command) => cache.run_keyspace_command(&command, db, port, &mut reply).await,
-                Err(error) => Err(error.to_string()),
+            let done = match (of_slot, KeyspaceCommand::parse(row, &args)) {
+                (Some(command), _) => cache.run_slot_keys_command(command, db, &mut reply).await,
+                (None, Ok(command)) => {
+                    cache.run_keyspace_command(&command, db, port, &mut reply).await
+                }
+                (None, Err(error)) => Err(error.to_string()),
             };
             match done {
                 Ok(()) if reply.take_back() => error_reply(proto, errors::REPLY_TOO_LONG),
@@ -129,13 +142,40 @@ impl ClusterHandle {
         Ok(())
     }
 
-    async fn size(&self, db: Db, port: Port) -> Result<u64, String> {
-        let mut walk = KeyScan::new(self, db, port, SlotSet::full());
-        let mut total = 0;
-        while !walk.remaining.is_empty() {
-            total += walk.round(None).await?.iter().map(|page| page.count).sum::<u64>();
+    /// Counts or lists the keys of a slot. Like a command on a key, it is served on both ports
+    /// wherever the slot is.
+    async fn run_slot_keys_command(
+        &self,
+        command: SlotKeysCommand,
+        db: Db,
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), String> {
+        let (SlotKeysCommand::Count(slot) | SlotKeysCommand::Names { slot, .. }) = command;
+        let mut slots = SlotSet::new();
+        slots.insert(slot);
+        let mut walk = KeyScan::new(self, db, Port::Client, slots);
+        let SlotKeysCommand::Names { count, .. } = command else {
+            reply.integer(i64::try_from(walk.count().await?).unwrap_or(i64::MAX));
+            return Ok(());
+        };
+        let mut names = Vec::new();
+        let mut room = reply.room();
+        while names.len() < count && !walk.remaining.is_empty() {
+            let missing = count - names.len();
+            let visit_limit = u32::try_from(missing).unwrap_or(u32::MAX);
+            let asked = KeyNameFilter { visit_limit, pattern: Raw(b"*"), kind: None };
+            let pages = walk.round(Some(asked)).await?;
+            for name in pages.into_iter().flat_map(|page| page.names).take(missing) {
+                room = room.checked_sub(name.len()).ok_or(errors::REPLY_TOO_LONG)?;
+                names.push(name);
+            }
         }
-        Ok(total)
+        keys_reply(&names, reply);
+        Ok(())
+    }
+
+    async fn size(&self, db: Db, port: Port) -> Result<u64, String> {
+        KeyScan::new(self, db, port, SlotSet::full()).count().await
     }
 
     /// Returns the names that match `pattern`. Fails if they exceed `reply_limit` bytes.
@@ -222,7 +262,7 @@ impl ClusterHandle {
                 if look == 0 { walk.round(asked).await? } else { walk.try_all(asked).await };
             next = walk.position().or(behind);
             // Keys at or beyond the first unfinished position are left for a later call.
-            let beyond = next.filter(|_| pages.len() > 1);
+            let beyond = next.filter(|_| pages.len() > 1 || !walk.refused.is_empty());
             let is_before =
                 |name: &Vec<u8>| beyond.is_none_or(|next| self.position_of(db, name) < next);
             for page in pages {
@@ -269,6 +309,15 @@ impl<'a> KeyScan<'a> {
         let begun = BTreeMap::new();
         let refused = SlotSet::new();
         Self { cache, port, db, remaining: left, resume_at: begun, refused, tries: 0, deadline }
+    }
+
+    /// Counts the keys of the remaining slots.
+    async fn count(&mut self) -> Result<u64, String> {
+        let mut total = 0;
+        while !self.remaining.is_empty() {
+            total += self.round(None).await?.iter().map(|page| page.count).sum::<u64>();
+        }
+        Ok(total)
     }
 
     /// Returns the first position that has not been scanned.

@@ -190,6 +190,25 @@ async fn a_scan_misses_nothing_while_slots_change_hands() {
     assert_eq!(found, world.names);
 }
 
+/// A call ends before a slot that nobody serves. A later call returns the keys behind that slot.
+#[tokio::test(start_paused = true)]
+async fn a_scan_returns_no_key_twice_after_a_slot_was_not_served() {
+    let world = World::new(some_names());
+    // The first node can answer for all slots that any node serves, so a round has one page.
+    let cache = &world.caches[0];
+    let gap = Slot::all().skip(200).find(|slot| !cache.view().placement.holds(NodeId(0), *slot));
+    world.network.cut(NodeId(0), NodeId(1));
+    world.network.cut(NodeId(0), NodeId(2));
+    for slot in Slot::all().filter(|slot| Some(*slot) != gap) {
+        cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        cache.shared.ownership.hints().set(slot, NodeId(0), 0);
+    }
+    let (cursor, names) = step(cache, 0, 1_000).await;
+    let next = Cursor::from_number(Db::default(), cursor).unwrap();
+    assert_eq!(Some(next.slot), gap);
+    assert!(names.iter().all(|name| slot_of(name) < next.slot), "{} names", names.len());
+}
+
 /// Returns a future's output, and how often it was polled.
 async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
     let mut work = pin!(work);

@@ -55,7 +55,6 @@ const ONLY_IN_REDIS: &[&str] = &[
     "save",
     "shutdown",
     "slaveof",
-    "swapdb",
     "sync",
 ];
 
