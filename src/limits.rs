@@ -227,6 +227,10 @@ pub(crate) const REPLY_LIMIT_MIN: usize = 8 * 1024;
 /// commands on the slot's shard wait while the reply is built.
 pub(crate) const SLOT_REPLY_MAX: usize = 64 * 1024 * 1024;
 
+/// The factor by which a restored collection may exceed `client.max_value_size`. A compressed
+/// payload can expand far more. The error of `RESTORE` names this number.
+pub(crate) const RESTORE_SIZE_FACTOR: usize = 4;
+
 /// Maximum command names in one `COMMAND INFO` or `COMMAND DOCS`: three times the number of
 /// commands. The reply for each takes a few kilobytes.
 pub(crate) const COMMAND_NAMES_MAX: usize = 1024;

@@ -28,6 +28,14 @@ pub struct HashMut<'b> {
     now: WallMillis,
 }
 
+/// A field with its value and its expiry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimedField<'a> {
+    pub name: &'a [u8],
+    pub value: &'a [u8],
+    pub expires_at: Option<WallMillis>,
+}
+
 /// Returns the expiry of a field, if it has one.
 fn ends_at(item: &Item<'_>) -> Option<WallMillis> {
     Some(WallMillis(item.ends_at)).filter(|at| at.0 > 0)
@@ -87,6 +95,15 @@ impl<'a> HashRef<'a> {
     /// Iterates over the fields and their values.
     pub fn iter(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         self.items.iter().filter_map(move |item| self.pair(item))
+    }
+
+    /// Iterates over the fields with their values and expiries.
+    pub(crate) fn iter_timed(self) -> impl Iterator<Item = TimedField<'a>> {
+        self.items.iter().filter(move |item| self.is_live(item)).map(|item| TimedField {
+            name: item.name,
+            value: item.payload,
+            expires_at: ends_at(&item),
+        })
     }
 
     /// Returns the fields at `positions` with their values, in that order.

@@ -23,6 +23,11 @@ pub trait Keyspace {
     /// Returns the maximum size of a value, in bytes.
     fn max_value_size(&self) -> usize;
 
+    /// Returns the cluster level, which determines the formats that other nodes can read.
+    fn cluster_level(&self) -> u16 {
+        u16::MAX
+    }
+
     /// Returns whether a command may read keys that it does not name, of any slot.
     fn spans_slots(&self) -> bool {
         false

@@ -18,6 +18,7 @@
 //! | `value`, `stream` | the steps of one value |
 //! | `packed` | the encodings that hold many items in one string |
 //! | `input`, `format`, `lzf`, `crc64` | lengths, strings, numbers, compression and the checksum |
+//! | `write/` | the encodings that `DUMP` and `export` write |
 
 #![warn(clippy::indexing_slicing)]
 
@@ -34,6 +35,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod value;
+pub(crate) mod write;
 
 pub use crc64::crc64;
 pub use error::{Error, Fault};

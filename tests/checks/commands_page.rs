@@ -30,9 +30,14 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("flushdb flushall", "Atomic only within each slot. `SYNC` and `ASYNC` are equivalent."),
     ("rename renamenx copy move", "Copies the value, which blocks the node if it is large."),
     (
-        "dump restore",
-        "Uses a format that Redis cannot read or write. Blocks the node if the value is large. \
-         `IDLETIME` and `FREQ` are ignored.",
+        "dump",
+        "Writes the format of Redis 7.0, or of Redis 7.4 for a hash with expiring fields. Blocks the \
+         node if the value is large. Does not count as an access.",
+    ),
+    (
+        "restore restore-asking",
+        "Reads the formats of Redis 5 to 8 and of Valkey, except module types and arrays. Blocks the \
+         node if the value is large. `IDLETIME` and `FREQ` are ignored.",
     ),
     ("sort sort_ro", "Patterns in `BY` and `GET` are refused on the cluster port."),
     ("object|encoding", "Reports the encoding that Redis would choose for the current contents."),

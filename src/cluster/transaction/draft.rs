@@ -47,6 +47,7 @@ pub(in crate::cluster) trait Source {
 pub(super) struct DraftOptions {
     pub(super) now: WallMillis,
     pub(super) max_value_size: usize,
+    pub(super) cluster_level: u16,
     pub(super) hash_seed: u64,
     /// The seed of commands that choose at random. It is the same for each run of a program.
     pub(super) random_seed: u64,
@@ -373,6 +374,10 @@ impl Keyspace for Draft<'_> {
 
     fn max_value_size(&self) -> usize {
         self.options.max_value_size
+    }
+
+    fn cluster_level(&self) -> u16 {
+        self.options.cluster_level
     }
 
     fn spans_slots(&self) -> bool {

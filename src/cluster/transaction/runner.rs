@@ -149,6 +149,7 @@ impl ClusterState {
         DraftOptions {
             now,
             max_value_size: self.options.max_value(),
+            cluster_level: self.view.load().table.level.current,
             hash_seed: self.store.hash_seed(),
             random_seed,
             spans_slots: scope == Scope::Cluster,

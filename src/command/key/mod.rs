@@ -1,11 +1,12 @@
 //! Commands on keys of any type.
 //!
-//! This file has deletion, `EXISTS`, `TYPE` and expiry. `transfer` renames, copies, dumps and
-//! restores values. `scan` parses the commands over the whole keyspace. `object` has `OBJECT` and
-//! `MEMORY USAGE`, and `sort` has `SORT`.
+//! This file has deletion, `EXISTS`, `TYPE` and expiry. `transfer` renames and copies values, and
+//! `dump` has `DUMP` and `RESTORE`. `scan` parses the commands over the whole keyspace. `object`
+//! has `OBJECT` and `MEMORY USAGE`, and `sort` has `SORT`.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+pub(crate) mod dump;
 pub(super) mod object;
 pub mod scan;
 pub(super) mod sort;

@@ -33,7 +33,7 @@ pub mod parse;
 pub mod spec;
 
 use crate::command::hash::{self, field_expiry, with_expiry};
-use crate::command::key::{self, object, sort, transfer};
+use crate::command::key::{self, dump, object, sort, transfer};
 use crate::command::sorted_set::{self, combine, geo, geo_search, range};
 use crate::command::stream::{self, delete, group, info, read, trim};
 use crate::command::string::{self, bit_field, bits, conditional, hyperloglog, lcs};
@@ -862,11 +862,13 @@ commands! {
         Generic "1.0.0" "Sort the elements in a list, set or sorted set";
     514 SortRo "sort_ro" -2, Slot(sort::sort), one RO_ACCESS, READONLY | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
         Generic "7.0.0" "Sort the elements in a list, set or sorted set. Read-only variant of SORT";
-    515 Dump "dump" 2, Slot(transfer::dump), one RO_ACCESS, READONLY | KEYSPACE,
+    515 Dump "dump" 2, Slot(dump::dump), one RO_ACCESS, READONLY | KEYSPACE,
         Generic "2.6.0" "Return a serialized version of the value stored at the specified key"
             ["nondeterministic_output"];
-    516 Restore "restore" -4, Slot(transfer::restore), one OW_UPDATE, WRITE | DENYOOM | KEYSPACE | DANGEROUS,
+    516 Restore "restore" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | KEYSPACE | DANGEROUS,
         Generic "2.6.0" "Create a key using the provided serialized value, previously obtained using DUMP";
+    1300 RestoreAsking "restore-asking" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | ASKING | KEYSPACE | DANGEROUS,
+        Server "3.0.0" "The form of RESTORE that MIGRATE sends from a Redis Cluster";
     520 SetBit "setbit" 4, Slot(bits::set_bit), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
         Bitmap "2.2.0" "Sets or clears the bit at offset in the string value stored at key";
     521 GetBit "getbit" 3, Slot(bits::get_bit), one RO_ACCESS, READONLY | FAST,
@@ -1082,7 +1084,8 @@ mod tests {
              zpopmax=491 zmpop=492 zrandmember=493 zscan=494 zunion=495 zinter=496 zdiff=497 \
              zunionstore=498 zinterstore=499 zdiffstore=500 zintercard=501 bzpopmin=502 \
              bzpopmax=503 bzmpop=504 rename=510 renamenx=511 copy=512 move=1004 sort=513 sort_ro=514 dump=515 \
-             restore=516 setbit=520 getbit=521 bitcount=522 bitpos=523 bitop=524 bitfield=525 \
+             restore=516 restore-asking=1300 \
+             setbit=520 getbit=521 bitcount=522 bitpos=523 bitop=524 bitfield=525 \
              bitfield_ro=526 lcs=527 pfadd=528 pfcount=529 pfmerge=530 geoadd=531 geodist=532 \
              geohash=533 geopos=534 geosearch=535 geosearchstore=536 georadius=537 \
              georadius_ro=538 georadiusbymember=539 georadiusbymember_ro=540 xadd=545 xlen=546 \

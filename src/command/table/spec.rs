@@ -197,6 +197,8 @@ flags! {
     21 SKIP_MONITOR Some("skip_monitor");
     /// Not recorded in the slow log.
     17 SKIP_SLOWLOG Some("skip_slowlog");
+    /// Implies `ASKING`, which has no effect here.
+    29 ASKING Some("asking");
     /// Takes a short time, regardless of the data.
     7 FAST Some("fast");
     /// Allowed before authentication.

@@ -421,6 +421,11 @@ fn whole_values() {
          sort l foo
          restore r 0 x
          restore r -1 x
+         restore r 0 x idletime -1
+         restore r 0 x freq 256
+         restore r 0 x freq 1 idletime 1
+         restore r 0 x idletime 1 freq 1
+         restore-asking r 0 x
          dump none
          del l z
          type g

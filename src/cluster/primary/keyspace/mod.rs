@@ -451,6 +451,10 @@ impl Keyspace for SlotKeyspace<'_> {
         self.shared.options.max_value()
     }
 
+    fn cluster_level(&self) -> u16 {
+        self.shared.view.load().table.level.current
+    }
+
     fn begins(&mut self, command: Id) {
         self.command = command;
     }

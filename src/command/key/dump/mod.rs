@@ -1,0 +1,131 @@
+//! `DUMP` and `RESTORE`.
+//!
+//! A payload has the format of Redis, which `encode` writes and `decode` reads. At cluster level 1,
+//! `DUMP` writes the format of `level_one` instead: nodes of the first release read no other, and
+//! fetch values from their peers with `DUMP`. `RESTORE` reads both at every level.
+
+#![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
+
+mod decode;
+mod encode;
+mod level_one;
+#[cfg(test)]
+mod tests;
+
+use crate::command::call::{Args, Call, CommandResult};
+use crate::command::error::CommandError;
+use crate::command::key::transfer::store;
+use crate::command::memory_keyspace::OwnedEntry;
+use crate::command::number::parse_integer;
+use crate::command::table::Id;
+use crate::types::WallMillis;
+use crate::types::level::FIRST_LEVEL;
+
+const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name already exists.");
+
+/// The options of `RESTORE`.
+#[derive(Clone, Copy, Debug, Default)]
+struct RestoreOptions {
+    replaces: bool,
+    /// Whether the TTL argument is an instant instead of a span.
+    is_instant: bool,
+}
+
+/// Converts a payload of cluster level 1 to the format of Redis. Returns `None` if it is not one.
+pub(crate) fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
+    // At this time no field has expired, and any seed serves a value that is not stored.
+    let now = WallMillis(0);
+    let owned = level_one::decode(payload, 0, now)?;
+    encode::encode(owned.view().value, 0, now, usize::MAX)
+}
+
+pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
+    let [key] = call.all()?;
+    let seed = call.keyspace.seed();
+    let now = call.keyspace.now();
+    let level = call.keyspace.cluster_level();
+    // A backup dumps every key. If that counted as an access, it would change what is evicted.
+    let Some(value) = call.keyspace.peek(key).map(|entry| entry.value) else {
+        call.reply.null();
+        return Ok(());
+    };
+    let payload = if level > FIRST_LEVEL {
+        encode::encode(value, seed, now, call.reply.room()).ok_or(CommandError::ReplyTooLong)?
+    } else {
+        level_one::encode(value, seed, now)
+    };
+    call.reply.bulk(payload);
+    Ok(())
+}
+
+impl RestoreOptions {
+    fn parse(mut rest: Args<'_>) -> Result<Self, CommandError> {
+        let mut options = Self::default();
+        let mut has_idle_time = false;
+        let mut has_frequency = false;
+        while let Some((option, tail)) = rest.split_first() {
+            rest = tail;
+            match (option.to_ascii_lowercase().as_slice(), rest) {
+                (b"replace", _) => options.replaces = true,
+                (b"absttl", _) => options.is_instant = true,
+                // Access times and frequencies have no equivalent here, so they are only checked.
+                (b"idletime", [seconds, tail @ ..]) if !has_frequency => {
+                    if parse_integer(seconds)? < 0 {
+                        let text = "ERR Invalid IDLETIME value, must be >= 0";
+                        return Err(CommandError::Refused(text));
+                    }
+                    has_idle_time = true;
+                    rest = tail;
+                }
+                (b"freq", [frequency, tail @ ..]) if !has_idle_time => {
+                    if u8::try_from(parse_integer(frequency)?).is_err() {
+                        let text = "ERR Invalid FREQ value, must be >= 0 and <= 255";
+                        return Err(CommandError::Refused(text));
+                    }
+                    has_frequency = true;
+                    rest = tail;
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+
+    /// Returns the expiry that the TTL argument stands for.
+    fn expiry(self, ttl: &[u8], now: WallMillis) -> Result<Option<WallMillis>, CommandError> {
+        let ttl = u64::try_from(parse_integer(ttl)?);
+        let ttl = ttl.map_err(|_| CommandError::Refused("ERR Invalid TTL value, must be >= 0"))?;
+        let at = if self.is_instant { ttl } else { now.0.saturating_add(ttl) };
+        if i64::try_from(at).is_err() {
+            return Err(CommandError::InvalidExpire("restore"));
+        }
+        Ok((ttl > 0).then_some(WallMillis(at)))
+    }
+}
+
+/// RESTORE and RESTORE-ASKING.
+pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
+    let ([key, ttl, payload], options) = call.first()?;
+    let options = RestoreOptions::parse(options)?;
+    // Both commands send the notification `restore`.
+    call.keyspace.begins(Id::Restore);
+    let exists = call.keyspace.peek(key).is_some();
+    if exists && !options.replaces {
+        return Err(BUSY);
+    }
+    let seed = call.keyspace.seed();
+    let now = call.keyspace.now();
+    let expires_at = options.expiry(ttl, now)?;
+    let owned = match level_one::decode(payload, seed, now) {
+        Some(owned) => owned,
+        None => decode::decode(payload, seed, now, call.keyspace.max_value_size())?,
+    };
+    // A hash is empty if all its fields have expired.
+    if expires_at.is_none_or(|at| at > now) && !owned.is_empty() {
+        store(call.keyspace, key, &OwnedEntry { expires_at, ..owned })?;
+    } else if exists {
+        call.keyspace.remove(key)?;
+    }
+    call.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! Writes a listpack: many elements in one string, readable from both ends.
+//!
+//! ```text
+//! listpack  size (4) │ number of elements (2) │ elements │ 255
+//! element   tag and data │ their size, in groups of 7 bits
+//! ```
+
+use super::put_length;
+
+/// The bytes of a listpack that are not elements.
+const FRAME: usize = 7;
+
+/// The elements of a listpack that is being written.
+#[derive(Debug, Default)]
+pub(super) struct Listpack {
+    elements: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    /// Returns the size of the elements in bytes.
+    pub(super) const fn bytes(&self) -> usize {
+        self.elements.len()
+    }
+
+    pub(super) fn push_integer(&mut self, number: i64) {
+        let bytes = number.to_le_bytes();
+        let [low, high, ..] = bytes;
+        let (tag, width) = match number {
+            0..0x80 => return self.push(&[low], &[]),
+            -0x1000..0x1000 => return self.push(&[0xC0 | high & 0x1F, low], &[]),
+            -0x8000..0x8000 => (0xF1, 2),
+            -0x8000_0000..0x8000_0000 => (0xF3, 4),
+            _ => (0xF4, 8),
+        };
+        self.push(&[tag], bytes.split_at(width).0);
+    }
+
+    pub(super) fn push_count(&mut self, count: usize) {
+        self.push_integer(i64::try_from(count).unwrap_or(i64::MAX));
+    }
+
+    pub(super) fn push_text(&mut self, text: &[u8]) {
+        let [a, b, c, d, ..] = (text.len() as u64).to_le_bytes();
+        match text.len() {
+            0..0x40 => self.push(&[0x80 | a], text),
+            0x40..0x1000 => self.push(&[0xE0 | b, a], text),
+            _ => self.push(&[0xF0, a, b, c, d], text),
+        }
+    }
+
+    fn push(&mut self, tag: &[u8], data: &[u8]) {
+        self.elements.extend_from_slice(tag);
+        self.elements.extend_from_slice(data);
+        let size = tag.len() + data.len();
+        // Redis 7.0 skips the size by these bounds, which are one lower than 7 bits a group allow.
+        // Redis 8.8 and Valkey 9.1 expect one group less at a bound. No form suits both.
+        let groups = match size {
+            0..0x80 => 1,
+            0x80..0x3FFF => 2,
+            0x3FFF..0x1F_FFFF => 3,
+            0x1F_FFFF..0xFFF_FFFF => 4,
+            _ => 5,
+        };
+        for group in (0..groups).rev() {
+            let [bits, ..] = (size >> (7 * group) & 0x7F).to_le_bytes();
+            self.elements.push(if group + 1 == groups { bits } else { bits | 0x80 });
+        }
+        self.count += 1;
+    }
+
+    /// Appends one listpack to `out` as a string. It has these elements and then those of `rest`.
+    pub(super) fn put_with(&self, rest: &Self, out: &mut Vec<u8>) {
+        let size = FRAME + self.bytes() + rest.bytes();
+        put_length(out, size as u64);
+        out.extend_from_slice(&u32::try_from(size).unwrap_or(u32::MAX).to_le_bytes());
+        // The highest count means that a reader has to count the elements.
+        let count = u16::try_from(self.count + rest.count).unwrap_or(u16::MAX);
+        out.extend_from_slice(&count.to_le_bytes());
+        out.extend_from_slice(&self.elements);
+        out.extend_from_slice(&rest.elements);
+        out.push(0xFF);
+    }
+}

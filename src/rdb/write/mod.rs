@@ -1,0 +1,157 @@
+//! Writes values in the oldest encodings that hold them, so that as many servers as possible read
+//! them: Redis from 7.0, and Valkey.
+//!
+//! A value is its type, the number of its items, and the items. Each function appends one such part
+//! to a buffer, so a caller can write a value of any size in pieces. `stream` writes streams, which
+//! are made of `listpack`s.
+
+mod listpack;
+mod stream;
+
+pub(crate) use stream::{ConsumerState, Delivery, GroupState, StreamCounters, StreamWriter};
+
+use crate::rdb::format::{
+    TYPE_HASH, TYPE_HASH_EXPIRING, TYPE_VALKEY_HASH_EXPIRING, VERSION_VALKEY,
+};
+use crate::types::WallMillis;
+
+/// The size of a file header in bytes.
+pub(crate) const HEADER_LEN: usize = 9;
+
+/// The latest field expiry that Redis loads, in the year 10889.
+const FIELD_EXPIRY_MAX: u64 = (1 << 48) - 1;
+
+/// A variant of the format. They differ only in hashes whose fields expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// The format of Redis 7.0, which has no field expiry.
+    Common,
+    /// The format of Redis 7.4, which Valkey does not read.
+    Redis,
+    /// The format of Valkey 9, which Redis does not read.
+    Valkey,
+}
+
+impl Dialect {
+    /// Returns the version number of a payload.
+    pub(crate) const fn version(self) -> u16 {
+        match self {
+            Self::Common => 10,
+            Self::Redis => 12,
+            Self::Valkey => VERSION_VALKEY,
+        }
+    }
+
+    /// Returns the header of a file.
+    pub(crate) const fn header(self) -> &'static [u8; HEADER_LEN] {
+        match self {
+            Self::Common => b"REDIS0010",
+            Self::Redis => b"REDIS0012",
+            Self::Valkey => b"VALKEY080",
+        }
+    }
+
+    /// Returns the type of a hash.
+    pub(crate) const fn hash_type(self) -> u8 {
+        match self {
+            Self::Common => TYPE_HASH,
+            Self::Redis => TYPE_HASH_EXPIRING,
+            Self::Valkey => TYPE_VALKEY_HASH_EXPIRING,
+        }
+    }
+
+    /// Appends what precedes the number of fields of a hash.
+    pub(crate) fn put_hash_head(self, out: &mut Vec<u8>) {
+        if self == Self::Redis {
+            // Each expiry is stored as `expiry - base + 1`. With this base it is the expiry itself,
+            // and the earliest one need not be known in advance.
+            out.extend_from_slice(&1_u64.to_le_bytes());
+        }
+    }
+
+    /// Appends a field of a hash. [`Self::Common`] omits the expiry.
+    pub(crate) fn put_field(
+        self,
+        out: &mut Vec<u8>,
+        name: &[u8],
+        value: &[u8],
+        expires_at: Option<WallMillis>,
+    ) {
+        if self == Self::Redis {
+            put_length(out, expires_at.map_or(0, |at| at.0.min(FIELD_EXPIRY_MAX)));
+        }
+        put_string(out, name);
+        put_string(out, value);
+        if self == Self::Valkey {
+            out.extend_from_slice(&expires_at.map_or(u64::MAX, |at| at.0).to_le_bytes());
+        }
+    }
+}
+
+/// Appends a length or a count, in its shortest form.
+pub(crate) fn put_length(out: &mut Vec<u8>, length: u64) {
+    let [.., a, b, c, d] = length.to_be_bytes();
+    match length {
+        0..0x40 => out.push(d),
+        0x40..0x4000 => out.extend_from_slice(&[0x40 | c, d]),
+        0x4000..0x1_0000_0000 => out.extend_from_slice(&[0x80, a, b, c, d]),
+        _ => out.extend_from_slice(&wide_length(length)),
+    }
+}
+
+/// Encodes a count in its longest form. A writer can reserve that, and fill it in after the items.
+pub(crate) fn wide_length(length: u64) -> [u8; 9] {
+    let mut bytes = [0x81; 9];
+    let [_, number @ ..] = &mut bytes;
+    *number = length.to_be_bytes();
+    bytes
+}
+
+/// Appends a string. As in Redis, the text of a 32-bit integer is stored as a number.
+pub(crate) fn put_string(out: &mut Vec<u8>, text: &[u8]) {
+    let Some(number) = integer_of(text) else {
+        put_length(out, text.len() as u64);
+        return out.extend_from_slice(text);
+    };
+    let [a, b, c, d] = number.to_le_bytes();
+    match number {
+        -0x80..0x80 => out.extend_from_slice(&[0xC0, a]),
+        -0x8000..0x8000 => out.extend_from_slice(&[0xC1, a, b]),
+        _ => out.extend_from_slice(&[0xC2, a, b, c, d]),
+    }
+}
+
+/// Appends a member of a sorted set.
+pub(crate) fn put_scored(out: &mut Vec<u8>, member: &[u8], score: f64) {
+    put_string(out, member);
+    out.extend_from_slice(&score.to_le_bytes());
+}
+
+/// Returns the integer whose canonical text is `text`.
+fn integer_of(text: &[u8]) -> Option<i32> {
+    if text.len() > "-2147483648".len() {
+        return None;
+    }
+    let number: i32 = str::from_utf8(text).ok()?.parse().ok()?;
+    (itoa::Buffer::new().format(number).as_bytes() == text).then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_canonical_text_of_an_integer_is_stored_as_a_number() {
+        let encoded = |text: &str| {
+            let mut out = Vec::new();
+            put_string(&mut out, text.as_bytes());
+            out
+        };
+        assert_eq!(encoded("-128"), [0xC0, 0x80]);
+        assert_eq!(encoded("128"), [0xC1, 0x80, 0]);
+        assert_eq!(encoded("32768"), [0xC2, 0, 0x80, 0, 0]);
+        for text in ["", "+1", "01", "-0", " 1", "2147483648"] {
+            assert_eq!(encoded(text).split_off(1), text.as_bytes());
+        }
+    }
+}
