@@ -7,6 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+use crate::cli::export::ExportArgs;
 use crate::cli::output::Format;
 use crate::config::load::Flag;
 use crate::config::setting::Setting;
@@ -27,6 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
     ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
     ("Use its keys", &["get", "set", "del", "ttl", "scan", "explain"]),
+    ("Move data", &["export"]),
     ("Secrets and settings", &["keygen", "keys", "cert", "config", "cluster"]),
     ("This program", &["completions", "man", "version", "help"]),
 ];
@@ -126,6 +128,12 @@ pub(super) enum Verb {
     Inspect(InspectVerb),
     #[command(flatten)]
     Data(Data),
+    /// Write the keys of the whole cluster to a file that Redis loads
+    #[command(after_help = examples![
+        "chickadee export backup.rdb" => "all databases and function libraries",
+        "chickadee export dump.rdb --field-expiry drop" => "for Redis 7.0, which has no field expiry",
+    ])]
+    Export(ExportArgs),
     /// Leave the cluster permanently and stop the node
     #[command(after_help = examples![
         "chickadee leave" => "the node on this machine",
@@ -480,7 +488,7 @@ pub(super) struct DevArgs {
     pub(super) set: Vec<(String, String)>,
 }
 
-fn span(text: &str) -> Result<Duration, String> {
+pub(super) fn span(text: &str) -> Result<Duration, String> {
     parse_span(text).map_err(|error| error.to_string())
 }
 

@@ -42,7 +42,7 @@ pub(super) async fn data(
 }
 
 /// Asks the node for its client address, connects there, logs in, and selects the database.
-async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespClient, Failure> {
+pub(super) async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespClient, Failure> {
     let status: Value = admin_client.get("/v1/status").await?;
     let address = SocketAddr::deserialize(&status["addresses"]["client"]);
     let address =

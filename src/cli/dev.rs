@@ -52,7 +52,7 @@ async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Resul
         for index in 0..nodes.len() {
             ready.push(until(nodes, index, |status| status.ready).await?);
         }
-        Ok(ready)
+        Ok::<_, Failure>(ready)
     })
     .await;
     let late = || Failure::TimedOut(format!("the cluster was not ready within {READY_TIMEOUT:?}"));

@@ -11,6 +11,7 @@
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
 //! | `inspect`, `report`, `wait`, `top`, `doctor` | verbs that inspect |
 //! | `actions`, `keys`, `data` | verbs that change a node, or use its keys |
+//! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `generate`, `cert`, `pages` | verbs that need no node |
 
 mod actions;
@@ -22,6 +23,7 @@ mod data;
 mod dev;
 mod dev_nodes;
 mod doctor;
+mod export;
 mod failure;
 mod generate;
 mod inspect;
@@ -101,6 +103,9 @@ fn dispatch(args: Args) -> Result<(), Failure> {
                 inspect::run(&AdminClient::for_query(&common)?, &verb, output).await
             }
             Verb::Data(data) => data::data(&AdminClient::for_query(&common)?, &data, output).await,
+            Verb::Export(args) => {
+                export::export(&AdminClient::for_query(&common)?, &args, output).await
+            }
             Verb::Leave { timeout, force } => {
                 actions::leave(&AdminClient::for_action(&common).await?, timeout, force, output)
                     .await

@@ -1,13 +1,15 @@
-//! A minimal RESP2 client for the data verbs: one connection, one command at a time.
+//! A minimal RESP2 client for the verbs that use keys.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::cli::failure::Failure;
+use crate::resp::{Encoder, Proto};
 use crate::runtime::clock::within;
 
 /// How long one command may take.
@@ -15,10 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest line and the largest bulk string of a reply. A node's replies stay below both.
 const LINE_MAX: u64 = 64 << 10;
-const BULK_MAX: usize = 512 << 20;
+const BULK_MAX: usize = 513 << 20;
 /// The most elements of an array, and how deep arrays nest.
 const ARRAY_MAX: usize = 1 << 20;
-const DEPTH_MAX: u8 = 4;
+const DEPTH_MAX: u8 = 6;
+
+/// The bytes that are read from the socket at a time.
+const READ_SIZE: usize = 64 << 10;
 
 /// The hint for a node that requires a password.
 const PASSWORD_HINT: &str = "(Put the password into the variable CHICKADEE_PASSWORD, and the name of \
@@ -29,6 +34,8 @@ const PASSWORD_HINT: &str = "(Put the password into the variable CHICKADEE_PASSW
 pub(super) enum Reply {
     /// `+`.
     Simple(String),
+    /// `-`.
+    Error(String),
     /// `:`.
     Integer(i64),
     /// `$`; `None` is null.
@@ -47,7 +54,6 @@ pub(super) struct RespClient {
 enum Fault {
     Io(std::io::Error),
     Protocol(&'static str),
-    Refused(String),
 }
 
 impl From<std::io::Error> for Fault {
@@ -64,9 +70,10 @@ impl RespClient {
             Failure::Unreachable(format!("no node serves clients at {address}: {why}"))
         };
         match connected {
-            Some(Ok(stream)) => {
-                Ok(Self { stream: BufReader::new(stream), address: address.to_owned() })
-            }
+            Some(Ok(stream)) => Ok(Self {
+                stream: BufReader::with_capacity(READ_SIZE, stream),
+                address: address.to_owned(),
+            }),
             Some(Err(error)) => Err(unreachable(error.to_string())),
             None => Err(unreachable("no answer".to_owned())),
         }
@@ -74,23 +81,30 @@ impl RespClient {
 
     /// Runs one command; an error reply is a failure.
     pub(super) async fn run(&mut self, parts: &[&[u8]]) -> Result<Reply, Failure> {
-        let result = within(TIMEOUT, async {
-            let mut request = format!("*{}\r\n", parts.len()).into_bytes();
-            for part in parts {
-                request.extend_from_slice(format!("${}\r\n", part.len()).as_bytes());
-                request.extend_from_slice(part);
-                request.extend_from_slice(b"\r\n");
-            }
-            self.stream.write_all(&request).await?;
-            read_reply(&mut self.stream, DEPTH_MAX).await
-        })
-        .await;
+        let mut request = Vec::new();
+        put_command(&mut request, parts);
+        self.send(&request).await?;
+        match self.receive().await? {
+            Reply::Error(text) => Err(refusal(text)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Sends encoded commands without waiting for their replies.
+    pub(super) async fn send(&mut self, commands: &[u8]) -> Result<(), Failure> {
+        let sent = within(TIMEOUT, self.stream.write_all(commands)).await;
+        self.outcome(sent.map(|sent| sent.map_err(Fault::Io)))
+    }
+
+    /// Receives the next reply, which may be an error.
+    pub(super) async fn receive(&mut self) -> Result<Reply, Failure> {
+        let reply = within(TIMEOUT, read_reply(&mut self.stream, DEPTH_MAX)).await;
+        self.outcome(reply)
+    }
+
+    fn outcome<T>(&self, result: Option<Result<T, Fault>>) -> Result<T, Failure> {
         match result {
-            Some(Ok(reply)) => Ok(reply),
-            Some(Err(Fault::Refused(why))) if why.starts_with("NOAUTH") => {
-                Err(Failure::Failed(format!("{why} {PASSWORD_HINT}")))
-            }
-            Some(Err(Fault::Refused(why))) => Err(Failure::Failed(why)),
+            Some(Ok(value)) => Ok(value),
             Some(Err(Fault::Protocol(why))) => {
                 Err(Failure::Failed(format!("{} does not speak RESP: {why}", self.address)))
             }
@@ -103,6 +117,24 @@ impl RespClient {
     }
 }
 
+/// Appends a command to a request.
+pub(super) fn put_command(request: &mut Vec<u8>, parts: &[&[u8]]) {
+    let mut encoder = Encoder::new(request, Proto::Resp2);
+    encoder.array(parts.len());
+    for part in parts {
+        encoder.bulk(part);
+    }
+}
+
+/// Returns the failure for the text of an error reply.
+pub(super) fn refusal(text: String) -> Failure {
+    Failure::Failed(if text.starts_with("NOAUTH") {
+        format!("{text} {PASSWORD_HINT}")
+    } else {
+        text
+    })
+}
+
 type Stream<'a> = &'a mut (dyn tokio::io::AsyncBufRead + Send + Unpin);
 
 async fn read_reply(stream: Stream<'_>, depth: u8) -> Result<Reply, Fault> {
@@ -112,7 +144,7 @@ async fn read_reply(stream: Stream<'_>, depth: u8) -> Result<Reply, Fault> {
     let rest = letters.as_str();
     match kind {
         '+' => Ok(Reply::Simple(rest.to_owned())),
-        '-' => Err(Fault::Refused(rest.to_owned())),
+        '-' => Ok(Reply::Error(rest.to_owned())),
         ':' => rest.parse().map(Reply::Integer).map_err(|_| Fault::Protocol("not a number")),
         '$' => match length(rest, BULK_MAX)? {
             None => Ok(Reply::Bulk(None)),
@@ -145,6 +177,9 @@ fn length(text: &str, max: usize) -> Result<Option<usize>, Fault> {
 async fn read_line(stream: Stream<'_>) -> Result<String, Fault> {
     let mut line = Vec::new();
     stream.take(LINE_MAX).read_until(b'\n', &mut line).await?;
+    if !line.ends_with(b"\n") && (line.len() as u64) < LINE_MAX {
+        return Err(Fault::Io(ErrorKind::UnexpectedEof.into()));
+    }
     let text = line.strip_suffix(b"\r\n").ok_or(Fault::Protocol("line without an end"))?;
     Ok(String::from_utf8_lossy(text).into_owned())
 }
@@ -153,7 +188,10 @@ async fn read_bulk(stream: Stream<'_>, length: usize) -> Result<Vec<u8>, Fault> 
     let with_end = u64::try_from(length).unwrap_or(u64::MAX).saturating_add(2);
     let mut bytes = Vec::new();
     stream.take(with_end).read_to_end(&mut bytes).await?;
-    if bytes.len() != length.saturating_add(2) || !bytes.ends_with(b"\r\n") {
+    if bytes.len() != length.saturating_add(2) {
+        return Err(Fault::Io(ErrorKind::UnexpectedEof.into()));
+    }
+    if !bytes.ends_with(b"\r\n") {
         return Err(Fault::Protocol("bulk without an end"));
     }
     bytes.truncate(length);
@@ -189,7 +227,7 @@ mod tests {
             "*1\r\n",
             ":x\r\n",
             "$2\r\nabc\r\n",
-            "*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n:1\r\n",
+            "*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n:1\r\n",
         ] {
             assert_eq!(read(bytes.as_bytes()).await, None, "{bytes:?}");
         }

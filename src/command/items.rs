@@ -21,6 +21,11 @@ pub(super) trait Items<'a>: Copy {
     /// Returns the number of items.
     fn count(self) -> usize;
 
+    /// Returns whether there are no items.
+    fn is_empty(self) -> bool {
+        self.count() == 0
+    }
+
     /// Returns the items at `positions`, in that order.
     fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], Self::Payload)>;
 
@@ -39,6 +44,11 @@ impl<'a> Items<'a> for HashRef<'a> {
 
     fn count(self) -> usize {
         self.len()
+    }
+
+    // Counting visits all fields once any has an expiry.
+    fn is_empty(self) -> bool {
+        self.iter().next().is_none()
     }
 
     fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], &'a [u8])> {
@@ -189,7 +199,7 @@ pub(super) fn scan<'a, I: Items<'a>>(
     may_omit: bool,
     reply: &mut Encoder<'_>,
 ) -> CommandResult {
-    if items.count() == 0 {
+    if items.is_empty() {
         Scan::reply::<&[u8]>(0, &[], reply);
         return Ok(());
     }

@@ -13,8 +13,10 @@ mod doctor;
 mod events;
 mod eviction;
 mod example;
+mod export;
 mod failover;
 mod hosts;
+mod import;
 mod journal;
 mod locks;
 #[path = "../support/memory_backend.rs"]

@@ -10,6 +10,7 @@
 mod support;
 
 mod command_line;
+mod dump;
 mod level;
 mod library;
 mod probe;

@@ -148,6 +148,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "ring",
             "resp",
             "rdb",
+            "command",
             "persist",
             "admin",
             "node",

@@ -1,0 +1,183 @@
+//! Walks a database, and writes each key from its `DUMP` payload.
+
+use crate::cli::failure::Failure;
+use crate::cli::output::printable;
+use crate::cli::resp_client::{Reply, put_command};
+use crate::command::key::dump::convert_level_one;
+use crate::rdb::format::{OP_DATABASE, STRING_MAX, TYPE_HASH_EXPIRING};
+use crate::rdb::write::{Dialect, put_length};
+use crate::rdb::{self, Item, Payload};
+use crate::types::{ByteSize, Db};
+
+use super::Export;
+use super::recent::RecentNames;
+use super::source::{self, ReadError};
+
+/// The number of keys that one `SCAN` asks for.
+const SCAN_COUNT: &[u8] = b"1000";
+
+/// The most bytes of commands that are sent before their replies are read. A node reads that far
+/// ahead of a client that does not read, so the two never wait for each other.
+const PIPELINE_BYTES: usize = 128 * 1024;
+const _: () = assert!(PIPELINE_BYTES < crate::limits::INPUT_AHEAD);
+
+/// The number of times that a value is read in pieces before the export fails.
+const ATTEMPTS_MAX: usize = 5;
+
+/// The bytes of a key that an error shows.
+const NAME_SHOWN: usize = 200;
+
+impl Export {
+    pub(super) async fn write_database(&mut self, db: Db) -> Result<(), Failure> {
+        self.source.call(&[b"SELECT", db.get().to_string().as_bytes()]).await?;
+        let start = self.file.position();
+        let keys_before = self.counts.keys;
+        self.file.buffer().push(OP_DATABASE);
+        put_length(self.file.buffer(), db.get().into());
+        let mut recent = RecentNames::default();
+        let mut cursor = b"0".to_vec();
+        loop {
+            let page = self.source.call(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
+            let [next, names] = source::tuple(page)?;
+            let mut names = source::bulks(names)?;
+            names.retain(|name| recent.insert(name));
+            recent.end_page();
+            for name in self.write_pipelined(&names).await? {
+                self.write_alone(name).await.map_err(|error| failure_at(db, name, error))?;
+            }
+            let size = ByteSize(self.file.position());
+            self.progress.set_message(format!("{} keys, {size}", self.counts.keys));
+            cursor = source::bulk(next)?;
+            if cursor == b"0" {
+                break;
+            }
+        }
+        if self.counts.keys == keys_before {
+            return self.file.rewind(start);
+        }
+        self.counts.databases += 1;
+        Ok(())
+    }
+
+    /// Writes keys through a pipeline. Returns those that have to be read alone.
+    async fn write_pipelined<'n>(
+        &mut self,
+        names: &'n [Vec<u8>],
+    ) -> Result<Vec<&'n [u8]>, ReadError> {
+        let mut left_over = Vec::new();
+        let mut names = names.iter().map(Vec::as_slice).peekable();
+        while names.peek().is_some() {
+            let mut request = Vec::new();
+            let mut batch = Vec::new();
+            while let Some(name) = names.next_if(|_| request.len() < PIPELINE_BYTES / 2) {
+                if name.len() > PIPELINE_BYTES / 8 {
+                    left_over.push(name);
+                    continue;
+                }
+                // If the expiry is the same before and after the value, it is that value's expiry.
+                for command in [b"PEXPIRETIME".as_slice(), b"DUMP", b"PEXPIRETIME"] {
+                    put_command(&mut request, &[command, name]);
+                }
+                batch.push(name);
+            }
+            self.source.client().send(&request).await?;
+            for name in batch {
+                let before = self.source.client().receive().await?;
+                let value = self.source.client().receive().await?;
+                let after = self.source.client().receive().await?;
+                match (before, value) {
+                    (_, Reply::Bulk(None)) => {}
+                    (expiry @ Reply::Integer(-1..), Reply::Bulk(Some(value)))
+                        if expiry == after =>
+                    {
+                        self.write_payload(name, source::expiry(&expiry)?, &value)?;
+                    }
+                    _ => left_over.push(name),
+                }
+            }
+        }
+        Ok(left_over)
+    }
+
+    /// Writes one key: from a transaction, or in pieces if it exceeds a reply.
+    async fn write_alone(&mut self, name: &[u8]) -> Result<(), ReadError> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.source.atomically([&[b"DUMP", name], &[b"PEXPIRETIME", name]]).await {
+                Ok([Reply::Bulk(None), _]) => return Ok(()),
+                Ok([value, expiry]) => {
+                    let expiry = source::expiry(&expiry)?;
+                    return self.write_payload(name, expiry, &source::bulk(value)?);
+                }
+                Err(ReadError::TooLong) => {}
+                Err(error) => return Err(error),
+            }
+            let start = self.file.position();
+            match self.write_large(name).await {
+                Err(ReadError::Changed) => self.file.rewind(start)?,
+                written => return written,
+            }
+        }
+        Err(ReadError::Changed)
+    }
+
+    fn write_payload(
+        &mut self,
+        name: &[u8],
+        expiry: Option<u64>,
+        bytes: &[u8],
+    ) -> Result<(), ReadError> {
+        let converted;
+        let payload = if let Ok(payload) = Payload::open(bytes) {
+            payload
+        } else {
+            converted = convert_level_one(bytes).ok_or_else(source::unexpected)?;
+            Payload::open(&converted).map_err(damaged)?
+        };
+        // A later release may write types that the header of this file does not announce.
+        if payload.version() > Dialect::Redis.version() {
+            let text = "the node is newer than this program: export with the node's release";
+            return Err(Failure::Failed(text.to_owned()).into());
+        }
+        let (&type_byte, value) = payload.body().split_first().ok_or_else(source::unexpected)?;
+        self.counts.keys += 1;
+        if type_byte == TYPE_HASH_EXPIRING {
+            self.counts.expiring_hashes += 1;
+            self.file.begin_key(name, expiry, self.dialect.hash_type());
+            return self.write_fields(payload);
+        }
+        self.file.begin_key(name, expiry, type_byte);
+        Ok(self.file.append(value)?)
+    }
+
+    /// Writes a hash with expiring fields in the dialect of the export.
+    fn write_fields(&mut self, payload: Payload<'_>) -> Result<(), ReadError> {
+        let dialect = self.dialect;
+        let mut fields = Vec::new();
+        let mut count = 0;
+        let read = payload.read(STRING_MAX, &mut |item| {
+            if let Item::Field { name, value, expires_at } = item {
+                dialect.put_field(&mut fields, name, value, expires_at);
+                count += 1;
+            }
+        });
+        read.map_err(damaged)?;
+        dialect.put_hash_head(self.file.buffer());
+        put_length(self.file.buffer(), count);
+        Ok(self.file.append(&fields)?)
+    }
+}
+
+fn damaged(error: rdb::Error) -> ReadError {
+    Failure::Failed(format!("the node sent a damaged payload, {error}")).into()
+}
+
+/// Returns the failure for an error, with the name of the key if the key is the cause.
+fn failure_at(db: Db, name: &[u8], error: ReadError) -> Failure {
+    match Failure::from(error) {
+        Failure::Failed(text) => {
+            let name = printable(name.get(..NAME_SHOWN).unwrap_or(name));
+            Failure::Failed(format!("cannot export `{name}` of database {}: {text}", db.get()))
+        }
+        other => other,
+    }
+}

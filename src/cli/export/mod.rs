@@ -1,0 +1,198 @@
+//! `export`: writes the keys and function libraries of the whole cluster to an RDB file.
+//!
+//! It is a client of one node's client port, so it works with nodes of any release. Each value is
+//! read atomically with its expiry, unless it exceeds a reply. The file is not a snapshot of one
+//! instant: it has every key that exists throughout the export, as `SCAN` does.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `keys` | walks the databases, and writes each key from its `DUMP` payload |
+//! | `large`, `large_stream` | read a value in pieces if it exceeds a reply |
+//! | `pages` | sizes and fetches those pieces |
+//! | `source` | sends commands, and retries them during a failover |
+//! | `recent` | removes the duplicates of a scan |
+//! | `copies` | notices that the cluster has lost data meanwhile |
+//! | `file` | the output, which appears only when it is complete |
+
+mod copies;
+mod file;
+mod keys;
+mod large;
+mod large_stream;
+mod pages;
+mod recent;
+mod source;
+
+use std::convert::identity;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use indicatif::ProgressBar;
+
+use crate::cli::admin_client::AdminClient;
+use crate::cli::failure::Failure;
+use crate::cli::output::{self, Output, Page};
+use crate::cli::serve::one_signal;
+use crate::cli::{args, data};
+use crate::rdb::format::OP_FUNCTION;
+use crate::rdb::write::{Dialect, put_string};
+use crate::types::{ByteSize, Db};
+
+use copies::RingMembers;
+use file::ExportFile;
+use source::{ReadError, Source};
+
+/// The arguments of `export`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ExportArgs {
+    /// The file to write, readable by its owner only; an existing one is replaced at the end
+    #[arg(value_name = "FILE.rdb")]
+    file: PathBuf,
+    /// How to write hash fields that have an expiry
+    #[arg(long, value_enum, default_value_t = FieldExpiry::Redis)]
+    field_expiry: FieldExpiry,
+    /// How long to wait for keys that no node serves
+    #[arg(long, default_value = "20s", value_parser = args::span)]
+    timeout: Duration,
+}
+
+/// The ways to write the expiry of a hash field. No server reads another's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum FieldExpiry {
+    /// For Redis 7.4 and later.
+    Redis,
+    /// For Valkey 9 and later.
+    Valkey,
+    /// For any server: the fields stay, and never expire.
+    Drop,
+}
+
+/// A running export.
+struct Export {
+    source: Source,
+    file: ExportFile,
+    /// The dialect of hashes with expiring fields.
+    dialect: Dialect,
+    counts: Counts,
+    progress: ProgressBar,
+}
+
+/// What an export has written.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    keys: u64,
+    databases: u64,
+    libraries: u64,
+    /// Hashes that have fields with an expiry.
+    expiring_hashes: u64,
+    /// Values that were read in pieces.
+    large_values: u64,
+}
+
+/// Runs the verb. A signal ends it like a failure, without a file.
+pub(super) async fn export(
+    admin_client: &AdminClient,
+    args: &ExportArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    let progress = ProgressBar::new_spinner();
+    let page = tokio::select! {
+        biased;
+        signal = one_signal() => Err(signal.map_or_else(identity, Failure::Signal)),
+        page = write_file(admin_client, args, &progress) => page,
+    };
+    progress.finish_and_clear();
+    output.page(&page?)
+}
+
+async fn write_file(
+    admin_client: &AdminClient,
+    args: &ExportArgs,
+    progress: &ProgressBar,
+) -> Result<Page, Failure> {
+    let file = ExportFile::create(&args.file)?;
+    let members = RingMembers::fetch(admin_client).await?;
+    let source = Source::new(data::connect(admin_client, Db::default()).await?, args.timeout);
+    let dialect = match args.field_expiry {
+        FieldExpiry::Redis => Dialect::Redis,
+        FieldExpiry::Valkey => Dialect::Valkey,
+        FieldExpiry::Drop => Dialect::Common,
+    };
+    let progress = progress.clone();
+    let mut export = Export { source, file, dialect, counts: Counts::default(), progress };
+    export.write_libraries().await?;
+    for db in Db::all() {
+        export.write_database(db).await?;
+    }
+    members.check_copies(admin_client).await?;
+    let Export { file, counts, progress, .. } = export;
+    let dialect = if counts.expiring_hashes > 0 { dialect } else { Dialect::Common };
+    let bytes = file.commit(dialect)?;
+    progress.finish_and_clear();
+    for note in counts.notes(dialect).into_iter().chain(members.note()) {
+        output::note(&note);
+    }
+    Ok(counts.page(args, dialect, bytes))
+}
+
+impl Export {
+    async fn write_libraries(&mut self) -> Result<(), ReadError> {
+        let libraries = match self.source.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await {
+            // Neither the first release nor its cluster level has functions.
+            Err(ReadError::Unsupported(_)) => return Ok(()),
+            listed => source::array(listed?)?,
+        };
+        for library in libraries {
+            let code = source::bulk(source::field(&source::array(library)?, "library_code")?)?;
+            self.file.buffer().push(OP_FUNCTION);
+            put_string(self.file.buffer(), &code);
+            self.file.spill()?;
+            self.counts.libraries += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Counts {
+    /// Returns what the user has to know about the file.
+    fn notes(self, dialect: Dialect) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.expiring_hashes > 0 {
+            let consequence = match dialect {
+                Dialect::Common => "These fields never expire in the file.",
+                Dialect::Redis => {
+                    "The file needs Redis 7.4 or later. For other servers, export with \
+                     `--field-expiry valkey` or `--field-expiry drop`."
+                }
+                Dialect::Valkey => "The file needs Valkey 9 or later.",
+            };
+            let count = self.expiring_hashes;
+            notes.push(format!("Hashes with expiring fields: {count}. {consequence}"));
+        }
+        if self.large_values > 0 {
+            notes.push(format!(
+                "Values that exceed one reply: {}. They were read in pieces, so they may have a \
+                 part of the changes made meanwhile.",
+                self.large_values
+            ));
+        }
+        notes
+    }
+
+    fn page(self, args: &ExportArgs, dialect: Dialect, bytes: u64) -> Page {
+        let json = serde_json::json!({
+            "file": args.file.to_string_lossy(),
+            "rdb_version": dialect.version(),
+            "bytes": bytes,
+            "keys": self.keys,
+            "databases": self.databases,
+            "libraries": self.libraries,
+            "hashes_with_field_expiry": self.expiring_hashes,
+            "values_read_in_pieces": self.large_values,
+        });
+        let counts = [self.keys, self.databases, self.libraries].map(|count| count.to_string());
+        let row = counts.into_iter().chain([ByteSize(bytes).to_string()]).collect();
+        Page { json, head: &["KEYS", "DATABASES", "LIBRARIES", "SIZE"], rows: vec![row] }
+    }
+}

@@ -1,0 +1,319 @@
+//! `chickadee export`, `DUMP` and `RESTORE` against real servers, compared key by key.
+
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+
+use crate::import::contents::Contents;
+use crate::import::real_server::{RealServer, run};
+use crate::import::workload::Writer;
+use crate::support::resp::{Client, Reply, ok};
+use crate::support::servers::Server;
+use crate::support::{Cluster, Node, free_port, program, wait_for};
+
+/// Values of all types. The stream has every width of listpack element, and ids far apart.
+const VALUES: &str = "SET text value EX 3600; MSET small -7 wide 40000 padded 007; PFADD hll a b;
+    RPUSH list a 1 -300 b; SADD set a b 1; SADD numbers 3 1 2; ZADD sorted -inf a 0.1 b 1e300 c;
+    HSET hash a 1 b two; EXPIRE hash 3600; XGROUP CREATE empty g $ MKSTREAM;
+    XADD stream 1-5000 a 1; XADD stream 2-1 a 2; XADD stream 70000-1 b 3 c 4; XADD stream 99999-1 a 5;
+    XADD stream 9999999999999-1 a 6; XADD stream 18446744073709551615-0 a 7;
+    XGROUP CREATE stream g 0; XGROUP CREATE stream late 2-1; XGROUP CREATECONSUMER stream g idle;
+    XREADGROUP GROUP g ada COUNT 3 STREAMS stream >; XCLAIM stream g bob 0 2-1; XDEL stream 70000-1";
+
+const LONG_ENTRIES: &str = "
+    for n, size in ipairs{0, 63, 64, 125, 126, 4095, 4096, 16377, 16379, 70000} do
+        redis.call('XADD', KEYS[1], n .. '-1', 'f', string.rep('x', size), 'g', n)
+    end
+    for n = 100, 350 do redis.call('XADD', KEYS[1], n .. '-1', 'f', n) end";
+
+const EXPIRING_FIELDS: &str =
+    "HSET timed a 1 b 2 c 3; HEXPIRE timed 3600 FIELDS 1 a; HEXPIRE timed 7200 FIELDS 1 c";
+
+/// Settings under which a value of a megabyte exceeds a reply.
+const SHORT_REPLIES: &[&str] = &["client.max_value_size=1MiB", "client.output_buffer_limit=1MiB"];
+
+fn fill(client: &mut Client) {
+    run(client, VALUES);
+    assert_eq!(client.run(&["EVAL", LONG_ENTRIES, "1", "long"]), Reply::Bulk(None));
+    assert_eq!(client.run(&[b"SET".as_slice(), b"binary\0\xff", b"\r\n\0"]), ok());
+}
+
+/// A folder that an export writes to.
+struct Backup(tempfile::TempDir);
+
+/// The result of an export.
+#[derive(Debug)]
+struct Summary {
+    code: Option<i32>,
+    counts: Value,
+    notes: String,
+}
+
+impl Backup {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("backup.rdb")
+    }
+
+    fn files(&self) -> usize {
+        fs::read_dir(self.0.path()).unwrap().count()
+    }
+
+    /// Runs an export, which must succeed.
+    #[track_caller]
+    fn write(&self, node: &Node, options: &[&str]) -> Summary {
+        let summary = finish(start(node, &self.path(), options));
+        assert_eq!(summary.code, Some(0), "{summary:?}");
+        summary
+    }
+
+    /// Loads the file into a real server, which also verifies its packed encodings.
+    fn load(&self, server: Server) -> Option<Contents> {
+        let options = ["--sanitize-dump-payload", "yes"];
+        Some(Contents::of(&mut RealServer::start(server, &options, Some(&self.path()))?.client()))
+    }
+}
+
+fn start(node: &Node, path: &Path, options: &[&str]) -> Child {
+    let mut command = program();
+    command.arg("export").arg(path).args(options).args(["--json", "--socket"]).arg(node.socket());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+fn finish(export: Child) -> Summary {
+    let output = export.wait_with_output().unwrap();
+    let counts = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    Summary { code: output.status.code(), counts, notes: String::from_utf8(output.stderr).unwrap() }
+}
+
+/// Starts an export that something holds up, and waits until it is the node's only client.
+fn start_held_up(node: &Node, backup: &Backup) -> Child {
+    let has_clients = || node.metric("chickadee_clients", "") > 0.0;
+    wait_for("earlier clients have gone", || (!has_clients()).then_some(()));
+    let mut export = start(node, &backup.path(), &["--timeout", "60s"]);
+    wait_for("the export has connected", || {
+        (has_clients() || export.try_wait().unwrap().is_some()).then_some(())
+    });
+    export
+}
+
+fn keys(client: &mut Client) -> Vec<Vec<u8>> {
+    let Reply::Array(Some(keys)) = client.run(&["KEYS", "*"]) else { panic!("no keys") };
+    keys.into_iter().map(bytes).collect()
+}
+
+fn bytes(reply: Reply) -> Vec<u8> {
+    let Reply::Bulk(Some(bytes)) = reply else { panic!("{reply:?}") };
+    bytes
+}
+
+fn copy_by_dump(from: &mut Client, to: &mut Client) {
+    for key in keys(from) {
+        let payload = bytes(from.run(&[b"DUMP".as_slice(), &key]));
+        let at = from.run(&[b"PEXPIRETIME".as_slice(), &key]).int().unwrap().max(0).to_string();
+        let restore = [b"RESTORE".as_slice(), &key, at.as_bytes(), &payload, b"ABSTTL"];
+        assert_eq!(to.run(&restore), ok(), "{}", key.escape_ascii());
+    }
+}
+
+#[test]
+fn payloads_travel_from_each_real_server_and_back() {
+    let cluster = Cluster::started(2, &[]);
+    let mut ours = cluster.client(0);
+    for server in [Server::Redis7, Server::Redis8, Server::Valkey] {
+        let options = ["--sanitize-dump-payload", "yes"];
+        let Some(real) = RealServer::start(server, &options, None) else { continue };
+        let mut theirs = real.client();
+        fill(&mut theirs);
+        if server == Server::Redis7 {
+            // The newer servers frame a value of this size differently, and refuse the older form.
+            run(&mut theirs, &format!("XADD boundary 1-1 f {}", "x".repeat(16_378)));
+        } else {
+            run(&mut theirs, EXPIRING_FIELDS);
+        }
+        let mut expected = Contents::of(&mut theirs);
+        copy_by_dump(&mut theirs, &mut ours);
+        Contents::of(&mut ours).assert_equals(&expected);
+        if server == Server::Valkey {
+            // Valkey does not read the field expiry of Redis.
+            run(&mut ours, "DEL timed");
+            expected.0.remove("0/timed");
+        }
+        run(&mut theirs, "FLUSHALL");
+        copy_by_dump(&mut ours, &mut theirs);
+        Contents::of(&mut theirs).assert_equals(&expected);
+        run(&mut ours, "FLUSHALL");
+    }
+}
+
+#[test]
+fn redis_migrates_keys_alone_and_in_cluster_mode() {
+    let cluster = Cluster::started(2, &[]);
+    let port = cluster.nodes[0].address("client").port();
+    let mut ours = cluster.client(1);
+    let bus = free_port().to_string();
+    for options in [&[][..], &["--cluster-enabled", "yes", "--cluster-port", &bus]] {
+        let Some(real) = RealServer::start(Server::Redis7, options, None) else { return };
+        let mut theirs = real.client();
+        if !options.is_empty() {
+            run(&mut theirs, "CLUSTER ADDSLOTSRANGE 0 16383");
+            wait_for("Redis serves its slots", || {
+                (!theirs.run(&["GET", "k"]).is_error()).then_some(())
+            });
+        }
+        run(&mut theirs, "SET {t}a 1 EX 3600; RPUSH {t}b x y");
+        let migrate = ["MIGRATE", "127.0.0.1", &port.to_string(), "", "3", "60000", "REPLACE"];
+        assert_eq!(theirs.run(&[&migrate[..], &["KEYS", "{t}a", "{t}b"]].concat()), ok());
+        run(&mut ours, "SELECT 3");
+        assert!(ours.run(&["TTL", "{t}a"]).int().unwrap() > 0);
+        assert_eq!(ours.run(&["LLEN", "{t}b"]), Reply::Int(2));
+        run(&mut ours, "FLUSHALL");
+    }
+}
+
+#[test]
+fn an_export_loads_in_each_real_server_and_field_expiry_is_never_lost_silently() {
+    let cluster = Cluster::started(3, &[]);
+    let node = &cluster.nodes[0];
+    let mut client = cluster.client(1);
+    fill(&mut client);
+    assert_eq!(client.run(&["SET", &"long name ".repeat(5_000), "value"]), ok());
+    run(&mut client, "SELECT 15; SET last database; SELECT 0; HSET timed a 1 b 2 c 3");
+    let without_expiry = Contents::of(&mut client);
+    let backup = Backup::new();
+    let summary = backup.write(node, &[]);
+    assert_eq!(summary.counts["keys"], without_expiry.0.len());
+    assert_eq!(summary.counts["databases"], 2);
+    assert_eq!(summary.notes, "");
+    assert_eq!(fs::metadata(backup.path()).unwrap().permissions().mode() & 0o777, 0o600);
+    for server in [Server::Redis7, Server::Redis8, Server::Valkey] {
+        let Some(loaded) = backup.load(server) else { return };
+        loaded.assert_equals(&without_expiry);
+    }
+
+    run(&mut client, EXPIRING_FIELDS);
+    let with_expiry = Contents::of(&mut client);
+    for (options, server, expected, note) in [
+        (&[][..], Server::Redis8, &with_expiry, "needs Redis 7.4"),
+        (&["--field-expiry", "valkey"][..], Server::Valkey, &with_expiry, "needs Valkey 9"),
+        (&["--field-expiry", "drop"][..], Server::Redis7, &without_expiry, "never expire"),
+    ] {
+        let summary = backup.write(node, options);
+        assert_eq!(summary.counts["hashes_with_field_expiry"], 1);
+        assert!(summary.notes.contains(note), "{summary:?}");
+        backup.load(server).unwrap().assert_equals(expected);
+    }
+    assert_eq!(backup.files(), 1);
+}
+
+/// Stores a value of each type that exceeds [`SHORT_REPLIES`].
+fn fill_large(client: &mut Client) {
+    let filler = "x".repeat(2_000);
+    for n in 1..=600 {
+        let item = format!("{n}{filler}");
+        let commands = format!(
+            "RPUSH list {item}; SADD set {item}; ZADD sorted {n}.1 {item}; HSET hash {n} {item};
+             HSET timed {n} {item}; XADD stream {n}-1 f {item}"
+        );
+        run(client, &commands);
+    }
+    run(
+        client,
+        "SETRANGE string 1048575 x; EXPIREAT string 4000000000; EXPIREAT list 4000000000;
+         ZADD sorted inf top; HEXPIREAT timed 4000000000 FIELDS 1 77;
+         XGROUP CREATE stream g 0; XGROUP CREATE stream late 7-1;
+         XREADGROUP GROUP g ada COUNT 300 STREAMS stream >; XCLAIM stream g bob 0 2-1;
+         XGROUP CREATECONSUMER stream g idle; XDEL stream 3-1 600-1",
+    );
+}
+
+#[test]
+fn values_that_exceed_a_reply_are_exported_in_pieces_also_while_they_change() {
+    let cluster = Cluster::started(2, SHORT_REPLIES);
+    let node = &cluster.nodes[0];
+    let Some(real) = RealServer::start(Server::Redis8, &[], None) else { return };
+    fill_large(&mut cluster.client(0));
+    fill_large(&mut real.client());
+    let expected = Contents::of(&mut real.client());
+    let backup = Backup::new();
+    assert_eq!(backup.write(node, &[]).counts["values_read_in_pieces"], 7);
+    backup.load(Server::Redis8).unwrap().assert_equals(&expected);
+
+    let writes = "LPUSH list new#; SADD set new#; ZADD sorted # new#; HSET hash new# a;
+        XADD stream 1000-# f new";
+    let writer = Writer::repeat(node.address("client"), writes.to_owned());
+    writer.wait_rounds(1);
+    backup.write(node, &[]);
+    writer.stop();
+    let mut loaded = backup.load(Server::Redis8).unwrap();
+    for (key, parts) in &mut loaded.0 {
+        parts.retain(|part| !part.contains("new"));
+        // The counters of the stream have moved on.
+        let compared = if key == "0/stream" { 599 } else { usize::MAX };
+        assert!(parts.iter().take(compared).eq(expected.0[key].iter().take(compared)), "{key}");
+    }
+    assert_eq!(loaded.0.len(), expected.0.len());
+}
+
+fn fill_strings(client: &mut Client) {
+    let pairs: String = (0..2_000).flat_map(|n| [format!(" key:{n} "), n.to_string()]).collect();
+    run(client, &format!("MSET{pairs}"));
+}
+
+#[test]
+fn an_export_is_complete_although_a_node_dies_meanwhile() {
+    let mut cluster = Cluster::started(3, &[]);
+    fill_strings(&mut cluster.client(1));
+    let backup = Backup::new();
+    cluster.nodes[2].signal("STOP");
+    let export = start_held_up(&cluster.nodes[0], &backup);
+    cluster.nodes[2].kill();
+    let summary = finish(export);
+    assert_eq!(summary.counts["keys"], 2_000, "{summary:?}");
+    let Some(loaded) = backup.load(Server::Redis7) else { return };
+    assert_eq!(loaded.0.len(), 2_000);
+}
+
+#[test]
+fn an_export_that_cannot_finish_leaves_the_earlier_file() {
+    let mut cluster = Cluster::started(2, &["cluster.replicas=1", "cluster.ring_grace=10m"]);
+    fill_strings(&mut cluster.client(1));
+    let backup = Backup::new();
+    fs::write(backup.path(), "earlier").unwrap();
+    let assert_failed = |export: Child, code: i32, note: &str| {
+        let summary = finish(export);
+        assert!(summary.code == Some(code) && summary.notes.contains(note), "{summary:?}");
+        assert_eq!(fs::read(backup.path()).unwrap(), b"earlier");
+        assert_eq!(backup.files(), 1);
+    };
+    let node = &cluster.nodes[0];
+    assert_failed(start(node, backup.0.path(), &[]), 2, "name a regular file");
+    assert_failed(start(node, &backup.0.path().join("no/such.rdb"), &[]), 1, "cannot write");
+
+    // The only copy of half of the slots is gone.
+    cluster.nodes[1].kill();
+    let node = &cluster.nodes[0];
+    assert_failed(start(node, &backup.path(), &["--timeout", "1ms"]), 4, "no node serves slot");
+    let export = start_held_up(node, &backup);
+    let interrupt = ["-INT".to_owned(), export.id().to_string()];
+    assert!(Command::new("kill").args(interrupt).status().unwrap().success());
+    assert_failed(export, 130, "");
+
+    // Those slots start empty when their node returns.
+    let export = start_held_up(node, &backup);
+    cluster.nodes[1].start();
+    assert_failed(export, 1, "stopped or restarted: n1");
+
+    cluster.nodes[1].kill();
+    let export = start_held_up(&cluster.nodes[0], &backup);
+    cluster.nodes[0].kill();
+    assert_failed(export, 3, "was lost");
+}
