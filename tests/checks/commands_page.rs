@@ -24,6 +24,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "client|info client|list",
         "`argv-mem`, `rbs`, `rbp` and `obl` are 0: there are no such buffers.",
     ),
+    (
+        "xadd xtrim",
+        "With `~`, trims exactly as long as `LIMIT` allows: entries are not stored in the nodes of \
+         Redis.",
+    ),
     ("lcs", "Refused if the product of the two lengths exceeds about four million."),
     ("bitfield bitfield_ro", "At most 64 fields if they span more than 64 KiB."),
     ("keys scan dbsize", "May see a part of a transaction."),
