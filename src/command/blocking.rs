@@ -11,7 +11,7 @@ use crate::collections::StreamRef;
 use crate::command::call::Args;
 use crate::command::error::CommandError;
 use crate::command::sorted_set::score::parse_score;
-use crate::command::stream::parse_id;
+use crate::command::stream::id::parse_id;
 use crate::command::stream::read::{ReadOptions, entries_after};
 use crate::command::table::Id;
 use crate::command::table::parse::{keys, streams};

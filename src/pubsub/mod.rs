@@ -137,7 +137,8 @@ impl Channels {
         self.tracked.set_tag(client, tag);
     }
 
-    /// Records that a client is about to read and cache a key. Returns whether the key is new to it.
+    /// Records that a client is about to read and cache a key. Returns whether the key is new to
+    /// it.
     pub fn keeps(&self, client: u64, name: &[u8]) -> bool {
         self.tracked.record_read(client, name, &|other, names| self.send_redirected(other, names))
     }

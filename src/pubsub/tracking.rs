@@ -2,11 +2,11 @@
 //! <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
 //! A key is tracked when a client reads it. As in Redis, the first event of the key sends an
-//! invalidation to its clients and ends the tracking. In broadcast mode, the keys of the events that
-//! arrive together are sent in one message for each prefix.
+//! invalidation to its clients and ends the tracking. In broadcast mode, the keys of the events
+//! that arrive together are sent in one message for each prefix.
 //!
-//! The event of a write that carries a client's tag passes that client by. It has been told with the
-//! reply, or does not want to be told (`NOLOOP`).
+//! The event of a write that carries a client's tag passes that client by. It has been told with
+//! the reply, or does not want to be told (`NOLOOP`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,7 +1,7 @@
 //! Counts hits and misses from the replies that clients get.
 //!
-//! The primary of a key knows whether a read found it, but only the reply reaches the client's node.
-//! So a read counts as a miss if its reply is that of a missing key.
+//! The primary of a key knows whether a read found it, but only the reply reaches the client's
+//! node. So a read counts as a miss if its reply is that of a missing key.
 
 use crate::command::script_trace::Lookups;
 use crate::command::{CommandSpec, Flags, Id, Runs};
@@ -30,13 +30,13 @@ impl Read {
     pub(super) fn count(self, reply: &[u8], lookups: &mut Lookups) {
         let (keys, hits) = match (reply, self.command) {
             ([] | [b'-', ..], _) => return,
-            ([b'_', ..] | [b'$' | b'*', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..], _) => (1, 0),
+            ([b'_', ..] | [b'$' | b'*', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..], _)
+            | (b":0\r\n", Id::StrLen | Id::HLen | Id::LLen | Id::SCard | Id::ZCard)
+            | (b":-2\r\n", Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime)
+            | (b"+none\r\n", Id::Type) => (1, 0),
             (_, Id::MGet) => (self.args.into(), count_values(reply)),
             (_, Id::Exists | Id::Touch) => (self.args.into(), header(reply).map_or(0, |it| it.0)),
             (_, Id::HMGet | Id::HGetEx | Id::HGetDel) => (1, count_values(reply).min(1)),
-            (b":0\r\n", Id::StrLen | Id::HLen | Id::LLen | Id::SCard | Id::ZCard)
-            | (b":-2\r\n", Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime)
-            | (b"+none\r\n", Id::Type) => (1, 0),
             _ => (1_u64, 1),
         };
         lookups.hits += hits;

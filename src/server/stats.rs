@@ -33,8 +33,8 @@ pub(crate) const REASONS: [&str; 12] = [
     "other",
 ];
 
-/// The number of further error codes that `INFO errorstats` tells apart, as in Redis, and the length
-/// of one. Scripts can invent any number of them.
+/// The number of further error codes that `INFO errorstats` tells apart, as in Redis, and the
+/// length of one. Scripts can invent any number of them.
 const OTHER_CODES_MAX: usize = 128;
 const CODE_LEN_MAX: usize = 32;
 

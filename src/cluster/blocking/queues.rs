@@ -217,8 +217,8 @@ impl WaitQueues {
         lock(&self.queues).turn_at(key).is_some()
     }
 
-    /// Returns a receiver that resolves when the current turn at a stored key ends. Returns `None` if
-    /// there is no turn, or if its receiver is already taken.
+    /// Returns a receiver that resolves when the current turn at a stored key ends. Returns `None`
+    /// if there is no turn, or if its receiver is already taken.
     pub(in crate::cluster) fn end_of_turn(&self, key: &[u8]) -> Option<oneshot::Receiver<()>> {
         let mut queues = lock(&self.queues);
         let turn = queues.turn_at(key).filter(|turn| turn.end.is_none())?;

@@ -1,7 +1,7 @@
 //! Remembers recent deletions that found no value, so that `WATCH` need not count them as changes.
 //!
-//! Such a deletion still writes a tombstone, because an outdated copy may have the key. The table is
-//! small and lossy: a key that has dropped out of it counts as changed.
+//! Such a deletion still writes a tombstone, because an outdated copy may have the key. The table
+//! is small and lossy: a key that has dropped out of it counts as changed.
 
 use std::sync::Mutex;
 
@@ -56,14 +56,15 @@ mod tests {
 
     #[test]
     fn a_write_between_two_deletions_is_not_explained() {
-        let [a, b, c, d, e] = [1, 2, 3, 4, 5].map(|term| Version { term, ..Version::ZERO });
+        let [one, two, three, four, five] =
+            [1, 2, 3, 4, 5].map(|term| Version { term, ..Version::ZERO });
         let deletions = MissedDeletions::default();
-        deletions.record(7, a, b);
-        deletions.record(7, b, c);
-        assert!(deletions.explain(7, a, c) && deletions.explain(7, b, c));
-        assert!(!deletions.explain(7, Version::ZERO, c) && !deletions.explain(7, a, d));
-        assert!(!deletions.explain(7 + CAPACITY, a, c), "another key");
-        deletions.record(7, d, e);
-        assert!(deletions.explain(7, d, e) && !deletions.explain(7, c, e));
+        deletions.record(7, one, two);
+        deletions.record(7, two, three);
+        assert!(deletions.explain(7, one, three) && deletions.explain(7, two, three));
+        assert!(!deletions.explain(7, Version::ZERO, three) && !deletions.explain(7, one, four));
+        assert!(!deletions.explain(7 + CAPACITY, one, three), "another key");
+        deletions.record(7, four, five);
+        assert!(deletions.explain(7, four, five) && !deletions.explain(7, three, five));
     }
 }

@@ -4,7 +4,7 @@ use crate::collections::{EntryId, Group, StreamMut, StreamRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
-use crate::command::stream::parse_id;
+use crate::command::stream::id::parse_id;
 use crate::command::table::Id;
 
 /// Reply code: there is no such entry, or it is not pending in the group.

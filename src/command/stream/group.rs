@@ -6,8 +6,9 @@ use crate::collections::{EntryId, Group, Pending, StreamRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
+use crate::command::stream::answer_one;
+use crate::command::stream::id::{parse_end, parse_id, text_of};
 use crate::command::stream::read::{DELIVERED_MAX, GroupConsumer};
-use crate::command::stream::{answer_one, parse_end, parse_id, text_of};
 use crate::command::table::Id;
 use crate::resp::errors;
 

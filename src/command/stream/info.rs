@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::collections::{EntryId, Group, Pending, Progress, StreamRef};
+use crate::collections::{EntryId, Group, Pending, Progress, StreamHead, StreamRef};
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::stream::group::{no_group, wrong_arguments};
-use crate::command::stream::{answer, answer_one, parse_id, text_of};
+use crate::command::stream::id::{parse_id, text_of};
+use crate::command::stream::{answer, answer_one};
 use crate::resp::Encoder;
 
 /// The default `COUNT` of `XINFO STREAM FULL`, for entries and for each group's pending entries.
@@ -267,7 +268,14 @@ pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
     head.last = id;
     head.added = added.unwrap_or(head.added);
     head.removed = removed.unwrap_or(head.removed);
-    // No group has read more entries than were added.
+    store_head(call, key, head)?;
+    call.reply.ok();
+    Ok(())
+}
+
+/// Stores the metadata of a stream, and lowers the read counts that exceed its number of entries.
+fn store_head(call: &mut Call<'_, '_>, key: &[u8], head: StreamHead) -> CommandResult {
+    let stream = call.keyspace.stream(key)?;
     let ahead = stream.groups().filter(|(_, group)| group.read > Some(head.added));
     let ahead: Vec<_> = ahead.map(|(name, group)| (name.to_vec(), group)).collect();
     call.keyspace.change_stream(key, |stream| {
@@ -275,7 +283,5 @@ pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
         for (name, group) in &ahead {
             stream.set_group(name, Group { read: Some(head.added), ..*group });
         }
-    })?;
-    call.reply.ok();
-    Ok(())
+    })
 }

@@ -1,13 +1,14 @@
 //! Commands on streams.
 //!
 //! This file adds, lists and deletes entries. `trim` trims them, and `delete` deletes them with
-//! regard to consumer groups. `read` has `XREAD` and `XREADGROUP`, `group` has the other commands on
-//! consumer groups, and `info` has `XINFO` and `XSETID`.
+//! regard to consumer groups. `read` has `XREAD` and `XREADGROUP`, `group` has the other commands
+//! on consumer groups, and `info` has `XINFO` and `XSETID`. `id` parses and formats entry ids.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 pub(super) mod delete;
 pub(super) mod group;
+pub(super) mod id;
 pub(super) mod info;
 pub(super) mod read;
 pub(super) mod trim;
@@ -16,12 +17,11 @@ use crate::collections::{EntryId, StreamHead, texts};
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
+use crate::command::stream::id::{parse_end, parse_id, parse_number, text_of};
 use crate::command::stream::trim::TrimOptions;
 use crate::command::table::Id;
 use crate::resp::Encoder;
 
-pub(super) const NO_ID: CommandError =
-    CommandError::Refused("ERR Invalid stream ID specified as stream command argument");
 const TOO_LOW: CommandError = CommandError::Refused(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
@@ -34,23 +34,6 @@ enum NewId {
     /// `<millis>-*`: the next sequence number for this time.
     Of(u64),
     Exactly(EntryId),
-}
-
-fn parse_number(text: &[u8]) -> Result<u64, CommandError> {
-    let text = str::from_utf8(text).ok().filter(|text| !text.starts_with('+'));
-    text.and_then(|text| text.parse().ok()).ok_or(NO_ID)
-}
-
-/// Parses an id. `number` is the sequence number for an id that has only a time.
-pub(super) fn parse_id(text: &[u8], number: u64) -> Result<EntryId, CommandError> {
-    match text.iter().position(|byte| *byte == b'-') {
-        Some(at) => {
-            let (millis, rest) = text.split_at_checked(at).ok_or(NO_ID)?;
-            let number = parse_number(rest.get(1..).unwrap_or_default())?;
-            Ok(EntryId { millis: parse_number(millis)?, number })
-        }
-        None => Ok(EntryId { millis: parse_number(text)?, number }),
-    }
 }
 
 impl NewId {
@@ -109,33 +92,10 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn text_of(id: EntryId) -> String {
-    format!("{}-{}", id.millis, id.number)
-}
-
 pub(super) fn len(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.reply.count(call.keyspace.stream(key)?.len());
     Ok(())
-}
-
-/// Parses a bound of a range. A leading `(` makes it exclusive.
-pub(super) fn parse_end(text: &[u8], is_lower: bool) -> Result<EntryId, CommandError> {
-    let number = if is_lower { 0 } else { u64::MAX };
-    match text {
-        b"-" => Ok(EntryId::default()),
-        b"+" => Ok(EntryId::LAST),
-        [b'(', text @ ..] => {
-            let id = parse_id(text, number)?;
-            let (beside, error) = if is_lower {
-                (id.next(), "ERR invalid start ID for the interval")
-            } else {
-                (id.previous(), "ERR invalid end ID for the interval")
-            };
-            beside.ok_or(CommandError::Refused(error))
-        }
-        _ => parse_id(text, number),
-    }
 }
 
 /// Writes an array of entries.

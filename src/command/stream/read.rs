@@ -10,7 +10,8 @@ use crate::collections::{EntryId, Group, Pending, StreamRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
-use crate::command::stream::{answer, answer_one, parse_id};
+use crate::command::stream::id::parse_id;
+use crate::command::stream::{answer, answer_one};
 use crate::command::table::Id;
 use crate::command::table::parse::streams;
 use crate::command::table::spec::CommandSpec;
@@ -80,16 +81,7 @@ impl<'a> ReadOptions<'a> {
                 (b"streams", [_, ..]) => {
                     // Use the same function as routing and ACL checks, so that all see the same
                     // keys.
-                    let Some((keys, ids)) = streams(row, args) else {
-                        let ids = if is_group { "an ID or '>'" } else { "an ID, '+', or '$'" };
-                        let text = format!(
-                            "ERR Unbalanced '{}' list of streams: for each stream key {ids} must \
-                             be specified.",
-                            row.name
-                        );
-                        return Err(CommandError::Quoting(text.into_bytes()));
-                    };
-                    (reads.keys, reads.ids) = (keys, ids);
+                    (reads.keys, reads.ids) = streams(row, args).ok_or_else(|| unbalanced(row))?;
                     break;
                 }
                 (b"group", [_, _, ..]) if !is_group => {
@@ -143,6 +135,16 @@ impl<'a> ReadOptions<'a> {
             (id, _) => parse_id(id, 0).map(EntrySelection::After),
         }
     }
+}
+
+/// Returns the error for a different number of keys and ids.
+fn unbalanced(row: &CommandSpec) -> CommandError {
+    let ids = if row.id == Id::XReadGroup { "an ID or '>'" } else { "an ID, '+', or '$'" };
+    let name = row.name;
+    let text = format!(
+        "ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified."
+    );
+    CommandError::Quoting(text.into_bytes())
 }
 
 /// Parses a timeout in milliseconds. 0 means no timeout.

@@ -5,7 +5,7 @@ use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 use crate::command::stream::delete::{Groups, References};
-use crate::command::stream::parse_id;
+use crate::command::stream::id::parse_id;
 use crate::command::table::Id;
 
 /// The maximum number of entries in a stream node of Redis: `stream-node-max-entries`.

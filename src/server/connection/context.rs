@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::command::annotation::{ANNOTATION_LEVEL, Annotation};
+use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::KeyPlace;
@@ -75,6 +77,27 @@ pub(super) struct RequestContext<'p, B> {
 }
 
 impl<B: Backend> RequestContext<'_, B> {
+    #[inline]
+    pub(super) fn show_to_monitors(&self, row: &CommandSpec, args: &[&[u8]]) {
+        if self.server.monitors.any() {
+            let from = self.client.from().to_string();
+            self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
+        }
+    }
+
+    /// Returns the annotation for a command on keys, if it needs one and all nodes understand it.
+    #[inline]
+    pub(super) fn annotation(&self, row: &CommandSpec) -> Option<Annotation> {
+        let tracking = self.session.tracking.as_ref();
+        let annotation = if row.runs == Runs::Script {
+            let needs_commands = tracking.is_some() || self.server.monitors.any();
+            Annotation::Trace(if needs_commands { TRACED_BYTES_MAX } else { 0 })
+        } else {
+            Annotation::Writer(tracking?.tag_for(row)?)
+        };
+        (self.backend.level() >= ANNOTATION_LEVEL).then_some(annotation)
+    }
+
     /// Runs a command about the connection or the node.
     pub(super) fn run_local(
         &mut self,

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::annotation::{ANNOTATION_LEVEL, Annotation, plain_name};
-use crate::command::script_trace::TRACED_BYTES_MAX;
+use crate::command::annotation::{Annotation, plain_name};
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
 use crate::server::clients::Client;
@@ -14,7 +13,7 @@ use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
 use crate::server::connection::review::{Review, end_script};
 use crate::server::monitor::has_secrets;
-use crate::server::session::tracking::written_keys;
+use crate::server::session::tracking::{ScriptKeys, written_keys};
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
 
@@ -55,27 +54,6 @@ impl<B: Backend> RequestContext<'_, B> {
         done
     }
 
-    #[inline]
-    pub(super) fn show_to_monitors(&self, row: &CommandSpec, args: &[&[u8]]) {
-        if self.server.monitors.any() {
-            let from = self.client.from().to_string();
-            self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
-        }
-    }
-
-    /// Returns the annotation for a command on keys, if it needs one and all nodes understand it.
-    #[inline]
-    pub(super) fn annotation(&self, row: &CommandSpec) -> Option<Annotation> {
-        let tracking = self.session.tracking.as_ref();
-        let annotation = if row.runs == Runs::Script {
-            let needs_commands = tracking.is_some() || self.server.monitors.any();
-            Annotation::Trace(if needs_commands { TRACED_BYTES_MAX } else { 0 })
-        } else {
-            Annotation::Writer(tracking?.tag_for(row)?)
-        };
-        (self.backend.level() >= ANNOTATION_LEVEL).then_some(annotation)
-    }
-
     fn dispatch(
         &mut self,
         row: &'static CommandSpec,
@@ -109,21 +87,13 @@ impl<B: Backend> RequestContext<'_, B> {
         &mut self,
         row: &'static CommandSpec,
         args: &[&[u8]],
-        ReplyTarget { wanted, offset, limit }: ReplyTarget,
+        target: ReplyTarget,
     ) -> (Route, AfterCommand) {
+        let ReplyTarget { offset, limit, .. } = target;
         let limited = self.session.limited_script(row);
         let annotation = self.annotation(row).filter(|_| limited.is_none());
         let is_traced = matches!(annotation, Some(Annotation::Trace(_)));
-        // Track the keys before the read, so that no later change is missed.
-        let script_keys = match &self.session.tracking {
-            Some(tracking) if is_traced => Some(Box::new(tracking.begin_script(row, args))),
-            // A blocking write invalidates its keys only when it has got its data.
-            Some(tracking) if !row.flags.has(BLOCKING_WRITE) => {
-                tracking.record(row, args);
-                None
-            }
-            _ => None,
-        };
+        let script_keys = self.track(row, args, is_traced);
         let renamed = limited.or_else(|| Some((row, annotation?.attach(args.first()?))));
         let with_name: Vec<&[u8]>;
         let (row, args) = match &renamed {
@@ -150,44 +120,76 @@ impl<B: Backend> RequestContext<'_, B> {
         };
         let started = self.backend.start(&call, &mut self.replies.ready);
         if matches!(started, StartResult::Done | StartResult::Written(_)) {
-            let reply = self.replies.ready.get(offset..).unwrap_or_default();
             if is_traced {
-                let length = end_script(reply, script_keys.as_deref(), self.server, self.session);
-                self.replies.ready.drain(offset..offset + length);
+                self.take_trace(offset, script_keys.as_deref());
             } else if let Some(tracking) = &self.session.tracking
                 && row.flags.has(BLOCKING_WRITE)
-                && !is_null(reply)
+                && !self.replies.ready.get(offset..).is_some_and(is_null)
             {
                 tracking.record(row, args);
             }
         }
-        let (route, after) = match started {
-            StartResult::Done => (Route::Local, AfterCommand::Continue),
+        let route = self.add_reply(started, row, args, target);
+        if is_traced && route == Route::Proxied {
+            self.replies.review_last(Review::Script(script_keys));
+        }
+        self.record_route(row, route, may_redirect.then_some(offset));
+        (route, AfterCommand::Continue)
+    }
+
+    /// Tracks the keys of a caching client before the read, so that no later change is missed.
+    /// Returns the keys of a script that `is_traced`.
+    #[inline]
+    fn track(&self, row: &CommandSpec, args: &[&[u8]], is_traced: bool) -> Option<Box<ScriptKeys>> {
+        let tracking = self.session.tracking.as_ref()?;
+        if is_traced {
+            return Some(Box::new(tracking.begin_script(row, args)));
+        }
+        // A blocking write invalidates its keys only when it has got its data.
+        if !row.flags.has(BLOCKING_WRITE) {
+            tracking.record(row, args);
+        }
+        None
+    }
+
+    /// Removes the trace from a script's reply at `offset`, and reports what it says.
+    fn take_trace(&mut self, offset: usize, keys: Option<&ScriptKeys>) {
+        let reply = self.replies.ready.get(offset..).unwrap_or_default();
+        let length = end_script(reply, keys, self.server, self.session);
+        self.replies.ready.drain(offset..offset + length);
+    }
+
+    /// Adds the reply of a started command to `replies`, or makes the connection block on it.
+    #[inline]
+    fn add_reply(
+        &mut self,
+        started: StartResult,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        ReplyTarget { wanted, offset, .. }: ReplyTarget,
+    ) -> Route {
+        match started {
+            StartResult::Done => Route::Local,
             StartResult::Written(awaited) => {
                 self.replies.require_acks(awaited, offset);
-                (Route::Local, AfterCommand::Continue)
+                Route::Local
             }
             StartResult::Bundled(place) => {
                 self.replies.push_bundled(place, wanted);
-                (Route::Proxied, AfterCommand::Continue)
+                Route::Proxied
             }
             StartResult::Waiting(reply) if row.flags.has(Flags::BLOCKING) => {
                 let bytes = args.iter().map(|arg| arg.len()).sum();
                 let written = self.session.tracking.iter().flat_map(|_| written_keys(row, args));
                 let written = written.map(Bytes::copy_from_slice).collect();
                 *self.blocked = Some(BlockedCommand { reply, wanted, bytes, written });
-                (Route::Proxied, AfterCommand::Continue)
+                Route::Proxied
             }
             StartResult::Waiting(reply) => {
                 self.replies.push_pending(reply, wanted);
-                (Route::Proxied, AfterCommand::Continue)
+                Route::Proxied
             }
-        };
-        if is_traced && route == Route::Proxied {
-            self.replies.review_last(Review::Script(script_keys));
         }
-        self.record_route(row, route, may_redirect.then_some(offset));
-        (route, after)
     }
 
     /// Returns whether the command may be answered with a redirect, in case the client's slot map

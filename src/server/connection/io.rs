@@ -213,6 +213,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
 
     /// Writes the remaining replies, as long as the client keeps reading.
     pub(super) async fn finish(&mut self, ended: &CloseReason) {
+        // Before the client learns of the end: it may tell others at once.
+        self.client.close_mailbox();
         while *ended != CloseReason::Output && !self.outbox.is_empty() {
             let sent = self.outbox.sent();
             let written = poll_fn(|context| self.outbox.poll_write(&mut self.stream, context));

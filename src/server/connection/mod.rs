@@ -60,7 +60,6 @@ use crate::server::connection::replies::{OutputLimitExceeded, Replies};
 use crate::server::connection::requests::{
     GroupEnd, ParsedRequest, Requests, is_http, request_limits,
 };
-use crate::server::connection::review::Review;
 use crate::server::connection::signals::{messages_arrived, unblock_requested};
 use crate::server::lookups::Read;
 use crate::server::session::Session;
@@ -207,8 +206,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 }
             }
             if let NextStep::End(ended) = next {
-                // Before the client learns of the end: it may tell others at once.
-                client.close_mailbox();
                 let written = self.io.finish(&ended);
                 return tokio::select! {
                     biased;
@@ -368,6 +365,18 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return NextStep::End(CloseReason::Output);
         }
         self.adapt_in_flight_max();
+        self.note_arrived();
+        if let Some(row) = last {
+            let span = self.server.clock.now().saturating_since(began);
+            self.server.stats.add(&mut self.counts, span);
+            self.client.record_command(began, row.id.wire());
+            self.session.publish(&self.client);
+        }
+        next
+    }
+
+    /// Records the lock waits and the errors among the replies that were awaited.
+    fn note_arrived(&mut self) {
         if self.replies.arrived().next().is_some() {
             self.server.log_lock_waits(&self.order, &self.client);
         }
@@ -379,13 +388,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 tracking.renew_tag();
             }
         }
-        if let Some(row) = last {
-            let span = self.server.clock.now().saturating_since(began);
-            self.server.stats.add(&mut self.counts, span);
-            self.client.record_command(began, row.id.wire());
-            self.session.publish(&self.client);
-        }
-        next
     }
 
     /// Returns whether the batch has reached its limit of replies.
@@ -633,13 +635,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 after = followed;
                 self.barrier.record(row, &args, route);
                 self.counts.count(row, route);
-                match (Read::of(row, args.len()), route) {
-                    (Some(read), Route::Local) => {
-                        let reply = self.replies.ready.get(from..).unwrap_or_default();
-                        read.count(reply, &mut self.counts.lookups);
-                    }
-                    (Some(read), Route::Proxied) => self.replies.review_last(Review::Read(read)),
-                    (None, _) => {}
+                if let Some(read) = Read::of(row, args.len()) {
+                    self.replies.count_read(read, route, from, &mut self.counts.lookups);
                 }
                 wanted |= self.session.resumes_replies(answers, row, &args);
             }

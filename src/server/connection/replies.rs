@@ -10,10 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
+use crate::command::script_trace::Lookups;
 use crate::limits;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
+use crate::server::lookups::Read;
+use crate::server::stats::Route;
 use crate::server::{BundlePosition, BundleReply, PendingWrite, SentBundle, acknowledgements};
 use bytes::Bytes;
 
@@ -117,6 +120,21 @@ impl Replies {
     pub(super) fn review_last(&mut self, review: Review) {
         if let Some(last) = self.waiting.last_mut() {
             last.review = Some(review);
+        }
+    }
+
+    /// Counts the hits and misses of the last reply, which is in flight or begins at offset `from`.
+    #[inline]
+    pub(super) fn count_read(
+        &mut self,
+        read: Read,
+        route: Route,
+        from: usize,
+        lookups: &mut Lookups,
+    ) {
+        match route {
+            Route::Local => read.count(self.ready.get(from..).unwrap_or_default(), lookups),
+            Route::Proxied => self.review_last(Review::Read(read)),
         }
     }
 
