@@ -264,8 +264,10 @@ fn values_that_exceed_a_reply_are_exported_in_pieces_also_while_they_change() {
 }
 
 fn fill_strings(client: &mut Client) {
-    let pairs: String = (0..2_000).flat_map(|n| [format!(" key:{n} "), n.to_string()]).collect();
-    run(client, &format!("MSET{pairs}"));
+    for tag in 0..100 {
+        let pairs = (0..20).flat_map(|n| [format!(" {{{tag}}}:{n} "), n.to_string()]);
+        run(client, &format!("MSET{}", pairs.collect::<String>()));
+    }
 }
 
 #[test]

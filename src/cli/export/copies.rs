@@ -4,11 +4,21 @@
 //! return without their data. No reply shows that, and a file without those keys would replace a
 //! good backup.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
+use crate::runtime::clock::{Clock, SystemClock};
+
+/// How often the members are asked while one of them is in doubt.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What `/v1/converged` says of a node that has stopped, and of one that has restarted and is not
+/// admitted yet.
+const DOUBTS: [&str; 2] = ["does not answer", "has another placement"];
 
 /// The members and the ring at the start of an export.
 #[derive(Debug)]
@@ -24,17 +34,35 @@ impl RingMembers {
     }
 
     /// Fails if as many nodes of the ring have stopped or restarted as a slot has copies.
-    pub(super) async fn check_copies(&self, admin_client: &AdminClient) -> Result<(), Failure> {
-        let interrupted = self.interrupted(&admin_client.get("/v1/members").await?);
+    ///
+    /// Gossip learns of either only after seconds. So a node that does not confirm its membership
+    /// counts too, unless it does so within `timeout`.
+    pub(super) async fn check_copies(
+        &self,
+        admin_client: &AdminClient,
+        timeout: Duration,
+    ) -> Result<(), Failure> {
         let copies = self.ring["replicas"].as_u64().unwrap_or(1);
-        if (interrupted.len() as u64) < copies {
-            return Ok(());
+        let are_few = |names: &[String]| (names.len() as u64) < copies;
+        let clock = SystemClock::new();
+        let deadline = clock.now() + timeout;
+        loop {
+            let convergence = admin_client.get_if_offered("/v1/converged").await?;
+            let members = admin_client.get("/v1/members").await?;
+            let names = self.interrupted(&members, &convergence.unwrap_or_default());
+            if are_few(&names) {
+                return Ok(());
+            }
+            if !are_few(&self.interrupted(&members, &Value::Null)) || clock.now() >= deadline {
+                return Err(Failure::Failed(format!(
+                    "keys may be missing, because all copies of a slot may have been on nodes that \
+                     stopped or restarted: {}. Export again after `chickadee status --wait \
+                     replicated`.",
+                    names.join(", ")
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(Failure::Failed(format!(
-            "keys may be missing, because all copies of a slot may have been on nodes that stopped \
-             or restarted: {}. Export again after `chickadee status --wait replicated`.",
-            interrupted.join(", ")
-        )))
     }
 
     /// Returns a warning if members were dead from the start. They may be running behind a network
@@ -47,8 +75,14 @@ impl RingMembers {
         (!names.is_empty()).then_some(note)
     }
 
-    /// Returns the names of the ring's nodes that have neither run throughout nor left in order.
-    fn interrupted(&self, now: &Value) -> Vec<String> {
+    /// Returns the names of the ring's nodes that have neither run throughout nor left in order,
+    /// and of those that `convergence` leaves in doubt.
+    fn interrupted(&self, now: &Value, convergence: &Value) -> Vec<String> {
+        let is_in_doubt = |name: &str| {
+            let missing = Field(convergence).at("missing").items();
+            let mut problems = missing.filter_map(|it| it.0.as_str()?.strip_prefix(name));
+            problems.any(|it| it.strip_prefix(' ').is_some_and(|it| DOUBTS.contains(&it)))
+        };
         let has_served = |id: &Value| {
             let [before, after] = [&self.members, now]
                 .map(|members| Field(members).items().find(|member| member.0["id"] == *id));
@@ -58,7 +92,8 @@ impl RingMembers {
             has_left || runs(before) && runs(after) && before["generation"] == after["generation"]
         };
         let nodes = Field(&self.ring).at("nodes").items();
-        nodes.filter(|node| !has_served(&node.0["id"])).map(|node| node.cell("name")).collect()
+        let nodes = nodes.filter(|it| !has_served(&it.0["id"]) || is_in_doubt(&it.cell("name")));
+        nodes.map(|node| node.cell("name")).collect()
     }
 }
 
@@ -83,6 +118,8 @@ mod tests {
             member("paused", "left", "paused", 1),
             member("joined", "alive", "active", 1),
         ]);
-        assert_eq!(before.interrupted(&now), ids[3..]);
+        assert_eq!(before.interrupted(&now, &Value::Null), ids[3..]);
+        let missing = ["steady is fenced", "slow does not answer", "gone has another placement"];
+        assert_eq!(before.interrupted(&now, &json!({ "missing": missing })), ids[1..]);
     }
 }

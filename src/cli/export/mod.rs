@@ -125,7 +125,7 @@ async fn write_file(
     for db in Db::all() {
         export.write_database(db).await?;
     }
-    members.check_copies(admin_client).await?;
+    members.check_copies(admin_client, args.timeout).await?;
     let Export { file, counts, progress, .. } = export;
     let dialect = if counts.expiring_hashes > 0 { dialect } else { Dialect::Common };
     let bytes = file.commit(dialect)?;
