@@ -269,6 +269,12 @@ pub struct Addresses {
     /// Cluster clients over TLS, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_tls: Option<SocketAddr>,
+    /// Sentinel clients, if they have a port of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<SocketAddr>,
+    /// Sentinel clients over TLS, if they have a port of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_tls: Option<SocketAddr>,
     /// Gossip.
     pub gossip: SocketAddr,
     /// Peers.

@@ -205,6 +205,7 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
         row("clients", addresses.cell("client")),
         row("cluster clients", addresses.cell("cluster")),
         row("over TLS", cells(addresses, &["client_tls", "cluster_tls"]).join(", ")),
+        row("sentinel", cells(addresses, &["sentinel", "sentinel_tls"]).join(", ")),
         row("gossip, peers", cells(addresses, &["gossip", "peer"]).join(", ")),
         row("admin", addresses.cell("admin")),
     ];

@@ -51,6 +51,7 @@ pub(crate) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
         removed: false,
         meta: None,
         newest_level: None,
+        ports: crate::types::OptionalPorts::NONE,
     };
     let facts = ClusterFacts {
         name: "test".parse().unwrap(),

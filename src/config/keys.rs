@@ -16,6 +16,10 @@ pub const CLUSTER_ADVERTISE: &str = "client.cluster_advertise";
 pub const TLS_LISTEN: &str = "client.tls_listen";
 /// The TLS ports of cluster clients.
 pub const CLUSTER_TLS_LISTEN: &str = "client.cluster_tls_listen";
+/// The ports of Sentinel clients.
+pub const SENTINEL_LISTEN: &str = "sentinel.listen";
+/// The TLS ports of Sentinel clients.
+pub const SENTINEL_TLS_LISTEN: &str = "sentinel.tls_listen";
 /// The certificate for clients.
 pub const TLS_CERT_FILE: &str = "client.tls_cert_file";
 /// Its key.

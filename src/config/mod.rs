@@ -63,6 +63,8 @@ pub struct Config {
     pub peer: PeerConfig,
     /// Section `client`.
     pub client: ClientConfig,
+    /// Section `sentinel`.
+    pub sentinel: SentinelConfig,
     /// Section `admin`.
     pub admin: AdminConfig,
     /// Section `memory`.
@@ -379,10 +381,41 @@ pub struct ClientConfig {
     pub buffers_limit: ByteSize,
     /// `client.max_value_size`.
     pub max_value_size: ByteSize,
+    /// `client.cluster_commands`.
+    pub cluster_commands: ClusterCommands,
     /// `client.moving_address`: name another node in `MOVING`.
     pub moving_address: bool,
     /// `client.danger_allow_anonymous`: listen beyond loopback without a password.
     pub danger_allow_anonymous: bool,
+}
+
+/// The clients for which the client port answers `CLUSTER`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterCommands {
+    /// All but the libraries that would switch to cluster mode by themselves.
+    Auto,
+    /// All clients.
+    Always,
+    /// No client.
+    Never,
+}
+
+/// The node as a Redis Sentinel.
+#[derive(Clone, Debug, Default)]
+pub struct SentinelConfig {
+    /// `sentinel.name`; `None` = the cluster's name.
+    pub name: Option<String>,
+    /// `sentinel.listen`; empty = off.
+    pub listen: Vec<SocketAddr>,
+    /// `sentinel.tls_listen`; empty = off.
+    pub tls_listen: Vec<SocketAddr>,
+}
+
+impl SentinelConfig {
+    /// Returns whether any of the settings is given.
+    pub(crate) fn is_set(&self) -> bool {
+        self.name.is_some() || !self.listen.is_empty() || !self.tls_listen.is_empty()
+    }
 }
 
 /// The admin interfaces.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::config::load::{ConfigError, Loaded};
 use crate::config::settings::find;
-use crate::config::{ClientConfig, Config};
+use crate::config::{ClientConfig, Config, SentinelConfig};
 use crate::types::units::format_span;
 
 /// Checks every rule, and returns the first violation.
@@ -16,6 +16,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         gossip,
         peer,
         client,
+        sentinel,
         admin: _,
         memory: _,
         protected_prefixes: _,
@@ -38,8 +39,9 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
     if named > 0 && named < files.len() {
         return fault("security.cert_file", NEEDS_ALL_THREE.to_owned());
     }
-    if let Some((key, message)) = trust_of_clients(client) {
-        return fault(key, message.to_owned());
+    let untrusted = trust_of_clients(client).map(|(key, message)| (key, message.to_owned()));
+    if let Some((key, message)) = untrusted.or_else(|| masters_of_sentinels(sentinel, client)) {
+        return fault(key, message);
     }
     if client.listen.is_empty() {
         return fault("client.listen", "at least one address is needed".to_owned());
@@ -53,8 +55,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         return fault("client.op_timeout", message);
     }
     if client.output_buffer_limit < client.max_value_size {
-        let value = client.max_value_size;
-        let message = format!("must be at least client.max_value_size ({value})");
+        let message = format!("must be at least client.max_value_size ({})", client.max_value_size);
         return fault("client.output_buffer_limit", message);
     }
     if client.buffers_limit.0 < client.max_value_size.0.saturating_mul(2) {
@@ -107,6 +108,29 @@ fn trust_of_clients(client: &ClientConfig) -> Option<(&'static str, &'static str
         }
         if open(addresses) && !known && client.tls_client_ca_file.is_none() {
             return Some((key, NEEDS_CLIENT_CERTIFICATES));
+        }
+    }
+    None
+}
+
+/// Returns the key and the error message of a sentinel port whose clients could not reach the
+/// master that it names. So a sentinel port is never more exposed than a client port, whose rules
+/// for passwords and certificates cover it.
+fn masters_of_sentinels(
+    sentinel: &SentinelConfig,
+    client: &ClientConfig,
+) -> Option<(&'static str, String)> {
+    let open = |addresses: &[SocketAddr]| addresses.iter().copied().any(beyond_loopback);
+    for (key, own, target_key, target) in [
+        ("sentinel.listen", &sentinel.listen, "client.listen", &client.listen),
+        ("sentinel.tls_listen", &sentinel.tls_listen, "client.tls_listen", &client.tls_listen),
+    ] {
+        if !own.is_empty() && target.is_empty() {
+            return Some((key, format!("sends its clients to {target_key}, which is not set")));
+        }
+        if open(own) && !open(target) {
+            let why = "reaches beyond loopback, but sends its clients to";
+            return Some((key, format!("{why} {target_key}, which does not")));
         }
     }
     None

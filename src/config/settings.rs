@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
-use crate::config::{Acks, AcksShortfall, GossipProfile, LogFormat, MemoryPolicy, MinorityPolicy};
+use crate::config::{
+    Acks, AcksShortfall, ClusterCommands, GossipProfile, LogFormat, MemoryPolicy, MinorityPolicy,
+};
 use crate::types::{ByteSize, Notices, Weight};
 
 /// Returns the row of a key.
@@ -28,6 +30,11 @@ const POLICY: [(&str, MemoryPolicy); 3] = [
     ("evict", MemoryPolicy::Evict),
     ("evict-volatile", MemoryPolicy::EvictVolatile),
     ("refuse", MemoryPolicy::Refuse),
+];
+const CLUSTER_COMMANDS: [(&str, ClusterCommands); 3] = [
+    ("auto", ClusterCommands::Auto),
+    ("always", ClusterCommands::Always),
+    ("never", ClusterCommands::Never),
 ];
 const FORMAT: [(&str, LogFormat); 4] = [
     ("auto", LogFormat::Auto),
@@ -658,6 +665,18 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "client.cluster_commands",
+        kind: Kind::Choice(&["auto", "always", "never"]),
+        default: "auto",
+        change: Change::Reload,
+        doc: "Whether the client port answers `CLUSTER`, or refuses it as a standalone Redis does.",
+        more: "`auto` refuses it to rueidis, valkey-go and StackExchange.Redis, which would switch \
+               to cluster mode by themselves. The cluster port always answers.",
+        put: |c, v| c.client.cluster_commands = chosen(&CLUSTER_COMMANDS, v),
+        get: |c| word(&CLUSTER_COMMANDS, c.client.cluster_commands),
+        ..BLANK
+    },
+    Setting {
         key: "client.moving_address",
         kind: Kind::Switch,
         default: "false",
@@ -676,6 +695,37 @@ pub const SETTINGS: &[Setting] = &[
         doc: "Allows clients from beyond loopback to connect without a password.",
         put: |c, v| c.client.danger_allow_anonymous = v.switch(),
         get: |c| Value::Switch(c.client.danger_allow_anonymous),
+        ..BLANK
+    },
+    Setting {
+        key: "sentinel.name",
+        kind: Kind::Name,
+        fallback: "the cluster's name",
+        doc: "The name by which Sentinel clients ask for the master, such as `mymaster`.",
+        more: "Give all nodes the same name.",
+        put: |c, v| c.sentinel.name = v.text(),
+        get: |c| text(c.sentinel.name.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "sentinel.listen",
+        kind: Kind::Addresses,
+        fallback: "off",
+        doc: "The addresses at which the node is only a Redis Sentinel, usually with port 26379.",
+        more: "The client port answers `SENTINEL` too, but StackExchange.Redis needs a separate \
+               port. Clients are sent to `client.listen`, whose passwords and users apply.",
+        put: |c, v| c.sentinel.listen = v.addresses(),
+        get: |c| Value::Addresses(c.sentinel.listen.clone()),
+        ..BLANK
+    },
+    Setting {
+        key: "sentinel.tls_listen",
+        kind: Kind::Addresses,
+        fallback: "off",
+        doc: "The addresses at which the node is only a Redis Sentinel, over TLS.",
+        more: "Needs `client.tls_listen`: clients are sent there, and its certificates apply.",
+        put: |c, v| c.sentinel.tls_listen = v.addresses(),
+        get: |c| Value::Addresses(c.sentinel.tls_listen.clone()),
         ..BLANK
     },
     Setting {

@@ -15,7 +15,8 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::{
-    Backend, DatabaseFacts, PendingWrite, ServerFacts, SlotRange, Topology, TopologyNode,
+    Backend, DatabaseFacts, PendingWrite, SentinelView, ServerFacts, SlotRange, Topology,
+    TopologyNode,
 };
 use crate::store::{Access, KeyPlace, Store, Totals};
 use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
@@ -147,6 +148,10 @@ impl Backend for FrontEnd {
 
     fn is_refusing(&self) -> bool {
         self.node.minority.is_refusing()
+    }
+
+    fn sentinel_view(&self) -> SentinelView {
+        self.node.sentinel_view()
     }
 
     fn level(&self) -> u16 {

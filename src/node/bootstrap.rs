@@ -27,7 +27,7 @@ use crate::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
 use super::certificates::{client_tls, peer_credentials};
 use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
-use super::ports::{Ports, is_reachable};
+use super::ports::{Ports, is_reachable, optional_ports};
 use super::{Addresses, Error, Seams};
 
 /// The inputs from which a node's parts are built.
@@ -113,7 +113,7 @@ impl Bootstrap {
     /// Returns the options of the membership service.
     pub(super) fn members(
         &self,
-        addresses: Addresses,
+        addresses: &Addresses,
         node_file: NodeFileWriter,
         files: Files,
     ) -> MembersOptions {
@@ -125,6 +125,7 @@ impl Bootstrap {
         MembersOptions {
             identity: self.identity(addresses),
             meta: self.meta(addresses),
+            ports: optional_ports(addresses),
             profile: config.gossip.profile,
             probe_interval: config.gossip.probe_interval,
             keys: self.keys.clone(),
@@ -141,7 +142,7 @@ impl Bootstrap {
         }
     }
 
-    fn identity(&self, addresses: Addresses) -> Identity {
+    fn identity(&self, addresses: &Addresses) -> Identity {
         let was_member = self.file.facts.is_some();
         Identity {
             node: self.file.node,
@@ -154,7 +155,7 @@ impl Bootstrap {
         }
     }
 
-    fn meta(&self, addresses: Addresses) -> NodeMeta {
+    fn meta(&self, addresses: &Addresses) -> NodeMeta {
         NodeMeta {
             node: self.file.node,
             generation: self.file.generation,

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `client`, `error`, `stats` | the API for embedding programs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
-//! | `backend` | connects the Redis server to the cluster layer |
+//! | `backend`, `sentinel` | connect the Redis server to the cluster layer |
 //! | `admin_source`, `actions`, `overview`, `liveness` | status and admin actions |
 //! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file` | the small files in the data folder |
@@ -39,6 +39,7 @@ mod minority;
 mod node_file_writer;
 mod overview;
 mod ports;
+mod sentinel;
 mod shards;
 mod snapshots;
 mod start;

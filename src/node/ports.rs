@@ -16,6 +16,7 @@ use crate::membership::socket::GossipSocket;
 use crate::runtime::clock::within;
 use crate::runtime::net::{Net, TcpListener};
 use crate::server::{ListenerKind, Port};
+use crate::types::OptionalPorts;
 
 use super::Error;
 
@@ -55,6 +56,8 @@ impl Ports {
                 keys::CLUSTER_TLS_LISTEN,
                 ListenerKind::tls(Port::Cluster),
             ),
+            (&config.sentinel.listen, keys::SENTINEL_LISTEN, ListenerKind::SENTINEL),
+            (&config.sentinel.tls_listen, keys::SENTINEL_TLS_LISTEN, ListenerKind::SENTINEL_TLS),
         ] {
             for address in addresses {
                 entrances.push((tcp(what, *address, addresses)?, entrance));
@@ -95,6 +98,8 @@ impl Ports {
             .ok_or_else(|| missing(keys::CLUSTER_LISTEN))?;
         let client_tls = first(ListenerKind::tls(Port::Client), keys::TLS_LISTEN)?;
         let cluster_tls = first(ListenerKind::tls(Port::Cluster), keys::CLUSTER_TLS_LISTEN)?;
+        let sentinel = first(ListenerKind::SENTINEL, keys::SENTINEL_LISTEN)?;
+        let sentinel_tls = first(ListenerKind::SENTINEL_TLS, keys::SENTINEL_TLS_LISTEN)?;
         let gossip = bound(self.gossip.local_addr(), keys::GOSSIP_LISTEN, config.gossip.listen)?;
         let admin = self.admin.as_ref().and_then(|admin| admin.addresses().first().copied());
         let wanted = [
@@ -103,7 +108,7 @@ impl Ports {
             (keys::GOSSIP_ADVERTISE, config.gossip.advertise, gossip),
             (keys::PEER_ADVERTISE, config.peer.advertise, peer),
         ];
-        let others = [admin, client_tls, cluster_tls].into_iter().flatten();
+        let others = [admin, client_tls, cluster_tls, sentinel, sentinel_tls].into_iter().flatten();
         let all = wanted.iter().map(|(_, set, bound)| set.unwrap_or(*bound)).chain(others);
         let Routes { seeds, out, seeds_are_local } =
             self.routes(config, known, &all.collect::<Vec<_>>()).await;
@@ -126,16 +131,18 @@ impl Ports {
                 "admin HTTP is reachable from this host only: the other members leave it out of /v1/sd"
             );
         }
-        // A TLS port is advertised with the host of its plain counterpart and its own bound port.
-        let beside = |plain: Option<SocketAddr>, tls: Option<SocketAddr>| {
+        // An optional port is advertised with the host of the client or cluster port.
+        let beside = |plain: Option<SocketAddr>, optional: Option<SocketAddr>| {
             let at = plain.map(|plain| SocketAddr::new(plain.ip(), 0));
-            tls.map(|tls| advertised(at, tls, host))
+            optional.map(|bound| advertised(at, bound, host))
         };
         Ok(Addresses {
             client,
             cluster,
             client_tls: beside(config.client.advertise, client_tls),
             cluster_tls: beside(config.client.cluster_advertise, cluster_tls),
+            sentinel: beside(config.client.advertise, sentinel),
+            sentinel_tls: beside(config.client.advertise, sentinel_tls),
             gossip,
             peer,
             admin,
@@ -231,9 +238,18 @@ impl HostAddresses {
     }
 }
 
-/// Returns whether hosts that reach a node at `peer` can also reach its admin HTTP at `admin`.
-pub(super) fn is_reachable(admin: SocketAddr, peer: SocketAddr) -> bool {
-    !admin.ip().is_loopback() || peer.ip().is_loopback()
+/// Returns the optional ports among a node's addresses.
+pub(super) const fn optional_ports(addresses: &Addresses) -> OptionalPorts {
+    OptionalPorts {
+        client_tls: addresses.client_tls,
+        sentinel: addresses.sentinel,
+        sentinel_tls: addresses.sentinel_tls,
+    }
+}
+
+/// Returns whether hosts that reach a node at `peer` can also reach it at `address`.
+pub(super) fn is_reachable(address: SocketAddr, peer: SocketAddr) -> bool {
+    !address.ip().is_loopback() || peer.ip().is_loopback()
 }
 
 /// Returns the addresses for cluster clients: as configured, else the client port + 10000, else any

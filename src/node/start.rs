@@ -84,7 +84,7 @@ async fn start(
     let directory = Arc::new(LateDirectory::default());
     let transport = bind_peers(&port, bootstrap.transport(&directory, &metrics, &tasks)).await?;
     let addresses = bootstrap.addresses(&ports, transport.local_addr()).await?;
-    let options = bootstrap.members(addresses, node_file.clone(), files);
+    let options = bootstrap.members(&addresses, node_file.clone(), files);
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
 
@@ -257,6 +257,14 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, ListenerK
     });
     let stop = inner.tasks.stop_signal();
     inner.tasks.spawn("watch strangers", Arc::clone(&inner.server).watch_logins(stop));
+    if inner.config.sentinel.is_set() {
+        inner.server.expect_sentinel_clients();
+    }
+    if let Some((executor, front_end)) = front_ends.first() {
+        let stop = inner.tasks.stop_signal();
+        let events = Arc::clone(&inner.server).run_sentinel(Arc::clone(front_end), stop);
+        inner.tasks.spawn_on(executor, "sentinel events", events);
+    }
     for (listener, entrance) in entrances {
         let (inner, tasks) = (Arc::clone(inner), inner.tasks.clone());
         let mut turns = front_ends.clone().into_iter().cycle();

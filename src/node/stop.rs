@@ -190,8 +190,10 @@ impl NodeState {
         })
     }
 
-    /// Asks the clients that enabled maintenance notifications to move to another node.
+    /// Asks the clients that listen for maintenance notifications or Sentinel events to move to
+    /// another node.
     fn send_clients_away(&self) {
+        self.server.publish_sentinel_events(|| self.sentinel_view());
         let view = self.shared.view();
         let others = view.others().filter(|member| {
             member.state == MemberState::Alive && member.identity.phase == Phase::Active

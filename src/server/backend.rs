@@ -11,6 +11,7 @@ use crate::config::MemoryPolicy;
 use crate::pubsub::Channels;
 use crate::resp::Proto;
 use crate::runtime::tasks::BoxFuture;
+use crate::server::sentinel::view::SentinelView;
 use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
 
 pub(crate) use crate::cluster::{
@@ -99,6 +100,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the members and their slots. The `Arc` stays the same as long as nothing changes.
     fn topology(&self) -> Arc<Topology>;
+
+    /// Returns the nodes that Sentinel clients may be sent to.
+    fn sentinel_view(&self) -> SentinelView;
 
     /// Returns the statistics and addresses of this node.
     fn facts(&self) -> ServerFacts;

@@ -204,9 +204,9 @@ impl Server {
 }
 
 /// Sends the error `why` and closes the connection. A TLS client could not read the error, so it
-/// gets none.
+/// gets none. Nor does a Sentinel client, which may give up instead of asking the next sentinel.
 async fn refuse(mut stream: TcpStream, entrance: ListenerKind, why: &str) {
-    if !entrance.tls {
+    if !entrance.tls && !entrance.sentinel {
         linger::shut_down(&mut stream, Some(why)).await;
         linger::discard_input(&mut stream, Duration::ZERO).await;
     }

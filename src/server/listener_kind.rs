@@ -1,4 +1,4 @@
-//! The kinds of client listeners: standalone or cluster, with or without TLS.
+//! The kinds of client listeners: standalone, cluster or sentinel, with or without TLS.
 
 use crate::server::backend::Port;
 
@@ -9,16 +9,23 @@ pub struct ListenerKind {
     pub port: Port,
     /// Whether they use TLS.
     pub tls: bool,
+    /// Whether it is a sentinel port: a client port that serves no keys.
+    pub sentinel: bool,
 }
 
 impl ListenerKind {
+    /// The kind of `sentinel.listen`.
+    pub const SENTINEL: Self = Self { port: Port::Client, tls: false, sentinel: true };
+    /// The kind of `sentinel.tls_listen`.
+    pub const SENTINEL_TLS: Self = Self { port: Port::Client, tls: true, sentinel: true };
+
     /// Returns the kind for `port` without TLS.
     pub const fn plain(port: Port) -> Self {
-        Self { port, tls: false }
+        Self { port, tls: false, sentinel: false }
     }
 
     /// Returns the kind for `port` with TLS.
     pub const fn tls(port: Port) -> Self {
-        Self { port, tls: true }
+        Self { port, tls: true, sentinel: false }
     }
 }

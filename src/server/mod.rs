@@ -20,6 +20,7 @@
 //! - `listener` accepts connections on each `listener_kind`, and `handshake` sets up TLS.
 //! - `connection` runs the loop of one connection.
 //! - `commands` has the commands that the front end answers itself.
+//! - `sentinel` directs Sentinel clients to a node.
 //! - `auth` has users, passwords and permissions.
 //! - `session` is the state that only a connection itself uses, and `clients` the state that other
 //!   connections can see.
@@ -40,6 +41,7 @@ mod listener_kind;
 mod lookups;
 mod monitor;
 mod pause;
+mod sentinel;
 mod session;
 mod slow_log;
 pub mod stats;
@@ -60,6 +62,7 @@ pub(crate) use backend::{
 };
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;
+pub use sentinel::view::{Availability, SentinelNode, SentinelView};
 
 pub use auth::acl::{Users, UsersError};
 
@@ -74,6 +77,7 @@ use crate::server::buffers::Buffers;
 use crate::server::clients::{Client, Clients};
 use crate::server::monitor::Monitors;
 use crate::server::pause::Pause;
+use crate::server::sentinel::events::SentinelEvents;
 use crate::server::slow_log::SlowLog;
 use crate::server::stats::CommandStats;
 use crate::server::topology_cache::ReplyCache;
@@ -123,6 +127,7 @@ pub struct Server {
     slow: SlowLog,
     monitors: Arc<Monitors>,
     cluster_replies: ReplyCache,
+    sentinel: SentinelEvents,
     handshakes: Handshakes,
     /// Notified when the node has stalled.
     stalled: Notify,
@@ -167,6 +172,7 @@ impl Server {
             slow: SlowLog::default(),
             monitors: Arc::default(),
             cluster_replies: ReplyCache::default(),
+            sentinel: SentinelEvents::default(),
             handshakes: Handshakes::default(),
             stalled: Notify::new(),
             closed_largest: Mutex::default(),

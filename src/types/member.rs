@@ -133,6 +133,23 @@ pub struct NodeMeta {
     pub cluster_tls: Option<SocketAddr>,
 }
 
+/// The addresses of a node that [`NodeMeta`] lacks, because its encoding is fixed. Each is `None`
+/// if the node does not listen there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OptionalPorts {
+    /// The TLS address for plain clients.
+    pub client_tls: Option<SocketAddr>,
+    /// The address for Sentinel clients.
+    pub sentinel: Option<SocketAddr>,
+    /// The TLS address for Sentinel clients.
+    pub sentinel_tls: Option<SocketAddr>,
+}
+
+impl OptionalPorts {
+    /// No address.
+    pub const NONE: Self = Self { client_tls: None, sentinel: None, sentinel_tls: None };
+}
+
 /// The cluster-wide settings: one versioned record, last writer wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFacts {

@@ -35,7 +35,9 @@ pub use event::{Event, WriterTag};
 pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
 pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
 pub use level::LevelReport;
-pub use member::{ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, Phase};
+pub use member::{
+    ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase,
+};
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
 pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef};

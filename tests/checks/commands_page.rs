@@ -101,7 +101,13 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("monitor slowlog|get slowlog|len latency|histogram", "Covers only this node."),
     ("latency|latest latency|history module|list", "Always empty."),
     ("lastsave", "Returns the start time of the node."),
-    ("role", "Always `master`, without replicas."),
+    ("role", "Always `master`, without replicas, except on the sentinel port."),
+    (
+        "sentinel|get-master-addr-by-name sentinel|master sentinel|masters",
+        "Each node names itself. See [Sentinel](clients.md#sentinel).",
+    ),
+    ("sentinel|replicas sentinel|slaves", "Always empty."),
+    ("cluster|shards", "One shard for each node, without replicas."),
     ("acl|load", "Reloads the ACL file of this node. Selectors are not supported."),
 ];
 

@@ -439,7 +439,10 @@ async fn cluster_commands_reply_in_the_redis_format() {
     assert!(info.contains("chickadee_placement_id:000000000000abcd\r\n"), "{info}");
     let shards = client.ask("cluster shards").await;
     assert!(shards.contains("role master replication-offset 0 health online"), "{shards}");
-    assert!(shards.contains("role replica replication-offset 0 health online"), "{shards}");
+    assert!(shards.contains("slots [0 8191]") && shards.contains("slots [8192 16383]"), "{shards}");
+    for number in [1, 2] {
+        assert_eq!(shards.matches(&id(number)).count(), 1, "a node is in one shard: {shards}");
+    }
     assert!(!shards.contains(&id(3)), "a dead node serves nothing: {shards}");
     for verb in ["addslots 1", "meet 127.0.0.1 7000", "forget x", "failover", "reset"] {
         let answer = client.ask(&format!("cluster {verb}")).await;

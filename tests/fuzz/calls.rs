@@ -178,6 +178,7 @@ fn table() -> MemberTable {
         removed: false,
         meta: None,
         newest_level: None,
+        ports: chickadee::types::OptionalPorts::NONE,
     };
     let facts = ClusterFacts {
         name: "fuzz".parse().expect("a name"),

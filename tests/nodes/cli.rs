@@ -299,6 +299,8 @@ impl AdminSource for FakeNode {
                 cluster: none,
                 client_tls: None,
                 cluster_tls: None,
+                sentinel: None,
+                sentinel_tls: None,
                 gossip: none,
                 peer: none,
                 admin: None,

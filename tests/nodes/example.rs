@@ -14,9 +14,10 @@ const PAGE: &str = include_str!("../../src/manual/clients.md");
 /// The folder of Debian's Node.js packages.
 const NODE_PACKAGES: &str = "/usr/share/nodejs";
 
-/// Returns the page's first code block in `language`.
+/// Returns the example's first code block in `language`.
 fn program(language: &str) -> &'static str {
-    let (_, rest) = PAGE.split_once(&format!("```{language}\n")).unwrap();
+    let (_, example) = PAGE.split_once("\n## Example").unwrap();
+    let (_, rest) = example.split_once(&format!("```{language}\n")).unwrap();
     rest.split_once("```").unwrap().0
 }
 

@@ -1,6 +1,7 @@
 //! Tests of real processes on loopback, and the comparison with Redis.
 
 mod administration;
+mod applications;
 mod changes;
 mod channels;
 mod cli;
@@ -25,6 +26,7 @@ mod minority;
 mod oracle;
 mod peer_certificates;
 mod scripts;
+mod sentinel;
 mod service;
 mod stops;
 mod strangers;

@@ -28,8 +28,9 @@ use chickadee::net::Net;
 use chickadee::resp::{Encoder, Proto};
 use chickadee::rng::Randomness;
 use chickadee::server::{
-    Admission, Backend, CommandCall, DatabaseFacts, ListenerKind, Passwords, Port, Queued, Server,
-    ServerFacts, SlotRange, StartResult, Topology, TopologyNode, Transaction, Users, WatchedKey,
+    Admission, Availability, Backend, CommandCall, DatabaseFacts, ListenerKind, Passwords, Port,
+    Queued, SentinelNode, SentinelView, Server, ServerFacts, SlotRange, StartResult, Topology,
+    TopologyNode, Transaction, Users, WatchedKey,
 };
 use chickadee::store::{Access, KeyPlace};
 use chickadee::types::{
@@ -234,6 +235,15 @@ impl Backend for Memory {
         Slot::from_hash(u16::try_from(key.iter().fold(0, hash)).unwrap())
     }
 
+    fn sentinel_view(&self) -> SentinelView {
+        SentinelView {
+            service: "chickadee".to_owned(),
+            me: SentinelNode { id: NodeId(1), client: Some(address(6379)), ports: None },
+            availability: Availability::Ready,
+            others: Vec::new(),
+        }
+    }
+
     fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology)
     }
@@ -334,6 +344,7 @@ pub(crate) fn settings() -> ClientConfig {
         output_buffer_limit: ByteSize(64 << 20),
         buffers_limit: ByteSize(1 << 30),
         max_value_size: ByteSize(512 << 20),
+        cluster_commands: chickadee::config::ClusterCommands::Auto,
         moving_address: false,
         danger_allow_anonymous: false,
     }

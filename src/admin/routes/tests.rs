@@ -76,6 +76,8 @@ impl AdminSource for FakeNode {
                 cluster: address(2),
                 client_tls: None,
                 cluster_tls: None,
+                sentinel: None,
+                sentinel_tls: None,
                 gossip: address(3),
                 peer: address(4),
                 admin: Some(address(5)),

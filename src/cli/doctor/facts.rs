@@ -270,6 +270,8 @@ mod fixtures {
                 admin: Some(at(9400)),
                 client_tls: None,
                 cluster_tls: None,
+                sentinel: None,
+                sentinel_tls: None,
             },
         }
     }

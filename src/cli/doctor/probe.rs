@@ -209,6 +209,12 @@ fn ports(config: &Config) -> Vec<Port> {
     for address in &config.client.cluster_tls_listen {
         note(keys::CLUSTER_TLS_LISTEN, *address, tcp(*address));
     }
+    for address in &config.sentinel.listen {
+        note(keys::SENTINEL_LISTEN, *address, tcp(*address));
+    }
+    for address in &config.sentinel.tls_listen {
+        note(keys::SENTINEL_TLS_LISTEN, *address, tcp(*address));
+    }
     note(keys::GOSSIP_LISTEN, config.gossip.listen, udp(config.gossip.listen));
     note(keys::PEER_LISTEN, config.peer.listen, udp(config.peer.listen));
     for address in &config.admin.listen {

@@ -64,6 +64,8 @@ fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
         keys::CLUSTER_LISTEN => Some(addresses.cluster),
         keys::TLS_LISTEN => addresses.client_tls,
         keys::CLUSTER_TLS_LISTEN => addresses.cluster_tls,
+        keys::SENTINEL_LISTEN => addresses.sentinel,
+        keys::SENTINEL_TLS_LISTEN => addresses.sentinel_tls,
         keys::GOSSIP_LISTEN => Some(addresses.gossip),
         keys::PEER_LISTEN => Some(addresses.peer),
         keys::ADMIN_LISTEN => addresses.admin,

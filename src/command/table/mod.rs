@@ -592,6 +592,37 @@ commands! {
         278 ClusterReset "cluster|reset" -2, Node, ADMIN | NOSCRIPT | STALE,
             "3.0.0" "Refused: slots are placed automatically";
     };
+    900 Sentinel "sentinel" -2, Node, none, NONE,
+        Server "2.8.4" "A container for Sentinel commands" {
+        901 SentinelGetMasterAddr "sentinel|get-master-addr-by-name" 3, Node, ANYTIME,
+            "2.8.4" "Get the address of a node to connect to";
+        902 SentinelMaster "sentinel|master" 3, Node, ANYTIME,
+            "2.8.4" "Describe a node to connect to";
+        903 SentinelMasters "sentinel|masters" 2, Node, ANYTIME,
+            "2.8.4" "List the service, with a node to connect to";
+        904 SentinelSentinels "sentinel|sentinels" 3, Node, ANYTIME,
+            "2.8.4" "List the other nodes";
+        905 SentinelReplicas "sentinel|replicas" 3, Node, ANYTIME,
+            "5.0.0" "List the read-only replicas, of which there are none";
+        906 SentinelSlaves "sentinel|slaves" 3, Node, ANYTIME,
+            "2.8.0" "List the read-only replicas, of which there are none";
+        907 SentinelCkQuorum "sentinel|ckquorum" 3, Node, ANYTIME,
+            "2.8.4" "Check that this node can name a master";
+        908 SentinelMyId "sentinel|myid" 2, Node, ANYTIME,
+            "6.2.0" "Return the node id";
+        909 SentinelHelp "sentinel|help" 2, Node, LOADING | STALE,
+            "6.2.0" "Show helpful text about the different subcommands";
+        910 SentinelFailover "sentinel|failover" 3, Node, ADMIN | ANYTIME,
+            "2.8.4" "Refused: every node is a master";
+        911 SentinelMonitor "sentinel|monitor" 6, Node, ADMIN | ANYTIME,
+            "2.8.4" "Refused: every node is a master";
+        912 SentinelRemove "sentinel|remove" 3, Node, ADMIN | ANYTIME,
+            "2.8.4" "Refused: every node is a master";
+        913 SentinelReset "sentinel|reset" 3, Node, ADMIN | ANYTIME,
+            "2.8.4" "Refused: every node is a master";
+        914 SentinelSet "sentinel|set" -5, Node, ADMIN | ANYTIME,
+            "2.8.4" "Refused: every node is a master";
+    };
     127 Acl "acl" -2, Node, none, NONE,
         Server "6.0.0" "A container for Access List Control commands" {
         301 AclWhoAmI "acl|whoami" 2, Node, ANYTIME,

@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 use crate::config::setting::Setting;
 use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
 use crate::config::value::{Raw, Value};
-use crate::config::{Acks, AcksShortfall, MinorityPolicy};
+use crate::config::{Acks, AcksShortfall, ClusterCommands, MinorityPolicy, SentinelConfig};
 use crate::config::{
     AdminConfig, ClientConfig, ClusterConfig, Config, GossipConfig, GossipProfile, LogConfig,
     LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ScriptConfig, SecurityConfig,
@@ -249,6 +249,7 @@ fn blank_client() -> ClientConfig {
         output_buffer_limit: ByteSize(0),
         buffers_limit: ByteSize(0),
         max_value_size: ByteSize(0),
+        cluster_commands: ClusterCommands::Auto,
         moving_address: false,
         danger_allow_anonymous: false,
     }
@@ -299,6 +300,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             sync_rate: ByteSize(0),
         },
         client: blank_client(),
+        sentinel: SentinelConfig::default(),
         admin: AdminConfig { listen: Vec::new(), socket: PathBuf::new(), hosts: Vec::new() },
         memory: MemoryConfig { limit: ByteSize(0), policy: MemoryPolicy::Evict },
         protected_prefixes: Vec::new(),

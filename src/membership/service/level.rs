@@ -7,6 +7,7 @@
 //!   just formed a cluster alone and is found by an older one.
 //! - A range belongs to one generation of a member, because a restart may be a rollback. The range
 //!   of a paused or dead member stays valid until the member starts again.
+//! - A member's optional ports travel with its range, because they also belong to one generation.
 //! - A node raises the level when every member that has not left is known to support the new one.
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use crate::limits::MEMBERS_MAX;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::wire::member::{JoinRefusal, LevelSupport, Levels};
 use crate::types::level::FIRST_LEVEL;
-use crate::types::{Generation, Identity, Instant, NodeId};
+use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts};
 
 /// The time after forming a new cluster within which a node may step down to the level of an older
 /// one. Members ask an absent seed at least every 30 seconds.
@@ -28,6 +29,7 @@ pub(super) struct LevelState {
     /// The cluster's level; 0 until this node has joined or formed a cluster.
     current: u16,
     own: Protocols,
+    own_ports: OptionalPorts,
     grace: Duration,
     supports: BTreeMap<NodeId, LevelSupport>,
     /// The lowest level that a node asked for while this node looked for a cluster.
@@ -41,7 +43,8 @@ pub(super) struct LevelState {
 /// Returns the levels of a sender that names none: it supports `level` alone.
 pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
     let levels = Protocols { oldest: level, newest: level };
-    let support = LevelSupport { node: sender.node, generation: sender.generation, levels };
+    let ports = OptionalPorts::NONE;
+    let support = LevelSupport { node: sender.node, generation: sender.generation, levels, ports };
     Levels { level, supports: vec![support] }
 }
 
@@ -52,12 +55,18 @@ impl LevelState {
         Self {
             current: stored,
             own,
+            own_ports: OptionalPorts::NONE,
             grace,
             supports,
             founding: own.newest,
             founded_at: None,
             candidate: None,
         }
+    }
+
+    /// Sets the optional ports that this node announces. Call it before [`Self::note_own`].
+    pub(super) const fn set_own_ports(&mut self, ports: OptionalPorts) {
+        self.own_ports = ports;
     }
 
     /// Returns the cluster's level; 0 if there is none yet.
@@ -93,9 +102,15 @@ impl LevelState {
         (support.generation >= member.generation).then_some(support.levels)
     }
 
+    /// Returns the optional ports that a node last announced.
+    pub(super) fn ports_of(&self, node: NodeId) -> OptionalPorts {
+        self.supports.get(&node).map_or(OptionalPorts::NONE, |support| support.ports)
+    }
+
     /// Records this node's own range under a generation.
     pub(super) fn note_own(&mut self, node: NodeId, generation: Generation) {
-        self.supports.insert(node, LevelSupport { node, generation, levels: self.own });
+        let support = LevelSupport { node, generation, levels: self.own, ports: self.own_ports };
+        self.supports.insert(node, support);
     }
 
     /// Records the range of a node. Returns whether it was new.
@@ -234,7 +249,12 @@ mod tests {
     }
 
     fn support(node: u128, generation: u64, levels: Protocols) -> LevelSupport {
-        LevelSupport { node: NodeId(node), generation: Generation(generation), levels }
+        LevelSupport {
+            node: NodeId(node),
+            generation: Generation(generation),
+            levels,
+            ports: OptionalPorts::NONE,
+        }
     }
 
     fn side(level: u16, ranges: &[Protocols]) -> Levels {

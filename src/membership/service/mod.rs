@@ -59,8 +59,8 @@ use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, TaskGroup};
 use crate::types::{
-    ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta, Phase,
-    WallMillis,
+    ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta, OptionalPorts,
+    Phase, WallMillis,
 };
 
 pub(crate) use facts::{FactsChange, FactsError};
@@ -109,6 +109,8 @@ pub(crate) struct MembersOptions {
     pub identity: Identity,
     /// This node's metadata.
     pub meta: NodeMeta,
+    /// This node's optional ports.
+    pub ports: OptionalPorts,
     /// The set of gossip timings.
     pub profile: GossipProfile,
     /// The probe interval; `None` for the profile's default.
@@ -170,6 +172,8 @@ pub struct MemberInfo {
     pub meta: Option<Arc<NodeMeta>>,
     /// The newest cluster level that it supports, once known.
     pub newest_level: Option<u16>,
+    /// Its optional ports, as far as they are known.
+    pub ports: OptionalPorts,
 }
 
 impl MemberInfo {
@@ -280,6 +284,7 @@ impl Members {
             removed: false,
             meta: Some(Arc::new(options.meta.clone())),
             newest_level: Some(options.levels.newest),
+            ports: options.ports,
         };
         let current = options.level;
         let supported = options.levels.newest;

@@ -190,6 +190,7 @@ impl MembershipTask {
         let core = membership(&options, &parts, now);
         let addresses = all_seeds(&options);
         let mut level = LevelState::new(options.level, options.levels, options.upgrade_grace);
+        level.set_own_ports(options.ports);
         level.note_own(me, core.identity().generation);
         let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
         let forming = ClusterSearch::new(me, addresses.clone(), options.form, now)
@@ -535,6 +536,7 @@ impl MembershipTask {
             removed: false,
             meta: self.metas.get(me).cloned(),
             newest_level: Some(self.level.own().newest),
+            ports: self.level.ports_of(me),
         };
         let mut members: Vec<MemberInfo> = self
             .core
@@ -546,6 +548,7 @@ impl MembershipTask {
                 removed: member.removed,
                 meta: self.metas.get(member.identity.node).cloned(),
                 newest_level: self.level.support_of(&member.identity).map(|levels| levels.newest),
+                ports: self.level.ports_of(member.identity.node),
             })
             .chain(std::iter::once(own))
             .collect();

@@ -193,6 +193,7 @@ impl World {
         let peer = self.peers.address(id).unwrap();
         let gossip = SocketAddr::from(([127, 0, 0, 1], peer.port() + 1000));
         let generation = Generation(self.clock.wall().0);
+        let key_ring = KeyRing::new("test".parse().unwrap(), 1, GossipKey::new([1; 32]));
         let options = MembersOptions {
             identity: Identity {
                 node: id,
@@ -218,12 +219,9 @@ impl World {
             },
             profile: setup.profile,
             probe_interval: None,
-            keys: VersionedKeys::first(KeyRing::new(
-                "test".parse().unwrap(),
-                1,
-                GossipKey::new([1; 32]),
-            )),
+            keys: VersionedKeys::first(key_ring),
             facts: facts(setup.cluster),
+            ports: crate::types::OptionalPorts::NONE,
             level: setup.level,
             levels: setup.levels,
             upgrade_grace: UPGRADE_GRACE,

@@ -21,13 +21,13 @@ use thiserror::Error;
 
 use crate::types::{
     ClusterFacts, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta, NodeName,
-    Trailer, Zone,
+    OptionalPorts, Trailer, Zone,
 };
 
 use super::hello::Protocols;
 use super::keys::KeyRingRecord;
 
-/// The cluster levels that one generation of a node supports.
+/// The cluster levels and the optional ports that one generation of a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LevelSupport {
     /// The node.
@@ -36,6 +36,8 @@ pub struct LevelSupport {
     pub generation: Generation,
     /// The supported levels.
     pub levels: Protocols,
+    /// The addresses that the node's metadata lacks.
+    pub ports: OptionalPorts,
 }
 
 /// The sender's knowledge of the cluster level. Releases that support only level 1 omit it.
@@ -318,13 +320,14 @@ mod tests {
             node: NodeId(5),
             generation: Generation(1000),
             levels: Protocols { oldest: 1, newest: 3 },
+            ports: OptionalPorts { sentinel: "10.0.0.5:9".parse().ok(), ..OptionalPorts::NONE },
         };
         let levels = Trailer(Some(Levels { level: 2, supports: vec![support] }));
         let join = MemberRequest::Join(Box::new(Join { levels: levels.clone(), ..join() }));
         let push = MemberRequest::Push(Box::new(MembershipState { levels, ..state() }));
         for (request, released) in [(join, JOIN), (push, PUSH)] {
             let bytes = postcard::to_stdvec(&request).unwrap();
-            assert_eq!(hex(&bytes), format!("{released}e1020105e8070103"));
+            assert_eq!(hex(&bytes), format!("{released}e1020105e80701030001000a0000050900"));
             assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
         }
     }

@@ -7,6 +7,7 @@ use crate::command::{CommandError, CommandSpec, Flags, Id, Runs, restricted_scri
 use crate::resp::{Encoder, errors};
 use crate::server::Server;
 use crate::server::clients::Client;
+use crate::server::sentinel::is_sentinel_port_command;
 use crate::server::session::Session;
 
 /// The reason why a request was not started.
@@ -17,6 +18,8 @@ pub(in crate::server) enum Rejection {
     Unauthenticated,
     /// The client is subscribed and uses RESP2, which allows only pub/sub commands.
     PubSubOnly(&'static CommandSpec),
+    /// The sentinel port does not serve the command.
+    SentinelPort(&'static CommandSpec),
     /// The user lacks the required right.
     Denied(&'static CommandSpec, AclDenial),
     /// The cluster level is too low for the command. The text is the error reply.
@@ -35,6 +38,11 @@ impl Rejection {
             Self::Denied(row, AclDenial::Command) => reply.error(errors::no_permission(row.name)),
             Self::Denied(_, AclDenial::Key) => reply.error(errors::NOPERM_KEY),
             Self::Denied(_, AclDenial::Channel) => reply.error(errors::NOPERM_CHANNEL),
+            Self::SentinelPort(row) => reply.error(format!(
+                "ERR unknown command '{}': this is the sentinel port, connect to the master \
+                 that it names",
+                row.name
+            )),
             Self::Level(error) => reply.error(error),
             Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
             Self::Minority(_) => reply.error(errors::MINORITY),
@@ -66,6 +74,9 @@ pub(in crate::server) fn admit(
         Some(row) => row,
         None => parse::resolve(args).map_err(Rejection::Command)?,
     };
+    if session.is_sentinel && !is_sentinel_port_command(row) {
+        return Err(Rejection::SentinelPort(row));
+    }
     if session.is_pubsub_only() && !row.flags.has(Flags::WHILE_LISTENING) {
         return Err(Rejection::PubSubOnly(row));
     }

@@ -293,6 +293,11 @@ impl Client {
         self.to
     }
 
+    /// Returns the kind of listener that the client connected to.
+    pub(super) const fn entrance(&self) -> ListenerKind {
+        self.entrance
+    }
+
     /// Returns whether the client uses TLS.
     pub(super) const fn is_tls(&self) -> bool {
         self.entrance.tls

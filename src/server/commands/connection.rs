@@ -226,7 +226,8 @@ fn hello(
 fn write_hello(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let id = i64::try_from(context.client.id()).unwrap_or(i64::MAX);
     let proto = context.session.proto;
-    reply.map(8);
+    let is_sentinel = context.session.is_sentinel;
+    reply.map(if is_sentinel { 7 } else { 8 });
     for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk(field);
         reply.bulk(value);
@@ -235,10 +236,11 @@ fn write_hello(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
         reply.bulk(field);
         reply.integer(value);
     }
-    let mode = mode(context.port);
-    for (field, value) in [("mode", mode), ("role", "master")] {
-        reply.bulk(field);
-        reply.bulk(value);
+    reply.bulk("mode");
+    reply.bulk(mode(context));
+    if !is_sentinel {
+        reply.bulk("role");
+        reply.bulk("master");
     }
     reply.bulk("modules");
     reply.array(0);

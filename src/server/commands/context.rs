@@ -1,5 +1,7 @@
 //! The context, the results and the argument parsers that all command handlers share.
 
+use std::sync::Arc;
+
 use crate::command::CommandError;
 use crate::resp::{Encoder, errors};
 use crate::server::clients::Client;
@@ -17,13 +19,15 @@ pub(in crate::server) enum AfterCommand {
     Close,
     /// Delay the reply, then close the connection. Used for a client that guesses passwords.
     CloseSlowly,
+    /// Close the connection instead of sending the reply.
+    HangUp,
 }
 
 /// The state that commands about the connection and the node can read and change.
 pub(in crate::server) struct CommandContext<'a> {
     pub(in crate::server) server: &'a Server,
     pub(in crate::server) backend: &'a dyn Backend,
-    pub(in crate::server) client: &'a Client,
+    pub(in crate::server) client: &'a Arc<Client>,
     pub(in crate::server) session: &'a mut Session,
     pub(in crate::server) port: Port,
     /// The size limit of the reply in bytes.
@@ -72,9 +76,10 @@ pub(in crate::server) fn on_or_off(switch: &[u8]) -> Result<bool, ErrorReply> {
     }
 }
 
-/// Returns the Redis mode that a port emulates.
-pub(in crate::server) const fn mode(port: Port) -> &'static str {
-    match port {
+/// Returns the Redis mode that the connection's port emulates.
+pub(in crate::server) const fn mode(context: &CommandContext<'_>) -> &'static str {
+    match context.port {
+        Port::Client if context.session.is_sentinel => "sentinel",
         Port::Client => "standalone",
         Port::Cluster => "cluster",
     }

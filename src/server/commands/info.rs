@@ -6,6 +6,7 @@ use crate::command::REDIS_VERSION;
 use crate::command::script_trace::Lookups;
 use crate::config::MemoryPolicy;
 use crate::server::commands::context::{CommandContext, mode};
+use crate::server::commands::sentinel;
 use crate::server::stats::{CommandCounts, quantile_micros};
 use crate::server::{CHICKADEE_VERSION, Port, ServerFacts};
 use crate::types::channel::ChannelKind;
@@ -39,6 +40,14 @@ const SECTIONS: [Section; 12] = [
     ("Latencystats", latencies_section),
 ];
 
+/// The sections on the sentinel port.
+const SENTINEL_SECTIONS: [Section; 4] = [
+    ("Server", server_section),
+    ("Clients", clients_section),
+    ("CPU", cpu_section),
+    ("Sentinel", |context, _, text| sentinel::write_info(context, text)),
+];
+
 /// Sections that are shown only if they are requested by name, or with `all` or `everything`.
 const LONG_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
@@ -48,7 +57,8 @@ pub(in crate::server) fn info(requested: &[&[u8]], context: &CommandContext<'_>)
     let is_default = requested.is_empty() || is("default");
     let all = is("all") || is("everything");
     let mut text = String::new();
-    for (name, write) in SECTIONS {
+    let sections = if context.session.is_sentinel { &SENTINEL_SECTIONS[..] } else { &SECTIONS };
+    for &(name, write) in sections {
         let is_shown = all || is(name) || is_default && !LONG_SECTIONS.contains(&name);
         if !is_shown {
             continue;
@@ -74,7 +84,7 @@ fn server_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut 
     lines!(text,
         "redis_version": REDIS_VERSION,
         "chickadee_version": CHICKADEE_VERSION,
-        "redis_mode": mode(context.port),
+        "redis_mode": mode(context),
         "os": std::env::consts::OS,
         "arch_bits": usize::BITS,
         "multiplexing_api": "epoll",

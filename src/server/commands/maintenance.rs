@@ -1,9 +1,9 @@
 //! `CLIENT MAINT_NOTIFICATIONS`: subscribes to the `MOVING` notification of `clients::maintenance`.
 
-use crate::server::Port;
 use crate::server::clients::maintenance::{Endpoint, MovingRequest};
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
+use crate::server::{ListenerKind, Port};
 
 /// Runs `CLIENT MAINT_NOTIFICATIONS`.
 pub(in crate::server) fn run(
@@ -23,7 +23,7 @@ pub(in crate::server) fn run(
     let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
     // Cluster clients follow the slot map instead, and TLS clients would need a host name.
     let is_notified =
-        on_or_off(switch)? && context.port == Port::Client && !context.client.is_tls();
+        on_or_off(switch)? && context.client.entrance() == ListenerKind::plain(Port::Client);
     let asked = is_notified.then(|| MovingRequest {
         mailbox: subscribe::mailbox(context),
         endpoint,

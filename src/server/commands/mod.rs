@@ -4,8 +4,8 @@
 //!
 //! - `connection` runs commands about the connection. It delegates to `subscribe`, `tracking` and
 //!   `maintenance`.
-//! - `node` runs commands about the node. It delegates to `info`, `topology`, `command_docs`,
-//!   `diagnostics` and `acl`.
+//! - `node` runs commands about the node. It delegates to `info`, `topology`, `sentinel`,
+//!   `command_docs`, `diagnostics` and `acl`.
 //!
 //! `help` writes the reply to any `HELP` subcommand, and `transaction` queues commands between
 //! `MULTI` and `EXEC`.
@@ -19,6 +19,7 @@ mod help;
 mod info;
 mod maintenance;
 pub(super) mod node;
+mod sentinel;
 mod subscribe;
 mod topology;
 mod tracking;

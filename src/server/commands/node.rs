@@ -7,7 +7,7 @@ use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
 };
 use crate::server::commands::help::help;
-use crate::server::commands::{acl, command_docs, diagnostics, info, topology};
+use crate::server::commands::{acl, command_docs, diagnostics, info, sentinel, topology};
 use crate::server::stats::StatsBaseline;
 use crate::server::{CHICKADEE_VERSION, Port, slow_log};
 use crate::types::{Db, Notices};
@@ -24,11 +24,15 @@ pub(in crate::server) fn run(
     out: &mut Vec<u8>,
 ) -> AfterCommand {
     let mut reply = Encoder::within(out, context.session.proto, context.reply_limit);
-    let done = execute(row, args, context, &mut reply);
-    if let Err(refusal) = check_reply_size(&mut reply).and(done) {
+    let done = if row.name.starts_with("sentinel") {
+        sentinel::run(row, args, context, &mut reply)
+    } else {
+        execute(row, args, context, &mut reply).map(|()| AfterCommand::Continue)
+    };
+    check_reply_size(&mut reply).and(done).unwrap_or_else(|refusal| {
         refusal.encode(&mut reply);
-    }
-    AfterCommand::Continue
+        AfterCommand::Continue
+    })
 }
 
 fn execute(
@@ -70,6 +74,10 @@ fn execute(
             time(context, reply);
             Ok(())
         }
+        (Id::Role, _) if context.session.is_sentinel => {
+            sentinel::role(context, reply);
+            Ok(())
+        }
         (Id::Role, _) => {
             // Report a master without replicas in the Redis sense.
             reply.array(3);
@@ -78,6 +86,7 @@ fn execute(
             reply.array(0);
             Ok(())
         }
+        _ if row.name.starts_with("cluster") => topology::run(row, args, context, reply),
         _ if row.last_name() == "help" => {
             help(row.name.split('|').next().unwrap_or_default(), reply);
             Ok(())
@@ -87,7 +96,6 @@ fn execute(
         }
         _ if is_diagnostic(row) => diagnostics::run(row, args, context, reply),
         _ if row.name.starts_with("acl") => acl::run(row, args, context, reply),
-        _ if row.name.starts_with("cluster") => topology::run(row, args, context, reply),
         _ if row.name.starts_with("command") => command_docs::run(row, args, reply),
         _ => Err(CommandError::WrongArity(row.name).into()),
     }

@@ -40,8 +40,14 @@ pub(in crate::server) fn run(
     if subscribes {
         check(kind, names, &listening)?;
         if listening.delivery.is_none() {
-            listening.delivery = Some((Arc::clone(context.backend.channels()), mailbox(context)));
+            let channels = if context.session.is_sentinel {
+                context.server.sentinel.channels()
+            } else {
+                context.backend.channels()
+            };
+            listening.delivery = Some((Arc::clone(channels), mailbox(context)));
         }
+        context.server.sentinel.note_subscriptions(context.client, kind, names, context.backend);
     }
     let all: BTreeSet<Bytes> =
         if names.is_empty() { listening.names.of(kind).clone() } else { BTreeSet::new() };

@@ -10,13 +10,44 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use crate::command::{CommandError, CommandSpec, Id};
+use crate::config::ClusterCommands;
 use crate::resp::{Encoder, errors};
+use crate::server::clients::ClientInfo;
 use crate::server::commands::context::{CommandContext, ErrorReply};
-use crate::server::{SlotRange, Topology, TopologyNode};
+use crate::server::commands::help::help;
+use crate::server::{Port, SlotRange, Topology, TopologyNode};
 use crate::types::{MemberState, SLOTS, Slot};
 
 /// The error reply to commands that move slots.
 const AUTOMATIC: &str = "ERR slots are placed automatically; nodes join and leave by themselves";
+
+/// The error reply of a standalone Redis.
+const DISABLED: &str = "ERR This instance has cluster support disabled";
+
+/// Returns whether a client uses StackExchange.Redis.
+pub(super) fn is_stack_exchange(client: &ClientInfo) -> bool {
+    /// A part of the default client name. Older releases send no library name.
+    const IN_NAME: &[u8] = b"(SE.Redis-v";
+    client.library.starts_with(b"SE.Redis")
+        || client.name.windows(IN_NAME.len()).any(|part| part == IN_NAME)
+}
+
+/// Returns whether a client's library switches to cluster mode if `CLUSTER` is answered.
+fn detects_clusters(client: &ClientInfo) -> bool {
+    // Frameworks append their own name in parentheses. valkey-go calls itself `valkey`.
+    let library = client.library.split(|byte| *byte == b'(').next().unwrap_or_default();
+    matches!(library, b"rueidis" | b"valkey") || is_stack_exchange(client)
+}
+
+/// Returns whether `CLUSTER` is answered on this connection.
+fn is_enabled(context: &CommandContext<'_>) -> bool {
+    context.port == Port::Cluster
+        || match context.server.live().config.cluster_commands {
+            ClusterCommands::Auto => !detects_clusters(&context.client.info()),
+            ClusterCommands::Always => true,
+            ClusterCommands::Never => false,
+        }
+}
 
 pub(in crate::server) fn run(
     row: &CommandSpec,
@@ -24,6 +55,9 @@ pub(in crate::server) fn run(
     context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), ErrorReply> {
+    if !is_enabled(context) {
+        return Err(ErrorReply::Fixed(DISABLED));
+    }
     let encode: fn(&Topology, &mut Encoder<'_>) = match row.id {
         Id::ClusterSlots => slots,
         Id::ClusterShards => shards,
@@ -35,6 +69,10 @@ pub(in crate::server) fn run(
                 return Err(CommandError::WrongArity(row.name).into());
             };
             reply.integer(i64::from(context.backend.slot_of(key).get()));
+            return Ok(());
+        }
+        Id::ClusterHelp => {
+            help("cluster", reply);
             return Ok(());
         }
         Id::Cluster => {
@@ -171,41 +209,45 @@ fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
     }
 }
 
-/// Writes the reply to `CLUSTER SHARDS`, with one shard for each distinct list of master and
-/// replicas.
-fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
-    let mut shards: BTreeMap<Vec<usize>, Vec<(u16, u16)>> = BTreeMap::new();
-    for SlotRun { first, last, nodes } in runs(topology, true) {
-        shards.entry(nodes).or_default().push((first, last));
+/// Returns the ranges of slots of each master, by its index.
+fn ranges_by_master(topology: &Topology) -> BTreeMap<usize, Vec<(u16, u16)>> {
+    let mut ranges: BTreeMap<usize, Vec<(u16, u16)>> = BTreeMap::new();
+    for run in runs(topology, false) {
+        ranges.entry(run.master()).or_default().push((run.first, run.last));
     }
+    ranges
+}
+
+/// Writes the reply to `CLUSTER SHARDS`, with one shard for each master. Clients expect a node in
+/// only one shard, so none is listed as a replica.
+fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
+    let shards = ranges_by_master(topology);
     reply.array(shards.len());
-    for (positions, runs) in shards {
+    for (master, ranges) in shards {
         reply.map(2);
         reply.bulk("slots");
-        reply.array(runs.len().saturating_mul(2));
-        for (first, last) in runs {
+        reply.array(ranges.len().saturating_mul(2));
+        for (first, last) in ranges {
             reply.integer(i64::from(first));
             reply.integer(i64::from(last));
         }
         reply.bulk("nodes");
-        reply.array(positions.len());
-        let roles = std::iter::once("master").chain(std::iter::repeat("replica"));
-        for (place, role) in positions.into_iter().zip(roles) {
-            if let Some(node) = topology.nodes.get(place) {
-                shard_node(node, role, reply);
-            }
+        let node = topology.nodes.get(master);
+        reply.array(usize::from(node.is_some()));
+        if let Some(node) = node {
+            shard_node(node, reply);
         }
     }
 }
 
-fn shard_node(node: &TopologyNode, role: &str, reply: &mut Encoder<'_>) {
+fn shard_node(node: &TopologyNode, reply: &mut Encoder<'_>) {
     let ip = node.cluster.ip().to_string();
     reply.map(7);
     reply.bulk("id");
     reply.bulk(node.id.to_redis_hex());
     reply.bulk("port");
     reply.integer(i64::from(node.cluster.port()));
-    for (name, value) in [("ip", ip.as_str()), ("endpoint", &ip), ("role", role)] {
+    for (name, value) in [("ip", ip.as_str()), ("endpoint", &ip), ("role", "master")] {
         reply.bulk(name);
         reply.bulk(value);
     }
@@ -216,10 +258,7 @@ fn shard_node(node: &TopologyNode, role: &str, reply: &mut Encoder<'_>) {
 }
 
 fn nodes(topology: &Topology, reply: &mut Encoder<'_>) {
-    let mut slots: BTreeMap<usize, Vec<(u16, u16)>> = BTreeMap::new();
-    for run in runs(topology, false) {
-        slots.entry(run.master()).or_default().push((run.first, run.last));
-    }
+    let slots = ranges_by_master(topology);
     let mut text = String::new();
     for (place, node) in topology.nodes.iter().enumerate() {
         if node.state == MemberState::Left {

@@ -74,6 +74,10 @@ impl<B: Backend> RequestContext<'_, B> {
                     return (Route::Local, AfterCommand::Close);
                 }
                 self.replies.ready = out;
+                if after == AfterCommand::HangUp {
+                    self.replies.ready.truncate(from);
+                    return (Route::Local, AfterCommand::Close);
+                }
                 (Route::Local, after)
             }
             Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => {

@@ -139,7 +139,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Origin { client, port, stalls: stops }: Origin,
         stream: S,
     ) -> Self {
-        let session = Session::new(&server.live());
+        let mut session = Session::new(&server.live());
+        session.is_sentinel = client.entrance().sentinel;
         if session.authenticated {
             client.update_info(|shown| shown.user = Some(session.user.name().to_owned()));
         }
@@ -592,6 +593,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
     }
 
+    /// Returns whether the connection goes on after a request that was not admitted.
+    fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
+        let closes = matches!(refused, Rejection::Minority(_))
+            && self.server.sentinel.closes_after_refusal(self.port);
+        if closes { AfterCommand::Close } else { AfterCommand::Continue }
+    }
+
     /// Starts the request at index `at` of the group, and adds its reply to `replies`, either
     /// complete or pending.
     fn start_request(
@@ -643,6 +651,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
                 self.session.refuse(refused, &mut self.replies.ready);
+                after = self.after_rejection(refused);
             }
         }
         if let (Some(tracking), None) = (&mut self.session.tracking, &self.session.queue) {

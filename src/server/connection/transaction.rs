@@ -179,7 +179,9 @@ impl<B: Backend> RequestContext<'_, B> {
                 out.clear();
                 Encoder::new(&mut out, self.session.proto).ok();
             }
-            AfterCommand::Close | AfterCommand::CloseSlowly => *after = AfterCommand::Close,
+            AfterCommand::Close | AfterCommand::CloseSlowly | AfterCommand::HangUp => {
+                *after = AfterCommand::Close;
+            }
         }
         out.into()
     }

@@ -38,6 +38,8 @@ pub(super) struct Session {
     pub(super) authenticated: bool,
     /// Whether the user has all rights, so that permission checks can be skipped.
     pub(super) is_unrestricted: bool,
+    /// Whether the connection is on a sentinel port, which serves no keys.
+    pub(super) is_sentinel: bool,
     /// `READONLY`: a cluster client reads from replicas too. Reads are served either way.
     pub(super) reads_replicas: bool,
     /// The mode set by `CLIENT REPLY`.
@@ -85,6 +87,7 @@ impl Session {
             user,
             users_version: live.users_version,
             is_unrestricted: false,
+            is_sentinel: false,
             reads_replicas: false,
             reply_mode: ReplyMode::default(),
             queue: None,

@@ -794,7 +794,8 @@ fn the_whole_keyspace() {
 fn the_command_table_matches_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-    for row in rows {
+    // Redis has `SENTINEL` only when it runs as a sentinel.
+    for row in rows.filter(|row| !row.name.starts_with("sentinel")) {
         let [chickadee, redis] = pair.replies(&[b"command", b"info", row.name.as_bytes()]);
         let (Reply::Array(chickadee), Reply::Array(redis)) = (chickadee, redis) else {
             panic!("{}", row.name)

@@ -1,0 +1,34 @@
+//! The node as a Redis Sentinel, through which a standalone client finds a node that works.
+//!
+//! Any node serves any key, so there is no master to agree on. Each node names itself, and a client
+//! that loses its node asks the next one. That needs no failure detection.
+//!
+//! - `view` decides which addresses a client is given.
+//! - `events` notifies the clients that ask once and then only listen.
+//!
+//! `commands::sentinel` writes the replies to `SENTINEL`.
+
+pub(super) mod events;
+pub(super) mod view;
+
+use crate::command::{CommandSpec, Id};
+
+/// Returns whether a command may run on the sentinel port, which serves no keys.
+pub(super) fn is_sentinel_port_command(row: &CommandSpec) -> bool {
+    let family = row.name.split('|').next().unwrap_or_default();
+    matches!(family, "sentinel" | "client" | "command")
+        || matches!(
+            row.id,
+            Id::Auth
+                | Id::Hello
+                | Id::Quit
+                | Id::Ping
+                | Id::Echo
+                | Id::Info
+                | Id::Role
+                | Id::Subscribe
+                | Id::Unsubscribe
+                | Id::PSubscribe
+                | Id::PUnsubscribe
+        )
+}

@@ -1,0 +1,168 @@
+//! The nodes that a Sentinel client may be sent to, and the choice among them.
+
+use std::net::SocketAddr;
+
+use crate::server::listener_kind::ListenerKind;
+use crate::types::{NodeId, OptionalPorts};
+
+/// The cluster as this node shows it to Sentinel clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentinelView {
+    /// The name by which clients ask for the master.
+    pub service: String,
+    /// This node.
+    pub me: SentinelNode,
+    /// The extent to which this node serves clients.
+    pub availability: Availability,
+    /// The other nodes that are active and answer, ascending by id.
+    pub others: Vec<SentinelNode>,
+}
+
+/// The extent to which a node serves clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    /// It is ready.
+    Ready,
+    /// It serves every key, but is not ready: for example, it is still syncing.
+    NotReady,
+    /// It is about to close its connections.
+    Stopping,
+    /// It refuses commands because it sees a minority, as do the nodes that it sees.
+    Refusing,
+}
+
+/// A node and the addresses at which clients reach it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SentinelNode {
+    /// Its id.
+    pub id: NodeId,
+    /// Its client port; `None` if other hosts cannot reach it.
+    pub client: Option<SocketAddr>,
+    /// Its other ports; `None` if its release does not answer `SENTINEL`.
+    pub ports: Option<OptionalPorts>,
+}
+
+/// A node with one of its addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server) struct NodeAddress {
+    pub(in crate::server) id: NodeId,
+    pub(in crate::server) address: SocketAddr,
+}
+
+impl SentinelNode {
+    /// Returns its address as a master, for a client that has connected to `entrance`.
+    pub(in crate::server) fn as_master(&self, entrance: ListenerKind) -> Option<NodeAddress> {
+        let address = if entrance.tls { self.ports?.client_tls } else { self.client };
+        Some(NodeAddress { id: self.id, address: address? })
+    }
+
+    /// Returns its address as a sentinel, which is of the same kind as `entrance`.
+    fn as_sentinel(&self, entrance: ListenerKind) -> Option<NodeAddress> {
+        let ports = self.ports?;
+        let address = match entrance {
+            ListenerKind { sentinel: true, tls: true, .. } => ports.sentinel_tls,
+            ListenerKind { sentinel: true, tls: false, .. } => ports.sentinel,
+            ListenerKind { sentinel: false, tls: true, .. } => ports.client_tls,
+            ListenerKind { sentinel: false, tls: false, .. } => self.client,
+        };
+        Some(NodeAddress { id: self.id, address: address? })
+    }
+}
+
+impl SentinelView {
+    /// Returns the master for a client that has connected to `entrance`, or `None` if this node
+    /// knows no node that would serve it.
+    pub(in crate::server) fn master(&self, entrance: ListenerKind) -> Option<NodeAddress> {
+        let me = self.me.as_master(entrance);
+        // Each node prefers its successor, so that no node gets the clients of all others.
+        let later = self.others.iter().filter(|node| node.id > self.me.id);
+        let other = later.chain(&self.others).find_map(|node| node.as_master(entrance));
+        match self.availability {
+            Availability::Ready => me.or(other),
+            Availability::NotReady => other.or(me),
+            Availability::Stopping => other,
+            Availability::Refusing => None,
+        }
+    }
+
+    /// Returns the other sentinels for a client that has connected to `entrance`.
+    pub(in crate::server) fn sentinels(&self, entrance: ListenerKind) -> Vec<NodeAddress> {
+        self.others.iter().filter_map(|node| node.as_sentinel(entrance)).collect()
+    }
+
+    /// Returns the nodes at which a client can stay. A node that is merely not ready counts,
+    /// because every change of the placement makes all nodes sync.
+    pub(super) fn usable_nodes(&self) -> impl Iterator<Item = &SentinelNode> {
+        let serves = matches!(self.availability, Availability::Ready | Availability::NotReady);
+        serves.then_some(&self.me).into_iter().chain(&self.others)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::server::Port;
+
+    pub(in crate::server::sentinel) const PLAIN: ListenerKind = ListenerKind::plain(Port::Client);
+
+    /// Returns the view of node 2. Node `n` is at `10.0.0.n`.
+    pub(in crate::server::sentinel) fn view(
+        availability: Availability,
+        others: &[u8],
+    ) -> SentinelView {
+        let node = |number: u8| {
+            let at = |port| Some(SocketAddr::from(([10, 0, 0, number], port)));
+            let ports = OptionalPorts {
+                client_tls: at(6380),
+                sentinel: at(26379),
+                sentinel_tls: at(26380),
+            };
+            SentinelNode { id: NodeId(number.into()), client: at(6379), ports: Some(ports) }
+        };
+        let others = others.iter().copied().map(node).collect();
+        SentinelView { service: "cache".to_owned(), me: node(2), availability, others }
+    }
+
+    fn text(nodes: impl IntoIterator<Item = NodeAddress>) -> String {
+        nodes.into_iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_node_names_itself_while_it_is_the_best_choice() {
+        for (availability, others, master) in [
+            (Availability::Ready, &[1, 3][..], "10.0.0.2:6379"),
+            (Availability::NotReady, &[1, 3], "10.0.0.3:6379"),
+            (Availability::NotReady, &[1], "10.0.0.1:6379"),
+            (Availability::NotReady, &[], "10.0.0.2:6379"),
+            (Availability::Stopping, &[1, 3], "10.0.0.3:6379"),
+            (Availability::Stopping, &[], ""),
+            (Availability::Refusing, &[1], ""),
+        ] {
+            let named = text(view(availability, others).master(PLAIN));
+            assert_eq!(named, master, "{availability:?} with {others:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_gets_addresses_of_the_kind_that_it_uses() {
+        let view = view(Availability::Ready, &[3]);
+        for (entrance, master, sentinels) in [
+            (PLAIN, "10.0.0.2:6379", "10.0.0.3:6379"),
+            (ListenerKind::tls(Port::Client), "10.0.0.2:6380", "10.0.0.3:6380"),
+            (ListenerKind::SENTINEL, "10.0.0.2:6379", "10.0.0.3:26379"),
+            (ListenerKind::SENTINEL_TLS, "10.0.0.2:6380", "10.0.0.3:26380"),
+        ] {
+            assert_eq!(text(view.master(entrance)), master);
+            assert_eq!(text(view.sentinels(entrance)), sentinels);
+        }
+    }
+
+    #[test]
+    fn a_node_of_an_older_release_can_be_the_master_but_not_a_sentinel() {
+        let mut view = view(Availability::Stopping, &[1, 3]);
+        view.others[1].ports = None;
+        assert_eq!(text(view.master(PLAIN)), "10.0.0.3:6379");
+        assert_eq!(text(view.master(ListenerKind::tls(Port::Client))), "10.0.0.1:6380");
+        assert_eq!(text(view.sentinels(PLAIN)), "10.0.0.1:6379");
+    }
+}
