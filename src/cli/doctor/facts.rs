@@ -32,6 +32,8 @@ pub(super) struct Facts {
     pub(super) ports: Vec<Port>,
     /// The seeds.
     pub(super) seeds: Vec<Seed>,
+    /// The routes to the seeds, and to the peers of the local node.
+    pub(super) routes: Vec<Route>,
     /// The node that answered, if one did.
     pub(super) node: Option<NodeFacts>,
 }
@@ -150,6 +152,15 @@ pub(super) struct Seed {
     pub(super) addresses: Result<Vec<SocketAddr>, String>,
 }
 
+/// This machine's route to another node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Route {
+    /// The node's peer address.
+    pub(super) to: SocketAddr,
+    /// The route's MTU in bytes, as far as the kernel knows it.
+    pub(super) mtu: u32,
+}
+
 /// A node's reports about itself and its cluster.
 #[derive(Clone, Debug)]
 pub(super) struct NodeFacts {
@@ -215,6 +226,7 @@ mod fixtures {
             now: WallMillis(1_800_000_000_000),
             ports: Vec::new(),
             seeds: Vec::new(),
+            routes: Vec::new(),
             node: None,
         }
     }

@@ -89,6 +89,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     certificates::certificates,
     reach::ports,
     reach::seeds,
+    reach::mtu,
     cluster::node,
     cluster::answers,
     cluster::majority,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rustix::fs::{Access, access};
+use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::cli::sources;
@@ -25,8 +26,8 @@ use crate::tls::{Secret, SecretError};
 use crate::types::{ByteSize, text_file};
 
 use super::facts::{
-    CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, SecretFileState,
-    Seed, SetAsideFiles, Validity,
+    CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Route,
+    SecretFileState, Seed, SetAsideFiles, Validity,
 };
 
 /// How long a seed's name may take to resolve.
@@ -49,6 +50,7 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
         certificates: certificates(config),
         now: SystemClock::new().wall(),
         ports: ports(config),
+        routes: routes(&seeds, node.as_ref()),
         seeds,
         node,
         loaded,
@@ -61,6 +63,21 @@ async fn seed(name: String) -> Seed {
         None => Err("the name server does not answer".to_owned()),
     };
     Seed { name, addresses }
+}
+
+/// Looks up the routes to the seeds and peers. Addresses without a route are left out.
+fn routes(seeds: &[Seed], node: Option<&NodeFacts>) -> Vec<Route> {
+    let seeds = seeds.iter().flat_map(|seed| seed.addresses.iter().flatten().copied());
+    let peers = node.filter(|node| node.is_here).into_iter().flat_map(|node| &node.peers);
+    let targets = seeds.chain(peers.filter_map(|peer| peer.address));
+    targets.filter_map(|to| Some(Route { to, mtu: route_mtu(to).ok()? })).collect()
+}
+
+/// Returns the MTU of the route to an address. No packet is sent.
+fn route_mtu(to: SocketAddr) -> io::Result<u32> {
+    let socket = std::net::UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    socket.connect(to)?;
+    Ok(if to.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) }?)
 }
 
 /// Lists the snapshots that were set aside. Finds none in an unreadable folder; `folder` reports

@@ -1,11 +1,16 @@
-//! Checks of ports and seeds: whether a node can listen, and find its peers.
+//! Checks of ports, seeds and routes: whether a node can listen, and reach its peers.
 
 use std::net::SocketAddr;
 
 use crate::config::keys;
 
 use super::Finding;
-use super::facts::{Facts, NodeFacts, Port, PortState};
+use super::facts::{Facts, NodeFacts, Port, PortState, Route};
+
+/// The smallest packet of a QUIC handshake over IPv4: 1,200 bytes and the headers.
+const IPV4_MTU_MIN: u32 = 1228;
+/// The same over IPv6.
+const IPV6_MTU_MIN: u32 = 1248;
 
 /// Checks that each port is free or held by the local node. A node needs all of them to start.
 pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
@@ -21,7 +26,7 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
             PortState::Taken
                 if node.is_some_and(|node| listens(node, port) || holds(node, facts, key)) =>
             {
-                held += 1
+                held += 1;
             }
             PortState::Taken => findings.push(Finding::fail(
                 CHECK,
@@ -98,6 +103,27 @@ pub(super) fn seeds(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
+/// Checks that the routes to the other nodes carry a QUIC handshake. Otherwise gossip works, but
+/// every peer seems not to answer.
+pub(super) fn mtu(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "mtu";
+    let needed = |route: &Route| if route.to.is_ipv4() { IPV4_MTU_MIN } else { IPV6_MTU_MIN };
+    let narrowest = facts.routes.iter().min_by_key(|route| (route.mtu >= needed(route), route.mtu));
+    let Some(route) = narrowest else { return Vec::new() };
+    let needed = needed(route);
+    let host = route.to.ip();
+    let found = format!("the route to {host} has an MTU of {} bytes", route.mtu);
+    vec![if route.mtu < needed {
+        Finding::fail(
+            CHECK,
+            format!("{found}, too small for QUIC: peers seem not to answer"),
+            format!("raise it to {needed} or more; `ip route get {host}` names the link"),
+        )
+    } else {
+        Finding::ok(CHECK, found)
+    }]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,6 +132,19 @@ mod tests {
 
     fn port(key: &'static str, number: u16, state: PortState) -> Port {
         Port { key, address: ([127, 0, 0, 1], number).into(), state }
+    }
+
+    #[test]
+    fn a_route_must_carry_a_handshake() {
+        let route = |to: &str, mtu| Route { to: to.parse().unwrap(), mtu };
+        let mut facts = good();
+        assert!(mtu(&facts).is_empty());
+        facts.routes = vec![route("10.0.0.1:7401", 1500), route("10.0.0.2:7401", 1228)];
+        assert_eq!(mtu(&facts)[0].level, Ok);
+        facts.routes.push(route("[fd00::3]:7401", 1247));
+        let found = mtu(&facts);
+        assert_eq!(found[0].level, Fail);
+        assert!(found[0].found.contains("fd00::3 has an MTU of 1247"), "{found:?}");
     }
 
     #[test]
