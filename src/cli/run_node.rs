@@ -11,7 +11,7 @@ use crate::runtime::tasks::{BoxFuture, Latch};
 pub(super) enum NodeFailure {
     /// The settings, or the secret file that they name, are invalid.
     Settings(String),
-    /// Any other error, such as a port that is in use.
+    /// Any other error, such as a port that is in use or a final snapshot that failed.
     Failed(String),
 }
 
@@ -38,12 +38,12 @@ pub(super) fn run_node(
         let life = async {
             tokio::select! {
                 biased;
-                () = node.stopped() => {}
-                () = stop.opened() => node.shutdown().await,
-                () = reload.follow(&node, &manager) => {}
+                () = node.stopped() => Ok(()),
+                () = stop.opened() => node.pause().await,
+                () = reload.follow(&node, &manager) => Ok(()),
             }
         };
-        manager.report_until(&node, stop_timeout, life).await;
-        Ok(())
+        let ended = manager.report_until(&node, stop_timeout, life).await;
+        ended.map_err(|error| NodeFailure::Failed(error.to_string()))
     })
 }

@@ -35,12 +35,12 @@ pub(super) struct ServiceManager {
 
 impl ServiceManager {
     /// Reports the node's state until `life` completes. A stop may take `stop_timeout`.
-    pub(super) async fn report_until(
+    pub(super) async fn report_until<T>(
         &self,
         node: &Node,
         stop_timeout: Duration,
-        life: impl Future<Output = ()>,
-    ) {
+        life: impl Future<Output = T>,
+    ) -> T {
         if std::env::var_os(NOTIFY_VARIABLE).is_none() {
             return life.await;
         }
@@ -51,7 +51,7 @@ impl ServiceManager {
             notifier.report(node);
             tokio::select! {
                 biased;
-                () = &mut life => return,
+                ended = &mut life => return ended,
                 // Report a stop immediately: it may be over before the next tick.
                 () = node.told_to_stop(), if !notifier.is_stopping => {}
                 () = &mut alone, if !notifier.has_waited => notifier.has_waited = true,

@@ -292,9 +292,14 @@ impl Node {
     }
 
     /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
-    /// keeps its position on the ring.
+    /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops.
     pub async fn shutdown(&self) {
-        Arc::clone(&self.inner).pause().await;
+        let _failure_is_logged = self.pause().await;
+    }
+
+    /// Like [`Node::shutdown`], but fails if the node stopped without its snapshot.
+    pub(crate) async fn pause(&self) -> Result<(), stop::PauseError> {
+        Arc::clone(&self.inner).pause().await
     }
 
     /// Waits until the node has stopped, whether by a method call or by an admin action.

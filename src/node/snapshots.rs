@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use thiserror::Error;
+
 use crate::metrics::level;
 use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
 use crate::runtime::tasks::{Executor, Stop};
@@ -52,6 +54,23 @@ struct SnapshotSize {
     bytes: u64,
 }
 
+/// The reason why no snapshot was written. An existing file is unchanged.
+#[derive(Debug, Error)]
+pub(super) enum SnapshotError {
+    /// The node is set to write none.
+    #[error("snapshot.enabled is false")]
+    Disabled,
+    /// The existing file still has the node's data.
+    #[error("the existing file was not loaded yet")]
+    NotLoaded,
+    /// An operator must remove files first.
+    #[error("its unused snapshots must be removed first")]
+    Blocked,
+    /// The data folder cannot be written.
+    #[error(transparent)]
+    Storage(StorageError),
+}
+
 impl NodeState {
     /// Starts the task that writes periodic snapshots, if `snapshot.interval` is set.
     pub(super) fn begin_snapshots(self: &Arc<Self>, control: &Executor) {
@@ -63,21 +82,20 @@ impl NodeState {
         }
     }
 
-    /// Writes the snapshot file, if snapshots are enabled. A failure is logged and counted; after
-    /// its restart the node then syncs from its peers.
-    pub(super) async fn save_snapshot(&self) {
+    /// Writes the snapshot file. A failure is also logged and counted.
+    pub(super) async fn save_snapshot(&self) -> Result<(), SnapshotError> {
         if !self.config.snapshot.enabled {
-            return;
+            return Err(SnapshotError::Disabled);
         }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
         let Some(clock) = self.shared.snapshot_clock() else {
             tracing::info!("snapshot not written: the existing file was not loaded yet");
-            return;
+            return Err(SnapshotError::NotLoaded);
         };
         if self.disk.is_blocked() {
             let unused = self.disk.unused();
             tracing::error!(unused, "no snapshot is written until unused ones are removed");
-            return;
+            return Err(SnapshotError::Blocked);
         }
         let began = self.clock.now();
         match self.write_snapshot(clock).await {
@@ -88,11 +106,13 @@ impl NodeState {
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
                 self.disk.health.note_snapshot_written();
                 tracing::info!(keys, bytes, ?took, "snapshot written");
+                Ok(())
             }
             Err(error) => {
                 self.disk.health.note_snapshot_failed();
                 self.metrics.cluster.snapshots_failed.increment(1);
                 tracing::error!(%error, "snapshot could not be written");
+                Err(SnapshotError::Storage(error))
             }
         }
     }
@@ -128,7 +148,7 @@ impl NodeState {
         loop {
             let saved = async {
                 tokio::time::sleep(every).await;
-                self.save_snapshot().await;
+                let _failure_is_logged = self.save_snapshot().await;
             };
             tokio::select! {
                 biased;

@@ -8,10 +8,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use thiserror::Error;
+
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, MemberState, Phase};
 
 use super::NodeState;
+use super::snapshots::SnapshotError;
 
 /// How often a stopping node checks its progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -20,12 +23,25 @@ const MOVING_GRACE: Duration = Duration::from_secs(1);
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
+/// A node has paused without its snapshot.
+///
+/// The node cannot tell whether keys are lost: a fenced node has no roles to hand over, but may
+/// have the last copies.
+#[derive(Debug, Error)]
+#[error("the node stopped without a snapshot: {cause}. Keys that no other node has may be lost")]
+pub(crate) struct PauseError {
+    cause: String,
+}
+
 impl NodeState {
     /// Hands the primary roles over to the next in-sync replicas and stops. The node keeps its
     /// position on the ring.
-    pub(super) async fn pause(self: Arc<Self>) {
+    ///
+    /// The node stops even if its snapshot fails. Only the call that began the stop gets the error.
+    pub(super) async fn pause(self: Arc<Self>) -> Result<(), PauseError> {
         if self.stopping.is_open() {
-            return self.stopped.opened().await;
+            self.stopped.opened().await;
+            return Ok(());
         }
         self.stopping.open();
         tracing::info!("pausing: handing over slots");
@@ -59,27 +75,32 @@ impl NodeState {
             );
         }
         self.close_clients().await;
+        let saved = self.save_final_snapshot(awaited + stranded, deadline).await;
+        self.end().await;
+        saved
+    }
+
+    /// Writes the snapshot of a pausing node that could not hand over `slots` slots.
+    async fn save_final_snapshot(&self, slots: usize, deadline: Instant) -> Result<(), PauseError> {
         // Slots that were not handed over survive only in the snapshot, so it gets its own time.
-        let has_last_copies = awaited + stranded > 0;
-        let left =
-            if has_last_copies { timeout } else { deadline.saturating_since(self.clock.now()) };
+        let left = match slots {
+            0 => deadline.saturating_since(self.clock.now()),
+            _ => self.config.cluster.leave_timeout,
+        };
         let saved = async {
             // The level comes first: it keeps an older release from reading the snapshot.
             self.update_node_file().await;
-            self.save_snapshot().await;
+            self.save_snapshot().await
         };
-        if crate::runtime::clock::within(left, saved).await.is_none() {
-            if has_last_copies {
-                tracing::error!(
-                    "snapshot was not written in time: slots that were not handed over are lost"
-                );
-            } else {
-                tracing::warn!(
-                    "snapshot was not written in time: this node will sync from the others"
-                );
+        let cause = match crate::runtime::clock::within(left, saved).await {
+            Some(Ok(()) | Err(SnapshotError::Disabled | SnapshotError::NotLoaded)) => return Ok(()),
+            Some(Err(error)) => error.to_string(),
+            None => {
+                tracing::error!(slots, "snapshot was not written in time");
+                "writing it took longer than cluster.leave_timeout allows".to_owned()
             }
-        }
-        self.end().await;
+        };
+        Err(PauseError { cause })
     }
 
     /// Hands all data over, leaves the cluster permanently, and stops. Returns the number of slots

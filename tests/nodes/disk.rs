@@ -9,6 +9,23 @@ fn advice(node: &Node) -> Option<String> {
 }
 
 #[test]
+fn a_node_that_stops_without_its_snapshot_exits_with_1_and_names_the_cause() {
+    let mut cluster = Cluster::started(1, &[]);
+    let node = &mut cluster.nodes[0];
+    fs::create_dir(node.data().join("snapshot.new")).unwrap();
+    assert_eq!(node.terminate(), Some(1));
+    let log = node.log();
+    let message = log.lines().find(|line| line.contains("stopped without a snapshot"));
+    assert!(message.is_some_and(|line| line.contains("snapshot.new")), "{log}");
+}
+
+#[test]
+fn a_node_without_snapshots_exits_with_0() {
+    let mut cluster = Cluster::started(1, &["snapshot.enabled=false"]);
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+}
+
+#[test]
 fn failing_snapshots_warn_at_every_node_until_one_is_written() {
     let cluster = Cluster::started(2, &["snapshot.interval=1s"]);
     let faulty = &cluster.nodes[1];
