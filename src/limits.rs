@@ -37,6 +37,13 @@ pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 /// Maximum scripts waiting for other scripts or for the script thread. Further ones fail as *busy*.
 pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 
+/// How often a node checks whether a member's copy of the registry may differ from its own.
+pub(crate) const REGISTRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Maximum tombstones in the registry. A node that has missed more deletions than this may bring a
+/// deleted library back.
+pub(crate) const REGISTRY_TOMBSTONES_MAX: usize = 4096;
+
 /// Maximum messages queued in each direction of a bulk stream.
 pub(crate) const BULK_QUEUE_MAX: usize = 8;
 

@@ -23,8 +23,10 @@ use super::ownership::Ownership;
 use super::primary::missed_deletions::MissedDeletions;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
+use super::registry::Registry;
 use super::replication::Replication;
 use super::script::Scripts;
+use super::snapshot_requests::SnapshotRequests;
 use super::state::{ClusterOptions, ClusterState};
 use super::transaction::Transactions;
 use super::transient_memory::Workspace;
@@ -64,6 +66,8 @@ impl ClusterState {
             workspace: Workspace::new(parts.store.limit(), &parts.metrics.cluster),
             scripts: Scripts::new(parts.scripts, options.script_time, origin),
             transactions: Transactions::new(origin, parts.store.shards()),
+            registry: Registry::default(),
+            snapshot_requests: SnapshotRequests::default(),
             ownership,
             replication: Replication::new(),
             recovery,

@@ -41,6 +41,8 @@
 //! - `blocking/`: commands that wait for a key, such as `BLPOP`.
 //! - `key_events/`: keyspace events.
 //! - `field_expiry/`: expiry of hash fields.
+//! - `registry/`: the settings and function libraries that all nodes share.
+//! - `snapshot_requests`: `SAVE` and `BGSAVE`.
 //! - `level_one/`: the non-atomic fallback for several slots at cluster level 1.
 //!
 //! Background work and reporting:
@@ -74,7 +76,9 @@ mod blocking;
 mod field_expiry;
 mod key_events;
 mod level_one;
+mod registry;
 mod script;
+mod snapshot_requests;
 mod transaction;
 
 // Background work and reporting.
@@ -120,6 +124,7 @@ pub(crate) use recovery::warm_restart::UNKNOWN_CLOCK;
 pub use replication::quorum::PendingWrite;
 pub(crate) use replication::quorum::acknowledgements;
 pub use serve::PeerService;
+pub use snapshot_requests::SaveMode;
 pub use state::{ClusterHandle, ClusterOptions, ClusterState, MemberPort};
 pub use transaction::StalledIntent;
 pub use transaction::multi::{Queued, Transaction};

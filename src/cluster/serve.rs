@@ -113,6 +113,10 @@ impl Serve for PeerService {
             Request::WaitForLock { id, slot, request } => self.cache.serve_lock(id, slot, request),
             Request::Collect(ticket) => self.cache.serve_ticket(ticket),
             Request::Failover(slot) => self.fail_over(slot, budget),
+            Request::Registry { entries, digest } => {
+                self.cache.serve_registry(&entries, digest, budget)
+            }
+            Request::Snapshot { ticket } => self.cache.serve_snapshot(ticket, budget),
             Request::KeepScript { .. }
             | Request::FindScript { .. }
             | Request::FlushScripts

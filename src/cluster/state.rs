@@ -31,9 +31,11 @@ use super::ownership::Ownership;
 use super::primary::missed_deletions::MissedDeletions;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
+use super::registry::Registry;
 use super::replication::Replication;
 use super::replication::link::ToDrive;
 use super::script::Scripts;
+use super::snapshot_requests::SnapshotRequests;
 use super::transaction::Transactions;
 use super::transient_memory::Workspace;
 use super::view::{Liveness, View};
@@ -114,6 +116,8 @@ pub struct ClusterState {
     pub(super) recovery: Recovery,
     pub(super) transactions: Transactions,
     pub(super) scripts: Scripts,
+    pub(super) registry: Registry,
+    pub(super) snapshot_requests: SnapshotRequests,
     /// The events of keys of which this node is the primary.
     pub(super) events: EventLog,
     /// The clients that are blocked on keys of which this node is the primary.
@@ -140,6 +144,21 @@ impl ClusterState {
     /// Sets the rate limit of syncs, in bytes per second; 0 means unlimited.
     pub fn set_sync_rate(&self, rate: ByteSize) {
         self.recovery.set_sync_rate(rate);
+    }
+
+    /// Sets the time limit of the scripts that start from now on.
+    pub(crate) fn set_script_time_limit(&self, limit: Duration) {
+        self.scripts.set_time_limit(limit);
+    }
+
+    /// Returns the state that all nodes share.
+    pub(crate) const fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Returns the requests for snapshots of this node.
+    pub(crate) const fn snapshot_requests(&self) -> &SnapshotRequests {
+        &self.snapshot_requests
     }
 
     /// Returns the current view.

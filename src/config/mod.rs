@@ -16,6 +16,7 @@ pub mod log_filter;
 mod relations;
 pub mod setting;
 pub mod settings;
+pub(crate) mod tunables;
 pub mod value;
 
 use std::collections::BTreeMap;

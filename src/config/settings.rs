@@ -618,7 +618,7 @@ pub const SETTINGS: &[Setting] = &[
         doc: "The keyspace events that are published to the clients of this node.",
         more: "Works like `notify-keyspace-events` of Redis: for example `KEA` for all events, or \
                `Ex` for expiries. The class `d` is accepted but has no events. `CONFIG SET` \
-               changes it until the node restarts or reloads its settings.",
+               overrides it for the whole cluster.",
         put: |c, v| {
             let text = if let Value::Texts(texts) = v { texts.concat() } else { String::new() };
             c.client.notices = Notices::parse(&text).unwrap_or_default();

@@ -1,12 +1,14 @@
 //! Connects the Redis server to the cluster layer: commands on keys, topology and statistics.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::{
-    Bundles, ClusterHandle, ClusterState, CommandCall, Port, SentBundle, StartResult, Transaction,
-    View, WatchedKey,
+    Bundles, ClusterHandle, ClusterState, CommandCall, Port, SaveMode, SentBundle, StartResult,
+    Transaction, View, WatchedKey,
 };
 use crate::command::table::parse::first_key;
 use crate::persist::machine::{processor_time, resident_memory};
@@ -14,6 +16,7 @@ use crate::pubsub::Channels;
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::runtime::tasks::{BoxFuture, lock};
+use crate::server::backend::SnapshotFacts;
 use crate::server::{
     Backend, DatabaseFacts, PendingWrite, SentinelView, ServerFacts, SlotRange, Topology,
     TopologyNode,
@@ -118,6 +121,31 @@ impl Backend for FrontEnd {
         self.cache.shared().channels()
     }
 
+    fn set_parameters(
+        &self,
+        port: Port,
+        values: &BTreeMap<&'static str, String>,
+    ) -> Result<BoxFuture<'static, ()>, String> {
+        self.node.set_parameters(&self.cache, port, values)
+    }
+
+    fn script_time_limit(&self) -> Duration {
+        self.node.overrides.effective().script_time
+    }
+
+    fn save_snapshots(&self, port: Port, mode: SaveMode) -> BoxFuture<'static, Result<(), String>> {
+        if mode == SaveMode::Background && !self.node.config.snapshot.enabled {
+            return Box::pin(async {
+                Err(format!("ERR {}", super::snapshots::SnapshotError::Disabled))
+            });
+        }
+        Box::pin(self.cache.clone().save_snapshots(port, mode))
+    }
+
+    fn snapshots(&self) -> SnapshotFacts {
+        self.node.snapshot_facts()
+    }
+
     fn slot_of(&self, key: &[u8]) -> Slot {
         slot_of(key)
     }
@@ -189,7 +217,7 @@ impl Backend for FrontEnd {
             memory_resident: resident_memory(),
             memory_startup: node.resident_at_start,
             memory_limit: ByteSize(totals.limit_bytes),
-            memory_policy: node.config.memory.policy,
+            memory_policy: node.overrides.effective().memory_policy,
             cluster_databases: cluster_databases.collect(),
             cpu: processor_time(),
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::{ClusterOptions, ClusterParts};
-use crate::config::{Config, MemoryPolicy, seed_address};
+use crate::config::{Config, seed_address};
 use crate::hlc::Hlc;
 use crate::limits::STORE_SHARDS_MAX;
 use crate::membership::service::{MemberCodec, MemberTable, MembersOptions, VersionedKeys};
@@ -20,13 +20,14 @@ use crate::persist::{Files, NodeFile};
 use crate::runtime::clock::{SharedClock, SteadyClock};
 use crate::runtime::tasks::{Executor, TaskGroup};
 use crate::server::{Admission, Users};
-use crate::store::{Policy, Store, StoreOptions};
+use crate::store::{Store, StoreOptions};
 use crate::tls::{Credentials, Secret};
 use crate::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
 
 use super::certificates::{client_tls, peer_credentials};
 use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
+use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
 use super::{Addresses, Error, Seams};
 
@@ -231,11 +232,7 @@ impl Bootstrap {
 
     fn store(&self) -> Store {
         let seed = self.secret.digest_seed(&self.config.cluster.name);
-        let policy = match self.config.memory.policy {
-            MemoryPolicy::Evict => Policy::Evict,
-            MemoryPolicy::EvictVolatile => Policy::EvictVolatile,
-            MemoryPolicy::Refuse => Policy::Refuse,
-        };
+        let policy = store_policy(self.config.memory.policy);
         let store = Store::new(StoreOptions {
             shards: STORE_SHARDS_MAX,
             limit: self.config.memory.limit,

@@ -11,7 +11,9 @@ use crate::limits::DISK_RESERVE;
 use crate::metrics::level;
 use crate::persist::{Storage, StorageError};
 use crate::runtime::tasks::Executor;
+use crate::server::backend::SnapshotFacts;
 use crate::store::Totals;
+use crate::types::WallMillis;
 
 use super::NodeState;
 
@@ -24,6 +26,8 @@ const UNBOUNDED: u64 = u64::MAX;
 pub(super) struct DiskHealth {
     available: AtomicU64,
     failed_snapshots: AtomicU64,
+    /// The wall time of the last snapshot in milliseconds, or 0.
+    snapshot_written_at: AtomicU64,
 }
 
 /// The problems of a disk. All fields are zero if it is healthy.
@@ -50,10 +54,15 @@ fn measure(storage: &dyn Storage) -> u64 {
 impl DiskHealth {
     /// Measures the disk once. It blocks the thread.
     pub(super) fn new(storage: &dyn Storage) -> Self {
-        Self { available: measure(storage).into(), failed_snapshots: AtomicU64::new(0) }
+        Self {
+            available: measure(storage).into(),
+            failed_snapshots: AtomicU64::new(0),
+            snapshot_written_at: AtomicU64::new(0),
+        }
     }
 
-    pub(super) fn note_snapshot_written(&self) {
+    pub(super) fn note_snapshot_written(&self, now: WallMillis) {
+        self.snapshot_written_at.store(now.0, Ordering::Relaxed);
         self.failed_snapshots.store(0, Ordering::Relaxed);
     }
 
@@ -63,6 +72,17 @@ impl DiskHealth {
 }
 
 impl NodeState {
+    /// Returns the state of the snapshots, as Redis clients see it.
+    pub(super) fn snapshot_facts(&self) -> SnapshotFacts {
+        let health = &self.disk.health;
+        let written_at = health.snapshot_written_at.load(Ordering::Relaxed);
+        SnapshotFacts {
+            written_at: (written_at > 0).then_some(WallMillis(written_at)),
+            is_pending: self.shared.snapshot_requests().is_pending(),
+            has_failed: health.failed_snapshots.load(Ordering::Relaxed) > 0,
+        }
+    }
+
     /// Starts the task that measures the free space, if the storage has a limit.
     pub(super) fn watch_disk(self: &Arc<Self>, control: &Executor) {
         if self.disk.health.available.load(Ordering::Relaxed) == UNBOUNDED {
@@ -93,7 +113,7 @@ impl NodeState {
 
     /// Returns the disk's problems, given the store's `totals`, and updates their metrics.
     pub(super) fn disk_faults(&self, totals: &Totals) -> DiskFaults {
-        let DiskHealth { available, failed_snapshots } = &self.disk.health;
+        let DiskHealth { available, failed_snapshots, .. } = &self.disk.health;
         // A record in the file is about as long as its entry in memory.
         let records = totals.memory.entries + totals.memory.tombstones;
         let needed = DISK_RESERVE + if self.config.snapshot.enabled { records } else { 0 };

@@ -14,6 +14,7 @@
 //! | `client`, `error`, `stats` | the API for embedding programs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend`, `sentinel` | connect the Redis server to the cluster layer |
+//! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `liveness` | status and admin actions |
 //! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file` | the small files in the data folder |
@@ -37,6 +38,7 @@ mod liveness;
 mod member_tables;
 mod minority;
 mod node_file_writer;
+mod overrides;
 mod overview;
 mod ports;
 mod sentinel;
@@ -87,6 +89,7 @@ use descriptors::Descriptors;
 use disk::Disk;
 use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
+use overrides::Overrides;
 use shards::Threads;
 
 /// A node's interfaces to its host. The simulation replaces them.
@@ -134,6 +137,7 @@ pub(crate) struct NodeState {
     config: Config,
     /// The settings after the last reload.
     reloaded_config: ArcSwap<Config>,
+    overrides: Overrides,
     me: NodeId,
     generation: Generation,
     /// Whether the node had never joined a cluster before this start.
@@ -237,7 +241,7 @@ impl Node {
         self.inner.reloaded_config.store(Arc::new(config.clone()));
         self.inner.minority.set_policy(config.cluster.minority);
         self.inner.shared.set_sync_rate(config.peer.sync_rate);
-        self.inner.shared.channels().set_notices(config.client.notices);
+        self.inner.reload_overrides(config);
         Ok(())
     }
 
@@ -359,6 +363,9 @@ impl NodeState {
         if progress.in_sync < progress.assigned || progress.assigned == 0 {
             let missing = progress.assigned - progress.in_sync;
             reasons.push(format!("{missing} of {} slots are not in_sync", progress.assigned));
+        }
+        if !self.shared.registry().has_caught_up() {
+            reasons.push("the cluster's settings and functions have not arrived".to_owned());
         }
         reasons
     }

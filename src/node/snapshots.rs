@@ -1,5 +1,5 @@
-//! Writes the snapshot file: when the node pauses, and every `snapshot.interval` if that is set.
-//! `warm_start` loads it.
+//! Writes the snapshot file: when the node pauses, on request, and every `snapshot.interval` if
+//! that is set. `warm_start` loads it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,14 +72,27 @@ pub(super) enum SnapshotError {
 }
 
 impl NodeState {
-    /// Starts the task that writes periodic snapshots, if `snapshot.interval` is set.
+    /// Starts the tasks that write requested and periodic snapshots.
     pub(super) fn begin_snapshots(self: &Arc<Self>, control: &Executor) {
+        self.tasks.spawn_on(control, "requested snapshots", Arc::clone(self).serve_requests());
         let every = self.config.snapshot.interval;
         if !every.is_zero() {
             let task =
                 Arc::clone(self).write_snapshots_periodically(every, self.tasks.stop_signal());
             self.tasks.spawn_on(control, "snapshots", task);
         }
+    }
+
+    async fn serve_requests(self: Arc<Self>) {
+        let requests = self.shared.snapshot_requests();
+        let serving = async {
+            loop {
+                let ticket = requests.next().await;
+                let saved = self.save_snapshot().await;
+                requests.finish(ticket, saved.map_err(|error| error.to_string()));
+            }
+        };
+        self.tasks.stop_signal().until(serving).await;
     }
 
     /// Writes the snapshot file. A failure is also logged and counted.
@@ -104,7 +117,7 @@ impl NodeState {
                 let metrics = &self.metrics.cluster;
                 metrics.snapshot_written.set(seconds(self.clock.wall()));
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
-                self.disk.health.note_snapshot_written();
+                self.disk.health.note_snapshot_written(self.clock.wall());
                 tracing::info!(keys, bytes, ?took, "snapshot written");
                 Ok(())
             }

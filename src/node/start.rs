@@ -32,6 +32,7 @@ use super::descriptors::Descriptors;
 use super::disk::Disk;
 use super::member_tables::follow_members;
 use super::minority::MinorityGuard;
+use super::overrides::Overrides;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
 use super::{Error, Node, NodeState, Seams};
@@ -126,6 +127,7 @@ async fn start(
         shared,
         metrics,
         reloaded_config: Arc::new(config.clone()).into(),
+        overrides: Overrides::new(&config),
         config,
     });
     inner.note_reload(true);
@@ -164,6 +166,7 @@ fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
     tasks.spawn_on(control, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
+    tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
     inner.begin_snapshots(control);
     inner.watch_disk(control);
     inner.watch_certificate(control);
@@ -172,6 +175,8 @@ fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
         // Delivering events to many clients must not delay the control thread.
         let heard = shard.cache.clone().run_event_reader(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "hear events", heard);
+        let exchange = shard.cache.clone().run_registry_exchange(tasks.stop_signal());
+        tasks.spawn_on(&shard.executor, "registry", exchange);
     }
 }
 

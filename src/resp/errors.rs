@@ -96,6 +96,11 @@ pub(crate) const SCRIPT_KILLED: &str = "ERR Script killed by user with SCRIPT KI
 /// The maximum number of the client's bytes that an error quotes, as in Redis.
 const QUOTED_MAX: usize = 128;
 
+/// Returns the error for a value that `CONFIG SET` refuses.
+pub(crate) fn config_set_failed(parameter: &str, reason: &str) -> String {
+    format!("ERR CONFIG SET failed (possibly related to argument '{parameter}') - {reason}")
+}
+
 /// Returns the error for a command that the user may not run. A subcommand has its full name.
 pub(crate) fn no_permission(command: &str) -> String {
     format!("NOPERM this user has no permissions to run the '{command}' command")

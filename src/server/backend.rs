@@ -1,24 +1,29 @@
 //! The interface from the front end to the cluster: commands on keys, and data for `INFO` and
 //! `CLUSTER`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::MemoryPolicy;
+use crate::config::{MemoryPolicy, tunables};
 use crate::pubsub::Channels;
-use crate::resp::Proto;
+use crate::resp::{Proto, errors};
 use crate::runtime::tasks::BoxFuture;
 use crate::server::sentinel::view::SentinelView;
-use crate::types::{ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot};
+use crate::types::{
+    ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, WallMillis,
+};
 
 pub(crate) use crate::cluster::{
     Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, SentBundle,
     acknowledgements,
 };
-pub use crate::cluster::{CommandCall, Port, Queued, StartResult, Transaction, WatchedKey};
+pub use crate::cluster::{
+    CommandCall, Port, Queued, SaveMode, StartResult, Transaction, WatchedKey,
+};
 
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {
@@ -93,6 +98,44 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the number of replicas that have a write by the time it is answered.
     fn acked_replicas(&self) -> usize {
         0
+    }
+
+    /// Applies values of `CONFIG SET`, given by parameter name. The future waits until the other
+    /// nodes have them. The error is the text of the reply, and nothing has changed then.
+    ///
+    /// The default knows only the keyspace notifications of [`Backend::channels`].
+    fn set_parameters(
+        &self,
+        _port: Port,
+        values: &BTreeMap<&'static str, String>,
+    ) -> Result<BoxFuture<'static, ()>, String> {
+        if let Some(name) = values.keys().find(|name| **name != tunables::NOTICES) {
+            return Err(errors::config_set_failed(name, "it cannot be changed here"));
+        }
+        let invalid = || errors::config_set_failed(tunables::NOTICES, tunables::INVALID_NOTICES);
+        if let Some(text) = values.get(tunables::NOTICES) {
+            self.channels().set_notices(Notices::parse(text).ok_or_else(invalid)?);
+        }
+        Ok(Box::pin(async {}))
+    }
+
+    /// Returns the time limit of a script; zero if the backend runs none.
+    fn script_time_limit(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Has snapshots written. The error is the text of the reply.
+    fn save_snapshots(
+        &self,
+        _port: Port,
+        _mode: SaveMode,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Err("ERR this server has no snapshots".to_owned()) })
+    }
+
+    /// Returns the state of this node's snapshots.
+    fn snapshots(&self) -> SnapshotFacts {
+        SnapshotFacts::default()
     }
 
     /// Returns the slot of a key.
@@ -202,6 +245,17 @@ pub struct ServerFacts {
     pub evicted: u64,
     /// The number of cached scripts, and their size in bytes.
     pub scripts: (usize, usize),
+}
+
+/// The state of a node's snapshots, for `INFO` and `LASTSAVE`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotFacts {
+    /// The time at which the last one was written; `None` if none was since the node started.
+    pub written_at: Option<WallMillis>,
+    /// Whether a requested one is not complete yet.
+    pub is_pending: bool,
+    /// Whether the last attempt failed.
+    pub has_failed: bool,
 }
 
 /// The key counts of one database.

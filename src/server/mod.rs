@@ -47,7 +47,9 @@ mod slow_log;
 pub mod stats;
 mod topology_cache;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::sync::Notify;
@@ -105,6 +107,10 @@ fn size(bytes: ByteSize) -> f64 {
     level(usize::try_from(bytes.0).unwrap_or(usize::MAX))
 }
 
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// The users and the TLS configuration with which clients are admitted.
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
@@ -117,6 +123,8 @@ pub struct Admission {
 /// The state that is shared by the connections of all threads.
 pub struct Server {
     live: ArcSwap<LiveSettings>,
+    /// The idle timeout in milliseconds. `CONFIG SET` may override the one in `live`.
+    idle_millis: AtomicU64,
     clock: SharedClock,
     rng: Randomness,
     metrics: ServerMetrics,
@@ -156,6 +164,7 @@ impl Server {
         metrics.clients_limit.set(level(config.max_clients));
         metrics.buffers_limit.set(size(config.buffers_limit));
         Arc::new(Self {
+            idle_millis: AtomicU64::new(millis(config.idle_timeout)),
             live: ArcSwap::from_pointee(LiveSettings {
                 config,
                 users: Arc::new(users),
@@ -189,6 +198,7 @@ impl Server {
     pub fn reload(&self, config: &ClientConfig, Admission { users, tls }: Admission) {
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));
+        self.set_idle_timeout(config.idle_timeout);
         let users = Arc::new(users);
         self.live.rcu(|live| LiveSettings {
             config: config.clone(),
@@ -197,6 +207,15 @@ impl Server {
             tls: tls.clone(),
         });
         self.clients.close_unauthorized(&users);
+    }
+
+    /// Sets how long a client may be idle, from its next request on. Zero means no limit.
+    pub(crate) fn set_idle_timeout(&self, timeout: Duration) {
+        self.idle_millis.store(millis(timeout), Ordering::Relaxed);
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        Duration::from_millis(self.idle_millis.load(Ordering::Relaxed))
     }
 
     /// Reloads the users from the files named in the settings.

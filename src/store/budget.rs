@@ -29,8 +29,10 @@ const RESERVE_DIVISOR: u64 = 16;
 /// The budget, shared by all shards.
 #[derive(Debug)]
 pub(super) struct Budget {
-    limit: u64,
-    soft: u64,
+    limit: AtomicU64,
+    soft: AtomicU64,
+    /// The largest distance between `soft` and `limit`.
+    reserve: u64,
     pool: Arc<SlabPool>,
     /// Bytes by which eviction begins below `soft`: see [`super::balance`].
     margin: AtomicU64,
@@ -43,16 +45,20 @@ pub(super) struct Budget {
     tombstones: AtomicU64,
 }
 
+fn soft_limit(limit: u64, reserve: u64) -> u64 {
+    limit - reserve.min(limit / RESERVE_DIVISOR)
+}
+
 impl Budget {
     pub(super) fn new(limit: u64, shards: usize) -> Self {
         let share = limit / shards.max(1) as u64;
         let page_size = usize::try_from(share / STORE_SHARD_PAGES).unwrap_or(STORE_PAGE_MAX);
         let page_size = page_size.clamp(STORE_PAGE_MIN, STORE_PAGE_MAX).next_multiple_of(1024);
         let reserve = (shards * page_size) as u64 * RESERVE_QUARTERS / 4;
-        let soft = limit - reserve.min(limit / RESERVE_DIVISOR);
         Self {
-            limit,
-            soft,
+            limit: AtomicU64::new(limit),
+            soft: AtomicU64::new(soft_limit(limit, reserve)),
+            reserve,
             margin: AtomicU64::new(0),
             pool: SlabPool::new(page_size).into(),
             order: Order::new(limit, shards, page_size).into(),
@@ -76,8 +82,18 @@ impl Budget {
         self.pool.page_size()
     }
 
-    pub(super) const fn limit(&self) -> u64 {
-        self.limit
+    pub(super) fn limit(&self) -> u64 {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// Changes the limit. The page size stays the one that suited the first limit.
+    pub(super) fn set_limit(&self, limit: u64) {
+        self.limit.store(limit, Ordering::Relaxed);
+        self.soft.store(soft_limit(limit, self.reserve), Ordering::Relaxed);
+    }
+
+    fn soft(&self) -> u64 {
+        self.soft.load(Ordering::Relaxed)
     }
 
     // The counters order nothing but themselves, so relaxed operations are enough.
@@ -109,13 +125,13 @@ impl Budget {
 
     /// Reserves `bytes` if they fit below the limit.
     pub(super) fn reserve(&self, bytes: usize) -> bool {
-        let fits = |used: u64| used.checked_add(bytes as u64).filter(|sum| *sum <= self.limit);
+        let fits = |used: u64| used.checked_add(bytes as u64).filter(|sum| *sum <= self.limit());
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
     /// Returns the bytes above which entries of primary slots are evicted.
     fn threshold(&self) -> u64 {
-        self.soft.saturating_sub(self.margin.load(Ordering::Relaxed))
+        self.soft().saturating_sub(self.margin.load(Ordering::Relaxed))
     }
 
     pub(super) fn set_margin(&self, bytes: u64) {
@@ -124,7 +140,7 @@ impl Budget {
 
     /// Returns whether `bytes` more fit below the limit.
     pub(super) fn fits(&self, bytes: usize) -> bool {
-        self.used().saturating_add(bytes as u64) <= self.limit
+        self.used().saturating_add(bytes as u64) <= self.limit()
     }
 
     /// Returns whether `bytes` more fit without eviction.
@@ -150,7 +166,7 @@ impl Budget {
 
     /// Returns the used bytes above the soft limit, ignoring claims and the margin.
     pub(super) fn excess(&self) -> u64 {
-        self.used().saturating_sub(self.soft)
+        self.used().saturating_sub(self.soft())
     }
 }
 

@@ -17,6 +17,7 @@ use std::ops::AddAssign;
 use crate::limits::STORE_EVICT_STEP;
 use crate::types::{BodyRef, RecordRef, Slot};
 
+use super::Policy;
 use super::exempt::{Candidate, Exemption, Pins};
 use super::handle::Handle;
 use super::order::{Holes, Scope, Summary, Tally, Task};
@@ -203,6 +204,21 @@ impl Shard {
         self.empty(victim, STORE_EVICT_STEP * 8, &mut step, &mut |_| Remains::Nothing);
         self.charge();
         true
+    }
+
+    /// Changes the policy. If it exempts fewer entries, all retained ones return to the order.
+    /// Eviction checks the exemption of each victim, so it finds those that the policy still keeps.
+    pub(super) fn set_policy(&mut self, policy: Policy) {
+        if mem::replace(&mut self.policy, policy) == policy || policy == Policy::Refuse {
+            return;
+        }
+        self.log.release_retained();
+        if let Some(victim) = self.eviction.victim.as_mut().filter(|it| it.queue == Queue::Retained)
+        {
+            victim.queue = Queue::Main;
+        }
+        self.charge();
+        self.publish();
     }
 
     /// Returns the eviction counters since the store was created.

@@ -10,8 +10,8 @@ use super::{LEDGER_HASH, Policy};
 /// The reason why an entry is not evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
-    /// It holds until the entry is written again, so it may depend on the key and the expiry only.
-    /// The entry lives in the retained queue, which eviction never walks.
+    /// It holds until the entry is written again or the policy changes, so it may depend on the key
+    /// and the expiry only. The entry lives in the retained queue, which eviction never walks.
     Lasting,
     /// It can end at any time. The entry stays in the order, and is spared when its turn comes.
     Temporary,

@@ -65,7 +65,7 @@ mod table;
 mod tests;
 
 use std::ops::{AddAssign, Deref, DerefMut};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::limits::{ALL_TOMBSTONES_DIVISOR, STORE_SHARD_MIN, STORE_SHARDS_MAX};
@@ -162,7 +162,8 @@ pub struct Store {
     budget: Arc<Budget>,
     seeds: Seeds,
     slot_of: fn(&[u8]) -> Slot,
-    policy: Policy,
+    /// Whether the policy allows eviction.
+    evicts: AtomicBool,
     /// The highest number of charged bytes that [`Store::totals`] has observed.
     peak: AtomicU64,
     /// The sum of the queues' clocks when [`Store::balance`] last counted the keys.
@@ -189,7 +190,7 @@ impl Store {
             budget,
             seeds,
             slot_of: options.slot_of,
-            policy: options.policy,
+            evicts: AtomicBool::new(options.policy != Policy::Refuse),
             peak: AtomicU64::default(),
             balanced_at: AtomicU64::default(),
         }
@@ -296,8 +297,21 @@ impl Store {
     }
 
     /// Returns whether the policy allows eviction.
-    pub const fn evicts(&self) -> bool {
-        !matches!(self.policy, Policy::Refuse)
+    pub fn evicts(&self) -> bool {
+        self.evicts.load(Ordering::Relaxed)
+    }
+
+    /// Changes the policy, also for the entries that are already stored.
+    pub fn set_policy(&self, policy: Policy) {
+        for index in 0..self.shards() {
+            self.lock_shard(index).set_policy(policy);
+        }
+        self.evicts.store(policy != Policy::Refuse, Ordering::Relaxed);
+    }
+
+    /// Changes the byte budget. An excess is evicted by later writes and by [`Store::relieve`].
+    pub fn set_limit(&self, limit: ByteSize) {
+        self.budget.set_limit(limit.0);
     }
 
     /// Returns the number of used bytes above the soft limit.

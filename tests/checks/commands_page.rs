@@ -92,15 +92,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Covers only the clients of this node.",
     ),
     ("info", "Describes this node. On the client port, the key counts cover the cluster."),
-    (
-        "config|set",
-        "Changes only `notify-keyspace-events`, `slowlog-log-slower-than` and `slowlog-max-len`, \
-         on this node.",
-    ),
+    ("config|set", "Changes only [some parameters](#parameters)."),
     ("config|get", "Knows only some of the parameters of Redis."),
     ("monitor slowlog|get slowlog|len latency|histogram", "Covers only this node."),
     ("latency|latest latency|history module|list", "Always empty."),
-    ("lastsave", "Returns the start time of the node."),
     ("role", "Always `master`, without replicas, except on the sentinel port."),
     (
         "sentinel|get-master-addr-by-name sentinel|master sentinel|masters",
@@ -108,6 +103,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("sentinel|replicas sentinel|slaves", "Always empty."),
     ("cluster|shards", "One shard for each node, without replicas."),
+    ("lastsave", "Covers only this node."),
+    (
+        "save bgsave",
+        "Writes the snapshot of every live node on the client port, and of one node on the cluster \
+         port. Blocks no other client. `BGSAVE` reports a later failure only in the log and `INFO`.",
+    ),
     ("acl|load", "Reloads the ACL file of this node. Selectors are not supported."),
 ];
 

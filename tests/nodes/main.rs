@@ -24,6 +24,7 @@ mod locks;
 mod memory_backend;
 mod minority;
 mod oracle;
+mod parameters;
 mod peer_certificates;
 mod scripts;
 mod sentinel;

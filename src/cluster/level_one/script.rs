@@ -110,7 +110,7 @@ async fn wait_for_permit<'s>(
     let [of_all, of_slots] = &scripts.wide;
     let is_of_all = call.args.get(1).is_some_and(|text| may_scan_keyspace(text));
     let permits = if is_of_all { of_all } else { of_slots };
-    within(scripts.time_limit, permits.acquire()).await?.ok()
+    within(scripts.time_limit(), permits.acquire()).await?.ok()
 }
 
 impl ClusterHandle {
@@ -232,7 +232,7 @@ impl ClusterHandle {
             if is_at_slots && !looked.has_written {
                 // Watch before reading: a change in between then restarts the script.
                 let seen = self.watch(script.port, step.db, step.proto, names);
-                for key in within(self.shared.scripts.time_limit, seen).await?.ok()? {
+                for key in within(self.shared.scripts.time_limit(), seen).await?.ok()? {
                     looked.by_slot.entry(slot_of(&key.key)).or_default().push(key);
                 }
             }

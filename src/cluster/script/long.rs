@@ -26,7 +26,7 @@ impl ClusterHandle {
             return (ExecutionResult::NotPrimary(None), out);
         };
         let _running = CounterGuard::on(shared.transactions.running());
-        let deadline = shared.clock.now() + 2 * shared.scripts.time_limit;
+        let deadline = shared.clock.now() + 2 * shared.scripts.time_limit();
         let result = self.run_on_thread(row, run, Scope::Slot(run.slot)).await;
         match self.conclude(row, run, result, &mut out) {
             None | Some(ExecutionResult::Locked) => {}
@@ -52,7 +52,7 @@ impl ClusterHandle {
             return Err(ExecutionResult::MemoryBusy);
         }
         let _waits = CounterGuard::on(&scripts.waiting);
-        let Some(thread) = within(scripts.time_limit, scripts.wait_for_thread()).await else {
+        let Some(thread) = within(scripts.time_limit(), scripts.wait_for_thread()).await else {
             return Ok(RunResult::Failed(SCRIPTS_BUSY));
         };
         let program = Program::of(row, run);

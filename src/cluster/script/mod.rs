@@ -50,8 +50,8 @@ const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 pub(super) struct Scripts {
     /// The thread for long scripts.
     pub(super) thread: Executor,
-    /// The time limit of one script.
-    pub(super) time_limit: Duration,
+    /// The time limit of one script, in microseconds.
+    time_limit: AtomicU64,
     texts: std::sync::Mutex<SourceCache>,
     /// The source of the seeds of `math.random`.
     seeds: AtomicU64,
@@ -70,7 +70,7 @@ impl Scripts {
     pub(super) fn new(thread: Executor, time_limit: Duration, seed: u64) -> Self {
         Self {
             thread,
-            time_limit,
+            time_limit: AtomicU64::new(micros(time_limit)),
             texts: std::sync::Mutex::default(),
             seeds: AtomicU64::new(seed),
             turn: Semaphore::new(1),
@@ -79,6 +79,15 @@ impl Scripts {
             running: AtomicUsize::new(0),
             kills: AtomicU64::new(0),
         }
+    }
+
+    /// Returns the time limit of one script.
+    pub(super) fn time_limit(&self) -> Duration {
+        Duration::from_micros(self.time_limit.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set_time_limit(&self, limit: Duration) {
+        self.time_limit.store(micros(limit), Ordering::Relaxed);
     }
 
     /// Runs `work` on the script thread. Returns `None` if the node is stopping.
@@ -103,6 +112,10 @@ impl Scripts {
     pub(super) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
         ThreadPermit { _permit: self.turn.acquire().await.ok() }
     }
+}
+
+fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// The right to use the script thread for one run.
@@ -196,7 +209,7 @@ impl ClusterState {
     /// Returns the limits of a script that starts now.
     pub(super) fn script_limits(&self) -> ScriptLimits {
         let kills = self.scripts.kills.load(Ordering::Relaxed);
-        ScriptLimits { kills, deadline: self.clock.now() + self.scripts.time_limit }
+        ScriptLimits { kills, deadline: self.clock.now() + self.scripts.time_limit() }
     }
 
     /// Checks whether a script that has done `work` may continue.
@@ -209,7 +222,7 @@ impl ClusterState {
             return Err(Stop::Killed);
         }
         // Bound the work as well as the time, because a simulated clock does not advance.
-        let most = self.scripts.time_limit.as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
+        let most = self.scripts.time_limit().as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
         let is_over = self.clock.now() >= until || work as u128 > most;
         if is_over { Err(Stop::Time) } else { Ok(()) }
     }

@@ -132,6 +132,6 @@ impl super::ClusterState {
 
     /// Returns how long a transaction may take: it may wait for a script, and then run one.
     pub fn transaction_timeout(&self) -> Duration {
-        2 * self.options.script_time + self.options.op_timeout
+        2 * self.scripts.time_limit() + self.options.op_timeout
     }
 }

@@ -212,7 +212,7 @@ impl ClusterHandle {
             slot,
             |locks| {
                 let script =
-                    if locks.has_leases() { shared.options.script_time } else { Duration::ZERO };
+                    if locks.has_leases() { shared.scripts.time_limit() } else { Duration::ZERO };
                 let timeout = shared.options.op_timeout + script;
                 let is_expired = |waiter: &&Waiter| now.saturating_since(waiter.since) >= timeout;
                 let queue = locks.queue_mut();

@@ -531,6 +531,10 @@ commands! {
         604 LatencyHelp "latency|help" 2, Node, LOADING | STALE,
             "2.8.13" "Show helpful text about the different subcommands";
     };
+    680 Save "save" 1, Node, none, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI,
+        Server "1.0.0" "Write the snapshots, and wait until they are complete";
+    681 BgSave "bgsave" -1, Node, none, ADMIN | NOSCRIPT | NO_ASYNC_LOADING,
+        Server "1.0.0" "Write the snapshots in the background";
     605 LastSave "lastsave" 1, Node, none, LOADING | STALE | FAST | ADMIN_CATEGORY | DANGEROUS,
         Server "1.0.0" "Get the UNIX time of the last successful save to disk"
         ["nondeterministic_output"];

@@ -95,6 +95,12 @@ impl CommandSpec {
     pub const fn is_wide(&self) -> bool {
         matches!(self.runs, Runs::Keyspace | Runs::Nodes | Runs::Script)
             || matches!(self.id, Id::Sort | Id::SortRo)
+            || self.waits_for_nodes()
+    }
+
+    /// Returns whether the command is about the node, but its reply waits for the other nodes.
+    pub(crate) const fn waits_for_nodes(&self) -> bool {
+        matches!(self.id, Id::ConfigSet | Id::Save | Id::BgSave)
     }
 
     /// Returns whether the command must be refused when the memory budget is exhausted and nothing
@@ -207,6 +213,8 @@ flags! {
     22 NO_MANDATORY_KEYS Some("no_mandatory_keys");
     /// Not allowed while a node is loading in the background.
     9 NO_ASYNC_LOADING Some("no_async_loading");
+    /// Not allowed between `MULTI` and `EXEC`.
+    31 NO_MULTI Some("no_multi");
     /// Has key positions that depend on the arguments.
     23 MOVABLE_KEYS Some("movablekeys");
     /// Allowed while a script is running.

@@ -28,6 +28,8 @@
 //! | `WaitForLock` | coordinator → primary | `Round`, `Parked`, `MemoryBusy` |
 //! | `Collect` | coordinator → primary | as the parked request |
 //! | `Failover` | coordinator → replica | `Present` |
+//! | `Registry` | any → any | `Registry` |
+//! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Present`, `Probe` | replica in a failover → the primary, a witness | `Present` |
 
 use std::collections::BTreeMap;
@@ -41,6 +43,7 @@ use crate::types::{Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Version
 
 use super::member::{MemberAnswer, MemberRequest};
 use super::raw::{Args, Raw};
+use super::registry::{RegistryAnswer, RegistryEntry};
 use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
 
 /// An operation on one slot: a command as the client sent it.
@@ -217,6 +220,29 @@ pub enum Request<'a> {
     /// Reports that the slot's primary is unresponsive. The receiver answers once it has taken over
     /// or decided not to.
     Failover(Slot),
+    /// Merges entries into the receiver's registry, and compares the two copies.
+    Registry {
+        /// The entries that the receiver may lack.
+        entries: Vec<RegistryEntry>,
+        /// The digest of the sender's registry.
+        digest: u64,
+    },
+    /// Has the receiver write its snapshot file.
+    Snapshot {
+        /// The ticket of an earlier request whose result is awaited; `None` for a new request.
+        ticket: Option<u64>,
+    },
+}
+
+/// The state of a requested snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotProgress {
+    /// Not written yet. Ask again with this ticket.
+    Pending(u64),
+    /// Written.
+    Written,
+    /// Not written, for this reason.
+    Failed(String),
 }
 
 /// The position of a blocked command in the wait queues. Tickets sort by arrival at the cluster.
@@ -510,6 +536,10 @@ pub enum Response<'a> {
     Round(Vec<SlotResponse>),
     /// The request is waiting for locks. Use `Collect` with this ticket to get its response.
     Parked(u64),
+    /// The responder's registry.
+    Registry(RegistryAnswer),
+    /// The state of a requested snapshot.
+    Snapshot(SnapshotProgress),
 }
 
 impl Request<'_> {

@@ -7,6 +7,7 @@
 //! - `replication`: the items of a replication queue and of a sync.
 //! - `transaction`: the messages and the ledger of transactions over several slots.
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
+//! - `registry`: the entries of the state that all nodes share.
 //! - `golden`: tests that pin the released bytes.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
@@ -20,6 +21,7 @@ pub mod keys;
 pub mod member;
 pub mod message;
 pub mod raw;
+pub mod registry;
 pub mod replication;
 pub mod snapshot;
 pub mod transaction;

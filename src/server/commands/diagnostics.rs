@@ -6,6 +6,7 @@ use crate::command::{CommandError, CommandSpec, Id};
 use crate::resp::Encoder;
 use crate::server::ServerFacts;
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX};
+use crate::server::commands::info;
 use crate::server::stats::BUCKETS;
 
 /// The number of entries that `SLOWLOG GET` returns by default.
@@ -37,10 +38,8 @@ pub(in crate::server) fn run(
         // Unused memory is released automatically.
         (Id::MemoryPurge, _) => reply.ok(),
         (Id::LastSave, _) => {
-            let uptime = context.backend.facts().uptime;
-            let started = context.server.clock.wall().0 / 1_000;
-            let started = started.saturating_sub(uptime.as_secs());
-            reply.integer(i64::try_from(started).unwrap_or(i64::MAX));
+            let seconds = info::last_save(context, &context.backend.facts());
+            reply.integer(i64::try_from(seconds).unwrap_or(i64::MAX));
         }
         _ => return Err(CommandError::WrongArity(row.name).into()),
     }

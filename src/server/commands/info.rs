@@ -175,8 +175,6 @@ fn write_constants(figures: ConstantFields, text: &mut String) {
 
 const PERSISTENCE_CONSTANTS: ConstantFields = &[
     ("rdb_changes_since_last_save", "0"),
-    ("rdb_bgsave_in_progress", "0"),
-    ("rdb_last_bgsave_status", "ok"),
     ("rdb_last_bgsave_time_sec", "-1"),
     ("rdb_current_bgsave_time_sec", "-1"),
     ("rdb_last_cow_size", "0"),
@@ -216,13 +214,21 @@ const STATS_CONSTANTS: ConstantFields = &[
     ("io_threaded_writes_processed", "0"),
 ];
 
+/// Returns the Unix time of the node's last snapshot, or else of its start.
+pub(super) fn last_save(context: &CommandContext<'_>, facts: &ServerFacts) -> u64 {
+    let started = (context.server.clock.wall().0 / 1_000).saturating_sub(facts.uptime.as_secs());
+    context.backend.snapshots().written_at.map_or(started, |at| at.0 / 1_000)
+}
+
 fn persistence_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
-    let started = context.server.clock.wall().0 / 1_000;
+    let snapshots = context.backend.snapshots();
     lines!(text,
         "loading": 0,
         "async_loading": 0,
         "aof_enabled": 0,
-        "rdb_last_save_time": started.saturating_sub(facts.uptime.as_secs()),
+        "rdb_last_save_time": last_save(context, facts),
+        "rdb_bgsave_in_progress": u8::from(snapshots.is_pending),
+        "rdb_last_bgsave_status": if snapshots.has_failed { "err" } else { "ok" },
     );
     write_constants(PERSISTENCE_CONSTANTS, text);
 }

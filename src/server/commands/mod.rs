@@ -1,17 +1,20 @@
 //! Commands that the front end answers itself, without a slot.
 //!
-//! `context` has the types that all handlers use. There are two entry points:
+//! `context` has the types that all handlers use. There are three entry points:
 //!
 //! - `connection` runs commands about the connection. It delegates to `subscribe`, `tracking` and
 //!   `maintenance`.
 //! - `node` runs commands about the node. It delegates to `info`, `topology`, `sentinel`,
-//!   `command_docs`, `diagnostics` and `acl`.
+//!   `command_docs`, `config`, `diagnostics` and `acl`.
+//! - `cluster_wide` starts those about the node that wait for the other nodes.
 //!
 //! `help` writes the reply to any `HELP` subcommand, and `transaction` queues commands between
 //! `MULTI` and `EXEC`.
 
 mod acl;
+pub(super) mod cluster_wide;
 mod command_docs;
+mod config;
 pub(super) mod connection;
 pub(super) mod context;
 mod diagnostics;

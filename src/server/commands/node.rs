@@ -1,16 +1,17 @@
-//! Commands about the node. Runs `CONFIG`, `TIME` and `ROLE`, and dispatches the others.
+//! Commands about the node. Runs `TIME` and `ROLE`, and dispatches the others.
 
-use crate::command::number::parse_integer;
 use crate::command::{CommandError, CommandSpec, Id, REDIS_VERSION, glob};
 use crate::resp::{Encoder, errors};
+use crate::runtime::tasks;
+use crate::server::CHICKADEE_VERSION;
 use crate::server::commands::context::{
-    AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
+    AfterCommand, CommandContext, ErrorReply, check_reply_size,
 };
 use crate::server::commands::help::help;
-use crate::server::commands::{acl, command_docs, diagnostics, info, sentinel, topology};
+use crate::server::commands::{
+    acl, cluster_wide, command_docs, config, diagnostics, info, sentinel, topology,
+};
 use crate::server::stats::StatsBaseline;
-use crate::server::{CHICKADEE_VERSION, Port, slow_log};
-use crate::types::{Db, Notices};
 
 /// The error reply to `SWAPDB`.
 const NO_SWAP: &str = "ERR SWAPDB is not supported, because every key would have to be rewritten: \
@@ -48,12 +49,20 @@ fn execute(
         }
         (Id::ConfigGet, [_, _, patterns @ ..]) => {
             glob::check_length(patterns)?;
-            config_get(patterns, context, reply);
+            config::get(patterns, context, reply);
             Ok(())
         }
-        (Id::ConfigSet, [_, _, pairs @ ..]) => {
-            config_set(pairs, context)?;
-            reply.ok();
+        // These come here only from `EXEC`, whose reply does not wait for the other nodes.
+        (Id::ConfigSet | Id::BgSave, _) => {
+            let confirmed = cluster_wide::start(row, args, context)?;
+            tasks::spawn("command of a transaction", async move {
+                let reply = confirmed.await;
+                if let Some(error) = reply.strip_prefix(b"-") {
+                    let error = String::from_utf8_lossy(error.trim_ascii_end());
+                    tracing::warn!(%error, "scheduled snapshot was not started");
+                }
+            });
+            reply.simple(if row.id == Id::BgSave { "Background saving scheduled" } else { "OK" });
             Ok(())
         }
         (Id::ConfigResetStat, _) => {
@@ -125,94 +134,4 @@ fn time(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(now / 1000));
     reply.bulk(itoa::Buffer::new().format(now % 1000 * 1000));
-}
-
-/// The parameter for keyspace notifications, which clients may change.
-const NOTICES: &str = "notify-keyspace-events";
-
-/// The parameters of the slow log, which clients may change too.
-const SLOWER_THAN: &str = "slowlog-log-slower-than";
-const SLOW_ENTRIES: &str = "slowlog-max-len";
-
-/// Runs `CONFIG SET`. Setting a read-only parameter to its current value succeeds.
-fn config_set(pairs: &[&[u8]], context: &CommandContext<'_>) -> Result<(), ErrorReply> {
-    let known = parameters(context);
-    let mut notices = None;
-    let (mut above, mut entries) = context.server.slow.parameters();
-    for pair in pairs.chunks(2) {
-        let [name, value] = pair else { return Err(SYNTAX) };
-        let found = known.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
-        let refused = |why: &str| {
-            let text = "ERR CONFIG SET failed (possibly related to argument '";
-            ErrorReply::Text([text.as_bytes(), name, b"') - ", why.as_bytes()].concat())
-        };
-        match found {
-            None => {
-                let text = "ERR Unknown option or number of arguments for CONFIG SET - '";
-                return Err(ErrorReply::Text([text.as_bytes(), name, b"'"].concat()));
-            }
-            Some((NOTICES, _)) => {
-                let read = str::from_utf8(value).ok().and_then(Notices::parse);
-                let why = "Invalid event class character. Use 'Ag$lshzxeKEtd'.";
-                notices = Some(read.ok_or_else(|| refused(why))?);
-            }
-            Some((SLOWER_THAN, _)) => {
-                let micros = parse_integer(value).ok().filter(|micros| *micros >= -1);
-                above = micros.ok_or_else(|| refused("argument must be -1 or more"))?;
-            }
-            Some((SLOW_ENTRIES, _)) => {
-                let count = parse_integer(value).ok().and_then(|it| usize::try_from(it).ok());
-                let count = count.filter(|count| *count <= slow_log::ENTRIES_MAX);
-                entries = count.ok_or_else(|| refused("argument must be 0 to 10000"))?;
-            }
-            Some((_, present)) if present.as_bytes() == *value => {}
-            Some(_) => return Err(refused("it is changed in the settings of the node")),
-        }
-    }
-    context.server.slow.set_threshold(above);
-    context.server.slow.set_max_len(entries);
-    if let Some(notices) = notices {
-        context.backend.channels().set_notices(notices);
-    }
-    Ok(())
-}
-
-/// Returns every supported parameter with its value.
-fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
-    let facts = context.backend.facts();
-    let live = context.server.live();
-    let config = &live.config;
-    let (slower_than, slow_entries) = context.server.slow.parameters();
-    vec![
-        ("appendonly", "no".to_owned()),
-        ("bind", context.client.to().ip().to_string()),
-        ("cluster-enabled", if context.port == Port::Cluster { "yes" } else { "no" }.to_owned()),
-        ("databases", Db::COUNT.to_string()),
-        ("latency-monitor-threshold", "0".to_owned()),
-        ("maxclients", config.max_clients.to_string()),
-        ("maxmemory", facts.memory_limit.0.to_string()),
-        ("maxmemory-policy", info::policy(facts.memory_policy).to_owned()),
-        (NOTICES, context.backend.channels().notices().to_string()),
-        ("port", context.client.to().port().to_string()),
-        ("proto-max-bulk-len", config.max_value_size.0.to_string()),
-        ("replica-read-only", "yes".to_owned()),
-        ("save", String::new()),
-        ("slave-read-only", "yes".to_owned()),
-        (SLOWER_THAN, slower_than.to_string()),
-        (SLOW_ENTRIES, slow_entries.to_string()),
-        ("tcp-keepalive", config.tcp_keepalive.as_secs().to_string()),
-        ("timeout", config.idle_timeout.as_secs().to_string()),
-    ]
-}
-
-fn config_get(patterns: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
-    let patterns: Vec<Vec<u8>> = patterns.iter().map(|text| text.to_ascii_lowercase()).collect();
-    let asked = |name: &str| patterns.iter().any(|text| glob::matches(text, name.as_bytes()));
-    let found: Vec<(&str, String)> =
-        parameters(context).into_iter().filter(|(name, _)| asked(name)).collect();
-    reply.map(found.len());
-    for (name, value) in found {
-        reply.bulk(name);
-        reply.bulk(value);
-    }
 }

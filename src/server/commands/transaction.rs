@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use crate::command::{CommandError, CommandSpec, Id, Runs};
+use crate::command::{CommandError, CommandSpec, Flags, Id, Runs};
 use crate::limits::TRANSACTION_MAX;
 use crate::resp::{Encoder, errors};
 use crate::runtime::tasks::lock;
@@ -26,7 +26,10 @@ impl Session {
         let is_queueing = self.is_queueing(row);
         let Some(queue) = self.queue.as_mut().filter(|_| is_queueing) else { return false };
         let mut reply = Encoder::new(out, self.proto);
-        if queue.commands.len() < TRANSACTION_MAX {
+        if row.flags.has(Flags::NO_MULTI) {
+            queue.abort();
+            reply.error("ERR Command not allowed inside a transaction");
+        } else if queue.commands.len() < TRANSACTION_MAX {
             queue.push(row, args);
             reply.simple("QUEUED");
         } else {

@@ -71,7 +71,7 @@ impl Barrier {
     #[inline]
     pub(super) const fn blocks(&self, row: &CommandSpec) -> bool {
         match row.runs {
-            Runs::Connection | Runs::Node => false,
+            Runs::Connection | Runs::Node => row.waits_for_nodes(),
             Runs::Keyspace | Runs::Nodes | Runs::Script => true,
             Runs::Transaction => is_barrier(row),
             Runs::Slot | Runs::FanOut(_) => {

@@ -8,11 +8,14 @@ use bytes::Bytes;
 use crate::command::annotation::{ANNOTATION_LEVEL, Annotation};
 use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
+use crate::resp::Encoder;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::KeyPlace;
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext};
-use crate::server::commands::{connection as connection_commands, node as node_commands};
+use crate::server::commands::{
+    cluster_wide, connection as connection_commands, node as node_commands,
+};
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
@@ -111,18 +114,33 @@ impl<B: Backend> RequestContext<'_, B> {
             self.client.record_command(self.server.clock.now(), row.id.wire());
             self.session.publish(self.client);
         }
-        let mut context = CommandContext {
+        let mut context = self.command_context(reply_limit);
+        if row.runs == Runs::Connection {
+            connection_commands::run(row, args, &mut context, out)
+        } else {
+            node_commands::run(row, args, &context, out)
+        }
+    }
+
+    /// Starts a command about the node whose reply waits for the other nodes.
+    pub(super) fn start_cluster_wide(&mut self, row: &CommandSpec, args: &[&[u8]], wanted: bool) {
+        let limit = self.readings.reply_limit;
+        match cluster_wide::start(row, args, &self.command_context(limit)) {
+            Ok(reply) => self.replies.push_pending(reply, wanted),
+            Err(error) => {
+                error.encode(&mut Encoder::new(&mut self.replies.ready, self.session.proto));
+            }
+        }
+    }
+
+    fn command_context(&mut self, reply_limit: usize) -> CommandContext<'_> {
+        CommandContext {
             server: self.server,
             backend: self.backend,
             client: self.client,
             session: self.session,
             port: self.port,
             reply_limit,
-        };
-        if row.runs == Runs::Connection {
-            connection_commands::run(row, args, &mut context, out)
-        } else {
-            node_commands::run(row, args, &context, out)
         }
     }
 }

@@ -64,6 +64,10 @@ impl<B: Backend> RequestContext<'_, B> {
         let limit = self.readings.reply_limit.saturating_sub(from);
         match row.runs {
             Runs::Transaction => self.execute_queued(row, args, wanted),
+            Runs::Node if row.waits_for_nodes() => {
+                self.start_cluster_wide(row, args, wanted);
+                (Route::Local, AfterCommand::Continue)
+            }
             Runs::Connection | Runs::Node => {
                 let mut out = mem::take(&mut self.replies.ready);
                 let after = self.run_local(row, args, limit, &mut out);

@@ -93,7 +93,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         if let Poll::Ready(done) = at_once {
             return done;
         }
-        let idle = self.server.live().config.idle_timeout;
+        let idle = self.server.idle_timeout();
         let idle = if self.may_idle { Duration::ZERO } else { idle };
         loop {
             let sent = self.outbox.sent();

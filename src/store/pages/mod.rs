@@ -337,6 +337,24 @@ impl Log {
         }
     }
 
+    /// Moves all pages of the retained queue to the front of the main queue.
+    pub(super) fn release_retained(&mut self) {
+        for target in [Target::End(Queue::Retained), Target::Compacted(Queue::Retained)] {
+            if let Some(closed) = self.close(target) {
+                self.free_if_empty(closed);
+            }
+        }
+        for page in self.pages.iter_mut().filter(|page| page.queue == Queue::Retained) {
+            page.queue = Queue::Main;
+        }
+        let [retained, main] = [Queue::Retained, Queue::Main].map(Queue::index);
+        let mut pages = std::mem::take(&mut self.queues[retained]);
+        pages.append(&mut self.queues[main]);
+        self.queues[main] = pages;
+        self.weight[main] += std::mem::take(&mut self.weight[retained]);
+        self.entries[main] += std::mem::take(&mut self.entries[retained]);
+    }
+
     /// Closes the target's open page, and returns its number.
     fn close(&mut self, target: Target) -> Option<u16> {
         let number = match target {

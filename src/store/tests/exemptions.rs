@@ -32,6 +32,27 @@ fn only_keys_with_an_expiry_are_evicted_and_then_writes_are_refused() {
 }
 
 #[test]
+fn a_new_policy_and_a_new_limit_apply_to_the_stored_entries() {
+    let store = store(4, LIMIT, Policy::Refuse);
+    let mut lasting = ColdWriter { next: 0, ..ColdWriter::of(300) };
+    lasting.write(&store, LIMIT / 8);
+    let kept = store.totals(WallMillis(0)).keys;
+    expiring_writer().write(&store, LIMIT / 2);
+    let shrink_to = |limit| {
+        store.set_limit(ByteSize(limit));
+        while store.relieve(64, &Pins::default(), &mut ()) {}
+        check(&store, slot(0));
+        store.totals(WallMillis(0))
+    };
+    assert_eq!(shrink_to(1).eviction.evicted_bytes, 0);
+    store.set_policy(Policy::EvictVolatile);
+    assert_eq!(shrink_to(1).keys, kept);
+    store.set_policy(Policy::Evict);
+    assert_eq!(shrink_to(1).keys, 0);
+    assert!(shrink_to(LIMIT).used_bytes < LIMIT && lasting.try_write(&store));
+}
+
+#[test]
 fn a_key_becomes_a_victim_with_its_expiry_and_ceases_to_be_one_without() {
     let store = store(4, LIMIT, Policy::EvictVolatile);
     let of = slot(2_000);

@@ -6,6 +6,7 @@ use crate::golden::{Golden, SampleNames, assert_all_variants};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
 use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
 use crate::types::channel::ChannelKind;
 use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
@@ -27,6 +28,15 @@ pub(super) fn run(resp3: bool) -> SlotOperation<'static> {
 }
 
 const TICKET: Ticket = Ticket { since: WallMillis(1_795_000_000_001), node: NODE, number: 301 };
+
+fn registry_entries() -> Vec<RegistryEntry> {
+    let version = EntryVersion { clock: 395, origin: crate::types::NodeId(396) };
+    let entry = |subject, value| RegistryEntry { subject, version, value };
+    vec![
+        entry(Subject::Setting("s".to_owned()), Some("on".into())),
+        entry(Subject::Library("l".to_owned()), None),
+    ]
+}
 
 fn requests_of_clients() -> Vec<Request<'static>> {
     let keys = |names| KeysRequest {
@@ -71,6 +81,8 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::WaitForLock { id: ID, slot: slot(391), request: lock_request() },
         Request::Collect(392),
         Request::Failover(slot(393)),
+        Request::Registry { entries: registry_entries(), digest: 397 },
+        Request::Snapshot { ticket: Some(398) },
     ]
 }
 
@@ -187,6 +199,10 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Events { next, is_whole: true, events: Raw(b"events") },
         Response::Round(vec![SlotResponse::Done, SlotResponse::Busy]),
         Response::Parked(394),
+        Response::Registry(RegistryAnswer { entries: Some(registry_entries()), is_saved: true }),
+        Response::Snapshot(SnapshotProgress::Pending(399)),
+        Response::Snapshot(SnapshotProgress::Written),
+        Response::Snapshot(SnapshotProgress::Failed("no".to_owned())),
     ]
 }
 

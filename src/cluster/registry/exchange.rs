@@ -1,0 +1,171 @@
+//! Keeps the copies of the registry equal.
+//!
+//! A node sends some entries and its digest. The receiver merges the entries, and answers with all
+//! of its own if the digests still differ. The sender merges those, and sends what the receiver
+//! lacks. Each node remembers the digest at which it last agreed with each run of each member, so
+//! nothing is sent while nothing changes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+
+use crate::cluster::ClusterHandle;
+use crate::limits::REGISTRY_INTERVAL;
+use crate::membership::service::MemberInfo;
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::registry::{RegistryAnswer, RegistryEntry};
+use crate::peer::{Directory as _, ServerAnswer};
+use crate::runtime::clock::within;
+use crate::runtime::tasks::{Stop, lock};
+use crate::types::{Generation, NodeId, Phase};
+
+use super::Changes;
+
+/// The cluster level from which nodes have a registry.
+const REGISTRY_LEVEL: u16 = 2;
+
+/// The last successful exchange with a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Agreement {
+    generation: Generation,
+    digest: u64,
+}
+
+impl ClusterHandle {
+    /// Returns whether the cluster's level allows a registry.
+    pub(crate) fn has_registry(&self) -> bool {
+        self.shared.level() >= REGISTRY_LEVEL
+    }
+
+    /// Makes changes here, and sends them to all live members. The future waits until they are in
+    /// effect at each member that answers, and returns whether any node has its libraries on disk.
+    pub(crate) fn change_registry(
+        &self,
+        changes: Changes,
+    ) -> impl Future<Output = bool> + Send + use<> {
+        let shared = &self.shared;
+        self.broadcast(shared.registry.change(changes, shared.options.me, shared.clock.wall()))
+    }
+
+    fn broadcast(&self, entries: Vec<RegistryEntry>) -> impl Future<Output = bool> + Send + use<> {
+        let timeout = self.shared.options.op_timeout;
+        let request = Request::Registry { entries, digest: self.shared.registry.digest() };
+        let calls = self.call_each(self.view().peers(), &request.encode(), timeout);
+        let shared = std::sync::Arc::clone(&self.shared);
+        async move {
+            let answers = join_all(calls.into_iter().map(|(node, call)| async move {
+                (node, call.await.ok().and_then(|bytes| answer_of(&bytes)))
+            }));
+            let (own, answers) = join(within(timeout, shared.registry.settled()), answers).await;
+            let mut is_saved = own == Some(true);
+            for (node, answer) in answers {
+                let Some(answer) = answer else {
+                    let node = shared.name(node);
+                    tracing::warn!(node, "member gets a changed setting or library later");
+                    continue;
+                };
+                shared.registry.merge(&answer.entries.unwrap_or_default());
+                is_saved |= answer.is_saved;
+            }
+            is_saved
+        }
+    }
+
+    /// Answers a peer's exchange, once its entries are in effect here.
+    pub(in crate::cluster) fn serve_registry(
+        &self,
+        entries: &[RegistryEntry],
+        digest: u64,
+        budget: Duration,
+    ) -> ServerAnswer {
+        self.shared.registry.merge(entries);
+        let shared = std::sync::Arc::clone(&self.shared);
+        ServerAnswer::Later(Box::pin(async move {
+            // A slow disk must not hold back the entries until the caller times out.
+            let is_saved = within(budget / 2, shared.registry.settled()).await == Some(true);
+            let table = lock(&shared.registry.table);
+            let entries = (table.digest() != digest).then(|| table.entries().cloned().collect());
+            Response::Registry(RegistryAnswer { entries, is_saved }).encode()
+        }))
+    }
+
+    /// Exchanges entries with the members whose copy may differ, until the node stops.
+    pub(crate) async fn run_registry_exchange(self, mut stop: Stop) {
+        let mut views = self.shared.view_changes();
+        let mut agreements = BTreeMap::new();
+        let exchanging = async {
+            loop {
+                views.mark_unchanged();
+                self.exchange_where_needed(&mut agreements).await;
+                within(REGISTRY_INTERVAL, views.changed()).await;
+            }
+        };
+        stop.until(exchanging).await;
+    }
+
+    async fn exchange_where_needed(&self, agreements: &mut BTreeMap<NodeId, Agreement>) {
+        let registry = &self.shared.registry;
+        let view = self.view();
+        let digest = registry.digest();
+        // A node without entries has nothing to offer. Members that have some come to it.
+        if !view.table.formed || digest == 0 && registry.has_caught_up() {
+            return;
+        }
+        if !self.has_registry() {
+            return registry.caught_up.open();
+        }
+        agreements.retain(|node, _| view.peers().any(|peer| peer == *node));
+        let may_differ = |member: &&MemberInfo| {
+            let current = Agreement { generation: member.identity.generation, digest };
+            agreements.get(&member.identity.node) != Some(&current)
+        };
+        let mut exchanges = Vec::new();
+        for identity in view.others().filter(may_differ).map(|member| &member.identity) {
+            exchanges.push(async move {
+                let digest = self.exchange(identity.node).await?;
+                if identity.phase == Phase::Active {
+                    registry.caught_up.open();
+                }
+                Some((identity.node, Agreement { generation: identity.generation, digest }))
+            });
+        }
+        agreements.extend(join_all(exchanges).await.into_iter().flatten());
+        if !agreements.is_empty() || view.peers().next().is_none() {
+            registry.caught_up.open();
+        }
+    }
+
+    /// Makes this node's copy and a member's equal. Returns the digest on which they agreed.
+    async fn exchange(&self, node: NodeId) -> Option<u64> {
+        let registry = &self.shared.registry;
+        let digest = registry.digest();
+        let Some(theirs) = self.call_registry(node, Vec::new(), digest).await?.entries else {
+            return Some(digest);
+        };
+        registry.merge(&theirs);
+        let (missing, digest) = {
+            let table = lock(&registry.table);
+            (table.newer_than(&theirs), table.digest())
+        };
+        if !missing.is_empty() {
+            self.call_registry(node, missing, digest).await?;
+        }
+        Some(digest)
+    }
+
+    async fn call_registry(
+        &self,
+        node: NodeId,
+        entries: Vec<RegistryEntry>,
+        digest: u64,
+    ) -> Option<RegistryAnswer> {
+        let request = Request::Registry { entries, digest }.encode();
+        answer_of(&self.peers.call(node, request, self.shared.options.call_timeout).await.ok()?)
+    }
+}
+
+fn answer_of(bytes: &[u8]) -> Option<RegistryAnswer> {
+    let Some(Response::Registry(answer)) = Response::decode(bytes) else { return None };
+    Some(answer)
+}

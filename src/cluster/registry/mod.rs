@@ -1,0 +1,113 @@
+//! The registry: small state of which every node has a full copy. It holds the values of
+//! `CONFIG SET` and the function libraries, outside the store, so no eviction or flush affects it.
+//!
+//! The last writer wins for each subject (`table`). The node that makes a change sends it to all
+//! live members before it replies. A member that missed it catches up by `exchange`.
+//!
+//! The registry itself has no effects. The node follows its [`Revisions`], applies the settings,
+//! writes the libraries to disk, and reports both back. A change is confirmed only after that.
+
+mod exchange;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use tokio::sync::watch;
+
+use crate::peer::wire::registry::{RegistryEntry, Subject};
+use crate::runtime::tasks::{Latch, lock};
+use crate::types::{NodeId, WallMillis};
+
+pub(crate) use table::Changes;
+use table::RegistryTable;
+
+/// The number of changes to each kind of subject since the node started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Revisions {
+    pub(crate) settings: u64,
+    pub(crate) libraries: u64,
+}
+
+/// The revisions that the node has carried out.
+#[derive(Clone, Copy, Debug, Default)]
+struct Effects {
+    revisions: Revisions,
+    /// Whether the last attempt to write the libraries failed.
+    save_failed: bool,
+}
+
+/// This node's copy of the registry.
+#[derive(Debug, Default)]
+pub(crate) struct Registry {
+    table: Mutex<RegistryTable>,
+    revisions: watch::Sender<Revisions>,
+    effects: watch::Sender<Effects>,
+    /// Opens once this node has the entries of the cluster that it has joined.
+    caught_up: Latch,
+}
+
+impl Registry {
+    /// Adopts the entries that are newer than the known ones.
+    pub(crate) fn merge(&self, entries: &[RegistryEntry]) {
+        self.merge_into(&mut lock(&self.table), entries);
+    }
+
+    /// Makes changes at this node, and returns the entries to send to the others.
+    fn change(&self, changes: Changes, me: NodeId, now: WallMillis) -> Vec<RegistryEntry> {
+        let mut table = lock(&self.table);
+        let entries = table.stamp(changes, me, now);
+        self.merge_into(&mut table, &entries);
+        entries
+    }
+
+    fn merge_into(&self, table: &mut RegistryTable, entries: &[RegistryEntry]) {
+        let adopted = table.merge(entries);
+        let has_settings = adopted.iter().any(|it| matches!(it, Subject::Setting(_)));
+        let has_libraries = adopted.iter().any(|it| matches!(it, Subject::Library(_)));
+        self.revisions.send_if_modified(|revisions| {
+            revisions.settings += u64::from(has_settings);
+            revisions.libraries += u64::from(has_libraries);
+            !adopted.is_empty()
+        });
+    }
+
+    fn digest(&self) -> u64 {
+        lock(&self.table).digest()
+    }
+
+    /// Returns the entries of the settings by name, including tombstones.
+    pub(crate) fn settings(&self) -> BTreeMap<String, RegistryEntry> {
+        let named = |entry: &RegistryEntry| match &entry.subject {
+            Subject::Setting(name) => Some((name.clone(), entry.clone())),
+            Subject::Library(_) => None,
+        };
+        lock(&self.table).entries().filter_map(named).collect()
+    }
+
+    /// Returns a receiver that is notified of every change.
+    pub(crate) fn revisions(&self) -> watch::Receiver<Revisions> {
+        self.revisions.subscribe()
+    }
+
+    /// Records that the settings of `revision` are in effect.
+    pub(crate) fn note_applied(&self, revision: u64) {
+        self.effects.send_modify(|effects| effects.revisions.settings = revision);
+    }
+
+    /// Returns whether this node has the entries of its cluster. Until then it is not ready.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.caught_up.is_open()
+    }
+
+    /// Waits until the node has carried out all changes so far. Returns whether the libraries are
+    /// on disk.
+    async fn settled(&self) -> bool {
+        let wanted = *self.revisions.borrow();
+        let is_done = |Effects { revisions, .. }: &Effects| {
+            revisions.settings >= wanted.settings && revisions.libraries >= wanted.libraries
+        };
+        let mut effects = self.effects.subscribe();
+        effects.wait_for(is_done).await.is_ok_and(|effects| !effects.save_failed)
+    }
+}

@@ -1,0 +1,156 @@
+//! Snapshots on request, for `SAVE` and `BGSAVE`.
+//!
+//! A request gets a ticket. The node writes one snapshot for all tickets that were issued before it
+//! began, and reports the result here. A coordinator polls each node with its ticket.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use crate::cluster::{ClusterHandle, Port};
+use crate::peer::wire::message::{Request, Response, SnapshotProgress};
+use crate::peer::{Directory as _, ServerAnswer};
+use crate::resp::errors;
+use crate::runtime::clock::within;
+use crate::types::NodeId;
+
+/// The cluster level from which nodes ask each other for snapshots.
+const REQUEST_LEVEL: u16 = 2;
+
+/// The moment at which a request for snapshots is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaveMode {
+    /// When all snapshots are written.
+    Foreground,
+    /// When all nodes have accepted the request.
+    Background,
+}
+
+#[derive(Debug, Default)]
+struct Tickets {
+    issued: u64,
+    finished: u64,
+    /// The reason why the last snapshot was not written.
+    failure: Option<String>,
+}
+
+/// The requests for snapshots of this node.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotRequests(watch::Sender<Tickets>);
+
+impl SnapshotRequests {
+    /// Waits for a request, and returns the last ticket that the next snapshot serves.
+    pub(crate) async fn next(&self) -> u64 {
+        let mut tickets = self.0.subscribe();
+        tickets.wait_for(|it| it.issued > it.finished).await.map_or(0, |it| it.issued)
+    }
+
+    /// Records the result of the snapshot for the tickets up to `ticket`.
+    pub(crate) fn finish(&self, ticket: u64, result: Result<(), String>) {
+        self.0.send_modify(|tickets| {
+            tickets.finished = ticket;
+            tickets.failure = result.err();
+        });
+    }
+
+    /// Returns whether a requested snapshot is not written yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        let tickets = self.0.borrow();
+        tickets.issued > tickets.finished
+    }
+
+    /// Issues a ticket if none is given. Otherwise waits up to `timeout` for its result.
+    async fn poll(&self, ticket: Option<u64>, timeout: Duration) -> SnapshotProgress {
+        let Some(ticket) = ticket else {
+            let mut ticket = 0;
+            self.0.send_modify(|tickets| {
+                tickets.issued += 1;
+                ticket = tickets.issued;
+            });
+            return SnapshotProgress::Pending(ticket);
+        };
+        let mut tickets = self.0.subscribe();
+        let is_decided = |it: &Tickets| it.finished >= ticket || it.issued < ticket;
+        within(timeout, async { tickets.wait_for(is_decided).await.is_ok() }).await;
+        match &*tickets.borrow() {
+            it if it.issued < ticket => SnapshotProgress::Failed("it has restarted".to_owned()),
+            it if it.finished < ticket => SnapshotProgress::Pending(ticket),
+            it => it.failure.clone().map_or(SnapshotProgress::Written, SnapshotProgress::Failed),
+        }
+    }
+}
+
+impl ClusterHandle {
+    /// Has all live members write their snapshots or, for the cluster port, this node. The error is
+    /// the text of the reply.
+    pub(crate) async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
+        let view = self.view();
+        let mut nodes = vec![view.me];
+        nodes.extend(view.peers().filter(|_| port == Port::Client));
+        let level = self.shared.level();
+        if nodes.len() > 1 && level < REQUEST_LEVEL {
+            let name = if mode == SaveMode::Foreground { "save" } else { "bgsave" };
+            return Err(errors::needs_level(name, REQUEST_LEVEL, level));
+        }
+        let saves: Vec<_> = nodes.iter().map(|node| self.save_at(*node, mode)).collect();
+        let results = nodes.iter().zip(join_all(saves).await);
+        let failures = results.filter_map(|(node, result)| {
+            Some(format!("{} wrote no snapshot: {}", self.shared.name(*node), result.err()?))
+        });
+        let failures: Vec<String> = failures.collect();
+        if failures.is_empty() { Ok(()) } else { Err(format!("ERR {}", failures.join("; "))) }
+    }
+
+    async fn save_at(&self, node: NodeId, mode: SaveMode) -> Result<(), String> {
+        let timeout = self.shared.options.op_timeout;
+        let mut ticket = None;
+        loop {
+            let progress = if node == self.shared.options.me {
+                self.shared.snapshot_requests.poll(ticket, timeout).await
+            } else {
+                let call = self.peers.call(node, Request::Snapshot { ticket }.encode(), timeout);
+                let answer = call.await.map_err(|error| error.to_string())?;
+                let Some(Response::Snapshot(progress)) = Response::decode(&answer) else {
+                    return Err("its answer was not understood".to_owned());
+                };
+                progress
+            };
+            match progress {
+                SnapshotProgress::Pending(next) if mode == SaveMode::Foreground => {
+                    ticket = Some(next);
+                }
+                SnapshotProgress::Pending(_) | SnapshotProgress::Written => return Ok(()),
+                SnapshotProgress::Failed(reason) => return Err(reason),
+            }
+        }
+    }
+
+    /// Answers a peer's request for a snapshot, before the peer times out.
+    pub(super) fn serve_snapshot(&self, ticket: Option<u64>, budget: Duration) -> ServerAnswer {
+        let shared = std::sync::Arc::clone(&self.shared);
+        ServerAnswer::Later(Box::pin(async move {
+            Response::Snapshot(shared.snapshot_requests.poll(ticket, budget / 2).await).encode()
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_served_only_by_a_snapshot_that_begins_after_it() {
+        let requests = SnapshotRequests::default();
+        let poll = |ticket| requests.poll(ticket, Duration::from_secs(1));
+        assert_eq!(poll(None).await, SnapshotProgress::Pending(1));
+        let running = requests.next().await;
+        assert_eq!(poll(None).await, SnapshotProgress::Pending(2));
+        requests.finish(running, Ok(()));
+        assert_eq!(poll(Some(1)).await, SnapshotProgress::Written);
+        assert_eq!(poll(Some(2)).await, SnapshotProgress::Pending(2));
+        requests.finish(requests.next().await, Err("full".to_owned()));
+        assert_eq!(poll(Some(2)).await, SnapshotProgress::Failed("full".to_owned()));
+        assert!(matches!(poll(Some(3)).await, SnapshotProgress::Failed(_)));
+    }
+}

@@ -1,0 +1,157 @@
+//! Applies the values of `CONFIG SET` to the parts of the node.
+//!
+//! A value for the whole cluster comes from the registry, and overrides the node's settings. A
+//! value for this node alone overrides both, until the settings are reloaded or the cluster's value
+//! changes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+
+use crate::cluster::{ClusterHandle, Port};
+use crate::config::tunables::{self, Tunables};
+use crate::config::{Config, MemoryPolicy};
+use crate::peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
+use crate::resp::errors;
+use crate::runtime::tasks::{BoxFuture, lock};
+use crate::store::Policy;
+
+use super::NodeState;
+
+/// The sources of a node's tunable settings.
+pub(super) struct Overrides(Mutex<Sources>);
+
+struct Sources {
+    /// The values in the node's settings.
+    configured: Tunables,
+    local: BTreeMap<&'static str, LocalValue>,
+    /// The values in effect.
+    effective: Tunables,
+}
+
+/// A value for this node alone.
+struct LocalValue {
+    text: String,
+    /// The version of the cluster's value that it overrides.
+    overrides: Option<EntryVersion>,
+}
+
+impl Overrides {
+    pub(super) const fn new(config: &Config) -> Self {
+        let configured = Tunables::of(config);
+        Self(Mutex::new(Sources { configured, local: BTreeMap::new(), effective: configured }))
+    }
+
+    /// Returns the values in effect.
+    pub(super) fn effective(&self) -> Tunables {
+        lock(&self.0).effective
+    }
+}
+
+impl Sources {
+    /// Returns the values that result from all sources.
+    fn resolve(&mut self, cluster: &BTreeMap<String, RegistryEntry>) -> Tunables {
+        self.local.retain(|name, local| local.overrides == cluster.get(*name).map(|it| it.version));
+        let mut resolved = self.configured;
+        for name in tunables::NAMES {
+            let local = self.local.get(name).map(|local| local.text.as_bytes());
+            let Some(value) = local.or_else(|| cluster.get(name)?.value.as_deref()) else {
+                continue;
+            };
+            let value = String::from_utf8_lossy(value);
+            match resolved.set(name, &value) {
+                Ok(()) => tracing::info!(name, %value, "CONFIG SET overrides a setting"),
+                Err(reason) => tracing::warn!(name, %value, reason, "CONFIG SET is ignored here"),
+            }
+        }
+        resolved
+    }
+}
+
+pub(super) const fn store_policy(policy: MemoryPolicy) -> Policy {
+    match policy {
+        MemoryPolicy::Evict => Policy::Evict,
+        MemoryPolicy::EvictVolatile => Policy::EvictVolatile,
+        MemoryPolicy::Refuse => Policy::Refuse,
+    }
+}
+
+impl NodeState {
+    /// Applies the values of `CONFIG SET` here, and for the client port starts to send them to all
+    /// members. The error is the text of the reply, and nothing has changed then.
+    pub(super) fn set_parameters(
+        &self,
+        cluster: &ClusterHandle,
+        port: Port,
+        values: &BTreeMap<&'static str, String>,
+    ) -> Result<BoxFuture<'static, ()>, String> {
+        let is_default = |text: &str| text.eq_ignore_ascii_case(tunables::DEFAULT);
+        let mut sources = lock(&self.overrides.0);
+        let mut trial = sources.configured;
+        for (name, text) in values.iter().filter(|(_, text)| !is_default(text)) {
+            trial.set(name, text).map_err(|reason| errors::config_set_failed(name, &reason))?;
+        }
+        let mut confirmed = None;
+        if port == Port::Client && cluster.has_registry() {
+            let changes = values.iter().map(|(name, text)| {
+                let value = (!is_default(text)).then(|| Bytes::from(text.clone()));
+                (Subject::Setting((*name).to_owned()), value)
+            });
+            confirmed = Some(cluster.change_registry(changes.collect()));
+        } else {
+            let settings = self.shared.registry().settings();
+            for (name, text) in values {
+                let overrides = settings.get(*name).map(|entry| entry.version);
+                if is_default(text) {
+                    sources.local.remove(name);
+                } else {
+                    sources.local.insert(name, LocalValue { text: text.clone(), overrides });
+                }
+            }
+        }
+        self.apply_overrides(&mut sources);
+        Ok(Box::pin(async move {
+            if let Some(confirmed) = confirmed {
+                confirmed.await;
+            }
+        }))
+    }
+
+    /// Adopts reloaded settings, and forgets the values for this node alone.
+    pub(super) fn reload_overrides(&self, config: &Config) {
+        let mut sources = lock(&self.overrides.0);
+        sources.configured.notices = config.client.notices;
+        sources.configured.idle_timeout = config.client.idle_timeout;
+        sources.local.clear();
+        self.apply_overrides(&mut sources);
+    }
+
+    /// Applies the cluster's values whenever they change.
+    pub(super) async fn follow_overrides(self: Arc<Self>) {
+        let registry = self.shared.registry();
+        let mut revisions = registry.revisions();
+        let following = async {
+            let mut applied = 0;
+            loop {
+                let changed = revisions.wait_for(|it| it.settings > applied).await;
+                let Ok(revision) = changed.map(|it| it.settings) else { return };
+                self.apply_overrides(&mut lock(&self.overrides.0));
+                applied = revision;
+                registry.note_applied(revision);
+            }
+        };
+        self.tasks.stop_signal().until(following).await;
+    }
+
+    fn apply_overrides(&self, sources: &mut Sources) {
+        let values = sources.resolve(&self.shared.registry().settings());
+        self.shared.channels().set_notices(values.notices);
+        self.shared.set_script_time_limit(values.script_time);
+        self.server.set_idle_timeout(values.idle_timeout);
+        // The policy comes first: a lower limit must not evict what the new policy keeps.
+        self.shared.store().set_policy(store_policy(values.memory_policy));
+        self.shared.store().set_limit(values.memory_limit);
+        sources.effective = values;
+    }
+}

@@ -1,0 +1,44 @@
+//! The entries of the registry: small state of which every node has a full copy.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::NodeId;
+
+/// The thing that an entry describes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    /// A parameter of `CONFIG SET`, by its Redis name. The value is its text.
+    Setting(String),
+    /// A function library, by its name.
+    Library(String),
+}
+
+/// The version of an entry. The higher one wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct EntryVersion {
+    /// The wall time of the change in milliseconds, raised above all versions that its node knew.
+    pub clock: u64,
+    /// The node that made the change.
+    pub origin: NodeId,
+}
+
+/// The state of one subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryEntry {
+    /// The subject.
+    pub subject: Subject,
+    /// The version of the last change.
+    pub version: EntryVersion,
+    /// The value; `None` for a tombstone.
+    pub value: Option<Bytes>,
+}
+
+/// The answer to an exchange of entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryAnswer {
+    /// All entries of the responder, unless its digest equals the requester's.
+    pub entries: Option<Vec<RegistryEntry>>,
+    /// Whether the responder's libraries are on its disk.
+    pub is_saved: bool,
+}

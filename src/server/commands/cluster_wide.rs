@@ -1,0 +1,48 @@
+//! Commands about the node whose reply waits for the other nodes: `CONFIG SET`, `SAVE`, `BGSAVE`.
+
+use bytes::Bytes;
+
+use crate::command::{CommandSpec, Id};
+use crate::resp::Encoder;
+use crate::runtime::tasks::BoxFuture;
+use crate::server::backend::SaveMode;
+use crate::server::commands::config;
+use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX};
+
+/// Starts a command, and returns the future of its encoded reply.
+pub(in crate::server) fn start(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    context: &CommandContext<'_>,
+) -> Result<BoxFuture<'static, Bytes>, ErrorReply> {
+    let (mode, status) = match (row.id, args) {
+        (Id::ConfigSet, [_, _, pairs @ ..]) => {
+            let confirmed = config::set(pairs, context)?;
+            return Ok(Box::pin(async move {
+                confirmed.await;
+                Bytes::from_static(b"+OK\r\n")
+            }));
+        }
+        (Id::Save, _) => (SaveMode::Foreground, "OK"),
+        (_, options) if has_valid_options(options) => {
+            (SaveMode::Background, "Background saving started")
+        }
+        _ => return Err(SYNTAX),
+    };
+    let saved = context.backend.save_snapshots(context.port, mode);
+    let proto = context.session.proto;
+    Ok(Box::pin(async move {
+        let mut out = Vec::new();
+        match saved.await {
+            Ok(()) => Encoder::new(&mut out, proto).simple(status),
+            Err(text) => Encoder::new(&mut out, proto).error(text),
+        }
+        out.into()
+    }))
+}
+
+/// Checks the arguments of `BGSAVE`. A request always waits for a running snapshot, so `SCHEDULE`
+/// changes nothing.
+fn has_valid_options(args: &[&[u8]]) -> bool {
+    args.len() <= 2 && args.iter().skip(1).all(|option| option.eq_ignore_ascii_case(b"schedule"))
+}
