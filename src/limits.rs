@@ -40,6 +40,9 @@ pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 /// How often a node checks whether a member's copy of the registry may differ from its own.
 pub(crate) const REGISTRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Maximum bytes of all function libraries. Every node holds them, and they must fit in one call.
+pub(crate) const LIBRARIES_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// Maximum tombstones in the registry. A node that has missed more deletions than this may bring a
 /// deleted library back.
 pub(crate) const REGISTRY_TOMBSTONES_MAX: usize = 4096;

@@ -46,6 +46,8 @@ pub struct ClusterParts {
     pub table: Arc<MemberTable>,
     /// The executor for long-running scripts.
     pub scripts: Executor,
+    /// The executor for those that come while the first is busy.
+    pub spare_scripts: Executor,
 }
 
 impl ClusterState {
@@ -64,7 +66,7 @@ impl ClusterState {
         let origin = parts.rng.next_u64() ^ u64::from(options.me.tag());
         Arc::new(Self {
             workspace: Workspace::new(parts.store.limit(), &parts.metrics.cluster),
-            scripts: Scripts::new(parts.scripts, options.script_time, origin),
+            scripts: Scripts::new(parts.scripts, parts.spare_scripts, options.script_time, origin),
             transactions: Transactions::new(origin, parts.store.shards()),
             registry: Registry::default(),
             snapshot_requests: SnapshotRequests::default(),

@@ -37,7 +37,7 @@
 //! Features built on the command path:
 //!
 //! - `transaction/`: atomic commands, scripts and `MULTI` over several slots.
-//! - `script/`: `EVAL` and related commands.
+//! - `script/`: `EVAL`, `FCALL` and related commands.
 //! - `blocking/`: commands that wait for a key, such as `BLPOP`.
 //! - `key_events/`: keyspace events.
 //! - `field_expiry/`: expiry of hash fields.

@@ -120,6 +120,7 @@ impl Serve for PeerService {
             Request::KeepScript { .. }
             | Request::FindScript { .. }
             | Request::FlushScripts
+            | Request::RunningFunction { .. }
             | Request::KillScripts => ServerAnswer::Now(shared.serve_scripts(&decoded)),
             Request::Replicate(Raw(batch)) => {
                 let response = shared.apply_batch(from.node, batch);

@@ -133,6 +133,7 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
         metrics: Metrics::unregistered(),
         table,
         scripts: Executor::Caller,
+        spare_scripts: Executor::Caller,
     };
     let options = ClusterOptions {
         me: parts.table.me,

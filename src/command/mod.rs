@@ -43,6 +43,7 @@
 //! - `string/`, `key/`, `hash/`, `list`, `set`, `sorted_set/`, `stream/`: the command families.
 //! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
+//! - `function`: the description of a function of a library.
 //! - `rights`, `restricted_script`: ACL permissions, and how they travel with a script.
 //! - `annotation`, `script_trace`: notes from a connection to the primary, and back from a script.
 //! - `ledger_age`: internal variants of `MGET` and `EXISTS` for requests over several slots.
@@ -53,6 +54,7 @@ pub(crate) mod blocking;
 mod call;
 pub mod error;
 mod expiry;
+pub(crate) mod function;
 pub mod glob;
 mod hash;
 mod items;

@@ -8,12 +8,14 @@
 use crate::command::table::spec::{CommandSpec, level_of};
 use crate::command::table::{Id, TABLE};
 
-/// The restricted variants of `EVAL`, `EVALSHA`, `EVAL_RO` and `EVALSHA_RO`.
-static ROWS: [CommandSpec; 4] = [
+/// The restricted variants of the commands that run scripts and functions.
+static ROWS: [CommandSpec; 6] = [
     like(Id::Eval, Id::EvalLimited),
     like(Id::EvalSha, Id::EvalShaLimited),
     like(Id::EvalRo, Id::EvalRoLimited),
     like(Id::EvalShaRo, Id::EvalShaRoLimited),
+    like(Id::FCall, Id::FCallLimited),
+    like(Id::FCallRo, Id::FCallRoLimited),
 ];
 
 /// Returns a copy of the spec of `plain` under another number.
@@ -51,7 +53,14 @@ mod tests {
         let scripts = table::ROWS.iter().filter(|row| row.runs == Runs::Script);
         let limited: Vec<_> = scripts.map(|plain| row_for(plain).unwrap()).collect();
         let numbers: Vec<_> = limited.iter().map(|row| (row.name, row.id.wire())).collect();
-        let expected = [("eval", 1000), ("evalsha", 1001), ("eval_ro", 1002), ("evalsha_ro", 1003)];
+        let expected = [
+            ("eval", 1000),
+            ("evalsha", 1001),
+            ("eval_ro", 1002),
+            ("evalsha_ro", 1003),
+            ("fcall", 1102),
+            ("fcall_ro", 1103),
+        ];
         assert_eq!(numbers, expected);
         for row in limited {
             assert_eq!((row.level, table::by_wire(row.id.wire())), (2, Some(row)));

@@ -820,7 +820,7 @@ pub const SETTINGS: &[Setting] = &[
         more: "The writes of a stopped script are discarded, with two exceptions. A script \
                commits its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a \
                flush. At cluster level 1, a script over several slots keeps the writes that it \
-               has made. Long scripts run one at a time on a separate thread, so other clients \
+               has made. Long scripts run on two separate threads, so other clients \
                are served meanwhile.",
         put: |c, v| c.script.time_limit = v.span(),
         get: |c| Value::Span(c.script.time_limit),

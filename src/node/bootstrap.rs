@@ -219,6 +219,7 @@ impl Bootstrap {
         metrics: &Metrics,
         table: Arc<MemberTable>,
         scripts: Executor,
+        spare_scripts: Executor,
     ) -> ClusterParts {
         ClusterParts {
             store: Arc::new(self.store()),
@@ -227,6 +228,7 @@ impl Bootstrap {
             metrics: metrics.clone(),
             table,
             scripts,
+            spare_scripts,
         }
     }
 

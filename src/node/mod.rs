@@ -17,7 +17,7 @@
 //! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `liveness` | status and admin actions |
 //! | `minority` | the policy of a node that sees no majority |
-//! | `node_file_writer`, `key_file` | the small files in the data folder |
+//! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
 //! | `stop` | pausing and leaving |
 
@@ -34,6 +34,7 @@ mod error;
 #[cfg(test)]
 mod golden;
 mod key_file;
+mod library_file;
 mod liveness;
 mod member_tables;
 mod minority;

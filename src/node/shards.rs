@@ -31,6 +31,8 @@ pub(super) struct OwnThreads {
     files: RuntimeThread,
     /// Long-running scripts.
     scripts: RuntimeThread,
+    /// Long-running scripts while `scripts` is busy.
+    spare_scripts: RuntimeThread,
 }
 
 /// The executor of each part of a node.
@@ -40,6 +42,7 @@ pub(super) struct Executors {
     pub(super) admin: Executor,
     pub(super) files: Executor,
     pub(super) scripts: Executor,
+    pub(super) spare_scripts: Executor,
     pub(super) shards: Vec<Executor>,
     /// The reader of the peer port. It is not the control thread, which must not wait behind data
     /// traffic. A single shard reads the port itself, because a handoff between threads costs a
@@ -60,12 +63,17 @@ impl Threads {
         let port = (shards.len() > 1).then(|| RuntimeThread::start("peers"));
         let port = port.transpose().map_err(Error::Thread)?;
         let files = RuntimeThread::start("files").map_err(Error::Thread)?;
-        let scripts = RuntimeThread::start("scripts").map_err(Error::Thread)?;
-        scripts.executor().spawn("give way", async {
-            // If this is not permitted, scripts run at normal priority.
-            let _nicer = rustix::process::nice(NICENESS);
-        });
-        Ok(Self::Own(Box::new(OwnThreads { control, admin, shards, port, files, scripts })))
+        let scripts = start_script_thread("scripts")?;
+        let spare_scripts = start_script_thread("scripts-spare")?;
+        Ok(Self::Own(Box::new(OwnThreads {
+            control,
+            admin,
+            shards,
+            port,
+            files,
+            scripts,
+            spare_scripts,
+        })))
     }
 
     /// Returns the executor of each part.
@@ -77,6 +85,7 @@ impl Threads {
                 admin: caller.clone(),
                 files: caller.clone(),
                 scripts: caller.clone(),
+                spare_scripts: caller.clone(),
                 port: caller.clone(),
                 shards: vec![caller],
             },
@@ -85,11 +94,21 @@ impl Threads {
                 admin: own.admin.executor().clone(),
                 files: own.files.executor().clone(),
                 scripts: own.scripts.executor().clone(),
+                spare_scripts: own.spare_scripts.executor().clone(),
                 port: own.port.as_ref().unwrap_or(&own.shards[0]).executor().clone(),
                 shards: own.shards.iter().map(|shard| shard.executor().clone()).collect(),
             },
         }
     }
+}
+
+fn start_script_thread(name: &str) -> Result<RuntimeThread, Error> {
+    let scripts = RuntimeThread::start(name).map_err(Error::Thread)?;
+    scripts.executor().spawn("give way", async {
+        // If this is not permitted, scripts run at normal priority.
+        let _nicer = rustix::process::nice(NICENESS);
+    });
+    Ok(scripts)
 }
 
 /// Returns the number of shard threads: as configured, else half of the cores. The kernel's network

@@ -35,7 +35,7 @@ use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
-use super::{Error, Node, NodeState, Seams};
+use super::{Error, Node, NodeState, Seams, library_file};
 
 /// How often the node file is checked for changes to write.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -73,7 +73,7 @@ pub(super) async fn on_caller(config: Config, seams: Seams) -> Result<Node, Erro
 async fn start(
     config: Config,
     seams: Seams,
-    Executors { control, admin, files, scripts, shards, port }: Executors,
+    Executors { control, admin, files, scripts, spare_scripts, shards, port }: Executors,
     descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
     let mut bootstrap = Bootstrap::load(config, seams)?;
@@ -89,8 +89,10 @@ async fn start(
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
 
-    let parts = bootstrap.cluster_parts(&metrics, members.table(), scripts);
+    let parts = bootstrap.cluster_parts(&metrics, members.table(), scripts, spare_scripts);
     let shared = cluster::ClusterState::new(bootstrap.cluster_options(), parts);
+    let stored = library_file::read(&*bootstrap.seams.storage, &bootstrap.config.cluster.name)?;
+    shared.registry().restore(&stored);
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
     let handle = cluster::ClusterHandle::new(Arc::clone(&shared), Arc::clone(&control_peers));
@@ -167,6 +169,7 @@ fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
     tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
+    tasks.spawn_on(control, "library file", Arc::clone(inner).maintain_library_file());
     inner.begin_snapshots(control);
     inner.watch_disk(control);
     inner.watch_certificate(control);

@@ -42,4 +42,4 @@ pub use error::{Error, Fault};
 pub use file::{FileReader, KeyHead, Record, Step, read_file};
 pub use format::STRING_MAX;
 pub use item::{Item, ModuleName, StreamId, ValueKind};
-pub use payload::{Payload, seal_payload};
+pub use payload::{Payload, libraries_payload, seal_payload};

@@ -21,6 +21,19 @@ pub fn seal_payload(body: &mut Vec<u8>, version: u16) {
     body.extend_from_slice(&crc.to_le_bytes());
 }
 
+/// Returns the payload of `FUNCTION DUMP` for the sources of libraries, in the version of Redis 7.0.
+pub fn libraries_payload<'s>(sources: impl Iterator<Item = &'s [u8]>) -> Vec<u8> {
+    let mut body = Vec::new();
+    for source in sources {
+        // The 64-bit form of a length is valid for any length.
+        body.extend_from_slice(&[OP_FUNCTION, 0x81]);
+        body.extend_from_slice(&(source.len() as u64).to_be_bytes());
+        body.extend_from_slice(source);
+    }
+    seal_payload(&mut body, 10);
+    body
+}
+
 impl<'a> Payload<'a> {
     /// Verifies the checksum and the version, without decoding the body.
     pub fn open(bytes: &'a [u8]) -> Result<Self, Error> {
@@ -96,14 +109,21 @@ impl<'a> Payload<'a> {
 
     /// Returns the source of each library in a payload of `FUNCTION DUMP`.
     pub fn libraries(&self) -> Result<Vec<Vec<u8>>, Error> {
+        self.libraries_within(STRING_MAX)
+    }
+
+    /// Like [`libraries`](Self::libraries), for sources of at most `budget` bytes together.
+    pub fn libraries_within(&self, mut budget: usize) -> Result<Vec<Vec<u8>>, Error> {
         let mut libraries = Vec::new();
-        let mut input = Input::new(self.body, STRING_MAX);
-        let mut budget = STRING_MAX;
+        let mut input = Input::new(self.body, budget);
         while !input.rest().is_empty() {
             let offset = self.offset_of(&input);
             input = Input::new(input.rest(), budget);
             let library = read_library(&mut input).map_err(|fault| Error { offset, fault })?;
-            budget = budget.saturating_sub(library.len());
+            budget = budget.checked_sub(library.len() + size_of::<Vec<u8>>()).ok_or(Error {
+                offset,
+                fault: Fault::TooLong { length: library.len() as u64, max: budget },
+            })?;
             libraries.push(library);
         }
         Ok(libraries)

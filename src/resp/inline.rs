@@ -35,6 +35,19 @@ pub(super) fn split(line: &[u8]) -> Option<Words> {
     }
 }
 
+/// Returns a copy of each word of `line`, or `None` if its quotes are unbalanced.
+pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut words = Vec::new();
+    let mut rest = line.iter().peekable();
+    loop {
+        while rest.next_if(|byte| is_space(**byte)).is_some() {}
+        if rest.peek().is_none() {
+            return Some(words);
+        }
+        word(&mut rest, words.push_mut(Vec::new()))?;
+    }
+}
+
 /// Reads one word, up to the white space after it.
 fn word(rest: &mut Bytes<'_>, out: &mut Vec<u8>) -> Option<()> {
     while let Some(byte) = rest.next() {

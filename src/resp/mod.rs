@@ -20,5 +20,6 @@ pub(crate) use decode::Args;
 pub use decode::{ParseOutcome, ProtocolError, Request, RequestLimits, RequestParser};
 pub use encode::{Encoder, Proto};
 pub(crate) use encode::{GrowthCheck, double_text};
+pub(crate) use inline::split_words;
 pub use reply::{DecodeError, Reply};
 pub(crate) use reply::{elements, is_null};

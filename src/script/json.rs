@@ -3,43 +3,56 @@
 use std::fmt::Write;
 use std::rc::Rc;
 
-use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm, write_with};
+use crate::script::lua::{
+    Arguments, Error, Library, Native, NativeFn, Outcome, Table, Value, Vm, write_with,
+};
 
-/// The maximum nesting depth of arrays and objects.
+use super::json_settings::{self as settings, Setting, Settings};
+
+/// The maximum nesting depth of arrays and objects, whatever the settings allow.
 const DEPTH_MAX: usize = 1_000;
-/// The maximum ratio of an array's length to its number of values.
-const SPARSE_RATIO: usize = 2;
-/// The length up to which an array is exempt from [`SPARSE_RATIO`].
-const SPARSE_SAFE_LENGTH: usize = 10;
 /// The maximum number of characters that are examined for a number.
 const NUMBER_MAX: usize = 400;
-/// The significant digits of an encoded number.
-const DIGITS: usize = 14;
+/// The work units charged for a new instance.
+const INSTANCE_WORK: usize = 200;
 
-/// Registers the library.
-pub(super) fn add(library: &Library) {
-    let table = library.add(
-        "cjson",
-        &[
-            ("decode", decode),
-            ("decode_invalid_numbers", setting),
-            ("decode_max_depth", setting),
-            ("encode", encode),
-            ("encode_invalid_numbers", setting),
-            ("encode_keep_buffer", setting),
-            ("encode_max_depth", setting),
-            ("encode_number_precision", setting),
-            ("encode_sparse_array", setting),
-        ],
-    );
+const FUNCTIONS: [(&str, NativeFn); 10] = [
+    ("decode", decode),
+    ("decode_invalid_numbers", settings::decode_invalid_numbers),
+    ("decode_max_depth", settings::decode_max_depth),
+    ("encode", encode),
+    ("encode_invalid_numbers", settings::encode_invalid_numbers),
+    ("encode_keep_buffer", settings::encode_keep_buffer),
+    ("encode_max_depth", settings::encode_max_depth),
+    ("encode_number_precision", settings::encode_number_precision),
+    ("encode_sparse_array", settings::encode_sparse_array),
+    ("new", new),
+];
+
+/// Registers the library. Returns the table of its settings.
+pub(super) fn add(library: &Library) -> Rc<Table> {
+    define_instance(&library.add("cjson", &[]))
+}
+
+/// Fills `table` with functions that share new settings, and returns those.
+fn define_instance(table: &Table) -> Rc<Table> {
+    let settings = Table::new(0);
+    for (name, run) in FUNCTIONS {
+        let upvalues = vec![Value::Table(Rc::clone(&settings))];
+        table.define(name, Value::Native(Native::with_upvalues(name, run, upvalues)));
+    }
     table.define("null", Value::Null);
     table.define("_NAME", "cjson");
     table.define("_VERSION", "2.1.0");
+    settings
 }
 
-/// Rejects a change of settings, because it would persist for other clients' scripts.
-fn setting(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
-    Err(vm.error("the settings of cjson cannot be changed here: they are those of all scripts"))
+fn new(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
+    vm.charge(INSTANCE_WORK)?;
+    let table = vm.table(0);
+    define_instance(&table);
+    vm.push_result(Value::Table(table));
+    Ok(())
 }
 
 fn encode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
@@ -47,9 +60,9 @@ fn encode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(vm.bad_argument(0, "expected 1 argument"));
     }
     let value = vm.argument(arguments, 0);
-    let mut out = Vec::new();
-    write(vm, &value, 0, &mut out)?;
-    vm.push_result(out);
+    let mut writer = Writer { settings: Settings::of(arguments), out: Vec::new() };
+    writer.value(vm, &value, 0)?;
+    vm.push_result(writer.out);
     Ok(())
 }
 
@@ -57,99 +70,110 @@ fn encode_error(vm: &Vm<'_>, kind: &str, why: &str) -> Error {
     vm.error(&format!("Cannot serialise {kind}: {why}"))
 }
 
-fn write(vm: &mut Vm<'_>, value: &Value, depth: usize, out: &mut Vec<u8>) -> Outcome {
-    match value {
-        Value::Nil | Value::Null => out.extend_from_slice(b"null"),
-        Value::Boolean(is) => out.extend_from_slice(if *is { b"true" } else { b"false" }),
-        Value::Number(number) if !number.is_finite() => {
-            return Err(encode_error(vm, "number", "must not be NaN or Inf"));
-        }
-        Value::Number(number) => out.extend_from_slice(write_with(*number, DIGITS).as_bytes()),
-        Value::Text(text) => {
-            vm.reserve_append(out.len(), 2 * text.len())?;
-            quote(text, out);
-        }
-        Value::Table(table) => {
-            if depth >= DEPTH_MAX {
-                let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
-                return Err(vm.error(&text));
+struct Writer {
+    settings: Settings,
+    out: Vec<u8>,
+}
+
+impl Writer {
+    fn value(&mut self, vm: &mut Vm<'_>, value: &Value, depth: usize) -> Outcome {
+        match value {
+            Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
+            Value::Boolean(is) => self.out.extend_from_slice(if *is { b"true" } else { b"false" }),
+            Value::Number(number) => self.out.extend(self.number(vm, *number)?.bytes()),
+            Value::Text(text) => {
+                vm.reserve_append(self.out.len(), 2 * text.len())?;
+                quote(text, &mut self.out);
             }
-            vm.charge(1)?;
-            match length(vm, table)? {
-                Some(length) if length > 0 => {
-                    out.push(b'[');
-                    for index in 1..=length {
-                        if index > 1 {
-                            out.push(b',');
-                        }
-                        write(vm, &table.get_at(index), depth + 1, out)?;
-                    }
-                    out.push(b']');
+            Value::Table(table) => {
+                if depth >= self.settings.get(Setting::EncodeDepth).min(DEPTH_MAX) {
+                    let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
+                    return Err(vm.error(&text));
                 }
-                _ => write_object(vm, table, depth, out)?,
+                vm.charge(1)?;
+                match self.array_length(vm, table)? {
+                    Some(length) if length > 0 => {
+                        for index in 1..=length {
+                            // The settings may allow an array that is nearly all gaps.
+                            vm.reserve_append(self.out.len(), 0)?;
+                            self.out.push(if index == 1 { b'[' } else { b',' });
+                            self.value(vm, &table.get_at(index), depth + 1)?;
+                        }
+                        self.out.push(b']');
+                    }
+                    _ => self.object(vm, table, depth)?,
+                }
             }
+            other => return Err(encode_error(vm, other.type_name(), "type not supported")),
         }
-        other => return Err(encode_error(vm, other.type_name(), "type not supported")),
+        Ok(())
     }
-    Ok(())
-}
 
-/// Returns the length of an array; `None` if the table has keys other than positive integers.
-fn length(vm: &mut Vm<'_>, table: &Table) -> Result<Option<usize>, Error> {
-    let mut greatest = 0;
-    let mut count = 0;
-    let mut key = Value::Nil;
-    while let Some((next, _)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
-        let Value::Number(number) = next else { return Ok(None) };
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "checked below"
-        )]
-        let index = number as usize;
-        if index == 0 || !Value::from(index).raw_equals(&next) {
-            return Ok(None);
+    fn number(&self, vm: &Vm<'_>, number: f64) -> Result<String, Error> {
+        match self.settings.get(Setting::EncodeInvalid) {
+            0 if !number.is_finite() => Err(encode_error(vm, "number", "must not be NaN or Inf")),
+            2 if !number.is_finite() => Ok("null".to_owned()),
+            _ if number.is_nan() => Ok("nan".to_owned()),
+            _ => Ok(write_with(number, self.settings.get(Setting::Precision))),
         }
-        greatest = greatest.max(index);
-        count += 1;
-        key = next;
-        vm.charge(1)?;
     }
-    if greatest > SPARSE_SAFE_LENGTH && greatest > count * SPARSE_RATIO {
-        return Err(encode_error(vm, "table", "excessively sparse array"));
-    }
-    Ok(Some(greatest))
-}
 
-fn write_object(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) -> Outcome {
-    out.push(b'{');
-    let mut is_first = true;
-    let mut key = Value::Nil;
-    while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
-        if !is_first {
-            out.push(b',');
-        }
-        is_first = false;
-        match &next {
-            Value::Number(number) => quote(write_with(*number, DIGITS).as_bytes(), out),
-            Value::Text(name) => {
-                vm.reserve_append(out.len(), 2 * name.len())?;
-                quote(name, out);
+    /// Returns the length of an array; `None` if the table is encoded as an object.
+    fn array_length(&self, vm: &mut Vm<'_>, table: &Table) -> Result<Option<usize>, Error> {
+        let mut greatest = 0;
+        let mut count = 0_usize;
+        let mut key = Value::Nil;
+        while let Some((next, _)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
+            let Value::Number(number) = next else { return Ok(None) };
+            #[expect(
+                clippy::cast_possible_truncation,
+                clippy::cast_sign_loss,
+                reason = "checked below"
+            )]
+            let index = number as usize;
+            if index == 0 || !Value::from(index).raw_equals(&next) {
+                return Ok(None);
             }
-            key => {
-                return Err(encode_error(
-                    vm,
-                    key.type_name(),
-                    "table key must be a number or string",
-                ));
-            }
+            greatest = greatest.max(index);
+            count += 1;
+            key = next;
+            vm.charge(1)?;
         }
-        out.push(b':');
-        write(vm, &value, depth + 1, out)?;
-        key = next;
+        let ratio = self.settings.get(Setting::SparseRatio);
+        let is_sparse = ratio > 0
+            && greatest > self.settings.get(Setting::SparseSafe)
+            && greatest > count.saturating_mul(ratio);
+        if is_sparse && self.settings.get(Setting::SparseConvert) == 0 {
+            return Err(encode_error(vm, "table", "excessively sparse array"));
+        }
+        Ok((!is_sparse).then_some(greatest))
     }
-    out.push(b'}');
-    Ok(())
+
+    fn object(&mut self, vm: &mut Vm<'_>, table: &Table, depth: usize) -> Outcome {
+        self.out.push(b'{');
+        let mut key = Value::Nil;
+        while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
+            if !key.is_nil() {
+                self.out.push(b',');
+            }
+            match &next {
+                Value::Number(number) => quote(self.number(vm, *number)?.as_bytes(), &mut self.out),
+                Value::Text(name) => {
+                    vm.reserve_append(self.out.len(), 2 * name.len())?;
+                    quote(name, &mut self.out);
+                }
+                key => {
+                    let why = "table key must be a number or string";
+                    return Err(encode_error(vm, key.type_name(), why));
+                }
+            }
+            self.out.push(b':');
+            self.value(vm, &value, depth + 1)?;
+            key = next;
+        }
+        self.out.push(b'}');
+        Ok(())
+    }
 }
 
 fn quote(text: &[u8], out: &mut Vec<u8>) {
@@ -182,7 +206,7 @@ fn decode(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         return Err(vm.error("JSON parser does not support UTF-16 or UTF-32"));
     }
     vm.reserve(text.len())?;
-    let mut reader = Reader { text: &text, at: 0, start: 0 };
+    let mut reader = Reader { settings: Settings::of(arguments), text: &text, at: 0, start: 0 };
     let first = reader.next();
     let value = reader.value(vm, first, 0)?;
     match reader.next() {
@@ -204,6 +228,7 @@ enum Token {
 }
 
 struct Reader<'t> {
+    settings: Settings,
     text: &'t [u8],
     at: usize,
     /// The offset of the last token.
@@ -265,6 +290,14 @@ impl Reader<'_> {
             if rest.starts_with(name.as_bytes()) {
                 self.at += name.len();
                 return Token::Value(value);
+            }
+        }
+        if self.settings.get(Setting::DecodeInvalid) == 0 {
+            match rest.strip_prefix(b"-").unwrap_or(rest) {
+                [b'0', b'0'..=b'9' | b'x' | b'X', ..] => return Token::Invalid("invalid number"),
+                [b'0'..=b'9', ..] => {}
+                _ if rest.starts_with(b"-") => return Token::Invalid("invalid number"),
+                _ => return Token::Invalid("invalid token"),
             }
         }
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
@@ -349,7 +382,8 @@ impl Reader<'_> {
 
     fn value(&mut self, vm: &mut Vm<'_>, token: Token, depth: usize) -> Result<Value, Error> {
         vm.charge(1)?;
-        if depth >= DEPTH_MAX && matches!(token, Token::Open(_)) {
+        let depth_max = self.settings.get(Setting::DecodeDepth).min(DEPTH_MAX);
+        if depth >= depth_max && matches!(token, Token::Open(_)) {
             let depth = depth + 1;
             let place = self.at;
             return Err(vm.error(&format!(

@@ -6,16 +6,20 @@
 //!
 //! - `lua`: the interpreter.
 //! - `shebang`: the flags in a script's first line.
+//! - `functions`: function libraries, and the environment in which they load.
 //! - `redis`: `redis.call` and the rest of the `redis` table.
 //! - `replies`: conversion between replies and Lua values.
-//! - `json`, `msgpack`, `structs`, `bits`: the libraries that Redis bundles.
+//! - `json`, `msgpack`, `structs`, `bits`: the libraries that Redis bundles. `json_settings`
+//!   has the settings of the first.
 //! - `texts`: the cache of scripts that clients call by hash.
 
 #![warn(clippy::indexing_slicing)]
 #![expect(clippy::unnecessary_wraps, reason = "all native functions share one signature")]
 
 mod bits;
+mod functions;
 mod json;
+mod json_settings;
 pub mod lua;
 mod msgpack;
 mod redis;
@@ -26,15 +30,20 @@ mod texts;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
+use crate::command::CommandSpec;
+use crate::command::function::FunctionInfo;
 use crate::command::rights::{AclDenial, Rights};
 use crate::command::table::parse;
-use crate::command::{CommandSpec, Flags};
 use crate::resp::{Encoder, Proto};
 use crate::runtime::rng::Randomness;
-use crate::script::lua::{Error, Host, Library, Value, Vm, load};
+use crate::script::lua::{Error, Host, Library, Table, Value, Vm, load};
 
 pub use crate::script::lua::Stop;
+use functions::Loader;
+pub(crate) use functions::library_name;
 pub(crate) use texts::{Sha, SourceCache};
 
 /// Maximum source bytes of the compiled scripts that a thread caches. The compiled form is about
@@ -42,7 +51,9 @@ pub(crate) use texts::{Sha, SourceCache};
 const COMPILED_MAX: usize = 512 * 1024;
 /// The overhead in bytes that is charged for each cached script.
 const ENTRY_OVERHEAD: usize = 256;
-/// Maximum bytes of a script.
+/// The name of a script's code in error messages.
+const CHUNK_NAME: &str = "user_script";
+/// Maximum bytes of a script or a library.
 pub(crate) const TEXT_MAX: usize = 1024 * 1024;
 /// Maximum bytes of a script that still compiles quickly.
 pub(crate) const SHORT_MAX: usize = 64 * 1024;
@@ -52,6 +63,8 @@ pub(crate) const SHORT_MAX: usize = 64 * 1024;
 pub struct Call<'a> {
     /// The source code.
     pub text: &'a [u8],
+    /// The function to call, if `text` is a library. It gets the keys and the arguments as tables.
+    pub function: Option<&'a [u8]>,
     /// The table `KEYS`.
     pub keys: &'a [&'a [u8]],
     /// The table `ARGV`.
@@ -85,6 +98,20 @@ pub trait Commands {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop>;
+
+    /// Returns the reading of a monotonic clock, for `os.clock`.
+    fn clock(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// The reason why a library was not accepted.
+#[derive(Debug)]
+pub(crate) enum LoadError {
+    /// Its code is wrong. The text is the error reply.
+    Invalid(String),
+    /// Its top-level code exceeded a limit.
+    Stopped(Stop),
 }
 
 thread_local! {
@@ -94,6 +121,9 @@ thread_local! {
 /// The per-thread state that is reused between scripts.
 struct Engine {
     library: Library,
+    loader: Loader,
+    /// The settings of the global `cjson`.
+    json_settings: Rc<Table>,
     compiled: CompileCache,
 }
 
@@ -131,19 +161,59 @@ pub fn run(
 /// Returns the error reply that describes the problem.
 pub(crate) fn check(text: &[u8]) -> Result<(), String> {
     shebang::is_read_only(text)?;
-    ENGINE.with_borrow_mut(|engine| engine.compiled.function(text).map(drop))
+    ENGINE.with_borrow_mut(|engine| engine.compiled.script(text).map(drop))
+}
+
+/// Runs the top-level code of a library, and returns the functions that it registers. The code and
+/// the result may each take `memory` bytes.
+pub(crate) fn inspect(
+    code: &[u8],
+    memory: usize,
+    limits: &mut dyn Commands,
+) -> Result<Vec<FunctionInfo>, LoadError> {
+    ENGINE.with_borrow_mut(|Engine { loader, compiled, .. }| {
+        let chunk = compiled.library(code).map_err(LoadError::Invalid)?;
+        let mut session =
+            Session { commands: limits, proto: Proto::Resp2, is_read_only: true, rights: None };
+        let mut vm = Vm::new(&loader.environment, &mut session, memory);
+        let result = match loader.load(&mut vm, &chunk) {
+            Ok(found) if found.text_bytes() > memory => Err(LoadError::Stopped(Stop::Memory)),
+            Ok(found) => Some(found.all())
+                .filter(|functions| !functions.is_empty())
+                .ok_or_else(|| LoadError::Invalid("ERR No functions registered".to_owned())),
+            Err(Error::Raised(value)) => {
+                let text = redis::text_of_error(&mut vm, &value);
+                let text = String::from_utf8_lossy(&text);
+                Err(LoadError::Invalid(format!("ERR Error registering functions: {text}")))
+            }
+            Err(Error::Stopped(stop)) => Err(LoadError::Stopped(stop)),
+            Err(Error::Yielded) => Err(LoadError::Stopped(Stop::Restart)),
+        };
+        vm.end();
+        result
+    })
 }
 
 impl CompileCache {
-    fn function(&mut self, text: &[u8]) -> Result<Value, String> {
+    fn script(&mut self, text: &[u8]) -> Result<Value, String> {
+        self.compile(text, CHUNK_NAME)
+            .map_err(|error| format!("ERR Error compiling script (new function): {error}"))
+    }
+
+    /// No text is both a script and a library, because their first lines differ.
+    fn library(&mut self, text: &[u8]) -> Result<Value, String> {
+        self.compile(text, functions::CHUNK_NAME)
+            .map_err(|error| format!("ERR Error compiling function: {error}"))
+    }
+
+    fn compile(&mut self, text: &[u8], name: &str) -> Result<Value, String> {
         if text.len() > TEXT_MAX {
-            return Err("ERR Error compiling script (new function): it has more than 1 MiB".into());
+            return Err("it has more than 1 MiB".into());
         }
         if let Some(function) = self.functions.get(text) {
             return Ok(function.clone());
         }
-        let function = load(shebang::strip(text), "user_script")
-            .map_err(|error| format!("ERR Error compiling script (new function): {error}"))?;
+        let function = load(shebang::strip(text), name)?;
         self.bytes += text.len() + ENTRY_OVERHEAD;
         if self.bytes > COMPILED_MAX {
             *self = Self { bytes: text.len() + ENTRY_OVERHEAD, ..Self::default() };
@@ -157,12 +227,13 @@ impl Engine {
     fn new() -> Self {
         let library = Library::new(Randomness::from_system().next_u64());
         bits::add(&library);
-        json::add(&library);
+        let json_settings = json::add(&library);
         msgpack::add(&library);
         structs::add(&library);
         redis::add(&library);
         library.protect();
-        Self { library, compiled: CompileCache::default() }
+        let loader = Loader::new(&library);
+        Self { library, loader, json_settings, compiled: CompileCache::default() }
     }
 
     fn run(
@@ -171,9 +242,14 @@ impl Engine {
         commands: &mut dyn Commands,
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        let Self { library, compiled } = self;
-        let is_read_only = match shebang::is_read_only(call.text) {
-            Ok(is_read_only) => is_read_only || call.is_read_only,
+        let Self { library, loader, json_settings, compiled } = self;
+        let prepared = match call.function {
+            Some(_) => compiled.library(call.text).map(|chunk| (chunk, false)),
+            None => shebang::is_read_only(call.text)
+                .and_then(|is_read_only| Ok((compiled.script(call.text)?, is_read_only))),
+        };
+        let (chunk, declares_no_writes) = match prepared {
+            Ok(prepared) => prepared,
             Err(text) => {
                 reply.error(text);
                 return Ok(());
@@ -184,48 +260,89 @@ impl Engine {
             reply.error("NOPERM the rights of the user could not be read at the script's node");
             return Ok(());
         };
+        let is_read_only = declares_no_writes || call.is_read_only;
         let mut session = Session { commands, proto: Proto::Resp2, is_read_only, rights };
         library.seed_random(call.random_seed);
         let mut vm = Vm::new(library, &mut session, call.memory);
-        let function = match compiled.function(call.text) {
-            Ok(function) => function,
-            Err(text) => {
-                reply.error(text);
-                return Ok(());
+        let tables = [call.keys, call.arguments].map(|words| table_of(&mut vm, words));
+        let stopped = if let Some(name) = call.function {
+            vm.set_library(&loader.environment);
+            let found = loader.reload(&mut vm, &chunk).map(|functions| functions.find(name));
+            vm.set_library(library);
+            call_function(&mut vm, call, found, &tables, reply)
+        } else {
+            let names = ["KEYS", "ARGV"];
+            for (name, table) in names.into_iter().zip(tables) {
+                library.globals.define(name, table);
             }
+            let ended = vm.call_for_one(&chunk, &[]);
+            let stopped = encode_result(&mut vm, call, ended, reply);
+            for name in names {
+                library.globals.define(name, Value::Nil);
+            }
+            stopped
         };
-        for (name, words) in [("KEYS", call.keys), ("ARGV", call.arguments)] {
-            let table = vm.table(words.len());
-            for (index, word) in (1_usize..).zip(words) {
-                let _new_table_is_writable = table.set(Value::from(index), Value::from(*word));
-            }
-            library.globals.define(name, Value::Table(table));
-        }
-        let ended = vm.call_for_one(&function, &[]);
-        let line = vm.failed_at();
-        let stopped = match ended {
-            Ok(value) => replies::encode(&mut vm, &value, reply),
-            Err(Error::Raised(value)) => {
-                let sha = Sha::of(call.text);
-                let text = redis::text_of_error(&mut vm, &value);
-                reply.error(
-                    [&*text, format!(" script: {sha}, on @user_script:{line}.").as_bytes()]
-                        .concat(),
-                );
-                Ok(())
-            }
-            Err(Error::Stopped(stop)) => Err(stop),
-            Err(Error::Yielded) => {
-                reply.null();
-                Ok(())
-            }
-        };
-        for name in ["KEYS", "ARGV"] {
-            library.globals.define(name, Value::Nil);
-        }
         vm.end();
+        json_settings::reset(json_settings);
         stopped
     }
+}
+
+fn table_of(vm: &mut Vm<'_>, words: &[&[u8]]) -> Value {
+    let table = vm.table(words.len());
+    for (index, word) in (1_usize..).zip(words) {
+        let _new_table_is_writable = table.set(Value::from(index), Value::from(*word));
+    }
+    Value::Table(table)
+}
+
+/// Calls the function that a library has registered, and appends its reply.
+fn call_function(
+    vm: &mut Vm<'_>,
+    call: &Call<'_>,
+    found: Result<Option<(FunctionInfo, Value)>, Error>,
+    arguments: &[Value],
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    match found {
+        Ok(None) => reply.error("ERR Function not found"),
+        Ok(Some((info, _))) if call.is_read_only && !info.is_read_only() => {
+            reply.error("ERR Can not execute a script with write flag using *_ro command.");
+        }
+        Ok(Some((info, callback))) => {
+            if info.is_read_only() {
+                vm.host().forbid_writes();
+            }
+            let ended = vm.call_for_one(&callback, arguments);
+            return encode_result(vm, call, ended, reply);
+        }
+        Err(error) => return encode_result(vm, call, Err(error), reply),
+    }
+    Ok(())
+}
+
+/// Appends the value or the error with which a script has ended.
+fn encode_result(
+    vm: &mut Vm<'_>,
+    call: &Call<'_>,
+    ended: Result<Value, Error>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    match ended {
+        Ok(value) => return replies::encode(vm, &value, reply),
+        Err(Error::Raised(value)) => {
+            let line = vm.failed_at();
+            let (name, chunk) = match call.function {
+                Some(name) => (String::from_utf8_lossy(name).into_owned(), functions::CHUNK_NAME),
+                None => (Sha::of(call.text).to_string(), CHUNK_NAME),
+            };
+            let place = format!(" script: {name}, on @{chunk}:{line}.");
+            reply.error([&*redis::text_of_error(vm, &value), place.as_bytes()].concat());
+        }
+        Err(Error::Stopped(stop)) => return Err(stop),
+        Err(Error::Yielded) => reply.null(),
+    }
+    Ok(())
 }
 
 impl Session<'_> {
@@ -263,7 +380,7 @@ impl Host for Session<'_> {
                 "ERR Wrong number of args calling Redis command from script"
             }
             Err(_) => "ERR Unknown Redis command called from script",
-            Ok(row) if row.flags.has(Flags::NOSCRIPT) => {
+            Ok(row) if !row.is_allowed_in_scripts() => {
                 "ERR This Redis command is not allowed from script"
             }
             Ok(row) if let Some(text) = self.denial(row, words) => text,
@@ -274,6 +391,14 @@ impl Host for Session<'_> {
         };
         reply.error(refusal);
         Ok(())
+    }
+
+    fn clock(&self) -> f64 {
+        self.commands.clock().as_secs_f64()
+    }
+
+    fn forbid_writes(&mut self) {
+        self.is_read_only = true;
     }
 
     fn set_resp3(&mut self, is_resp3: bool) {

@@ -1,4 +1,6 @@
-//! The `redis` table that scripts see.
+//! The `redis` table that scripts see, and `os.clock`.
+
+use std::rc::Rc;
 
 use crate::command::REDIS_VERSION;
 use crate::resp::Reply;
@@ -36,23 +38,50 @@ pub(super) fn add(library: &Library) {
         ],
     );
     for (name, number) in [
-        ("LOG_DEBUG", 0.0),
-        ("LOG_VERBOSE", 1.0),
-        ("LOG_NOTICE", 2.0),
-        ("LOG_WARNING", 3.0),
         ("REPL_NONE", 0.0),
         ("REPL_AOF", 1.0),
         ("REPL_SLAVE", 2.0),
         ("REPL_REPLICA", 2.0),
         ("REPL_ALL", 3.0),
+    ] {
+        table.define(name, number);
+    }
+    complete(library, &table);
+    library.add("os", &[("clock", clock)]);
+}
+
+/// Registers the part of the table that the top-level code of a function library sees, apart from
+/// its functions.
+pub(super) fn add_for_loading(library: &Library) -> Rc<Table> {
+    let table = library.add("redis", &[]);
+    complete(library, &table);
+    table.set_metatable(library.globals.metatable());
+    table
+}
+
+/// Adds what both environments have: constants, Valkey's name for the table, and the handler.
+fn complete(library: &Library, table: &Rc<Table>) {
+    for (name, number) in [
+        ("LOG_DEBUG", 0.0),
+        ("LOG_VERBOSE", 1.0),
+        ("LOG_NOTICE", 2.0),
+        ("LOG_WARNING", 3.0),
         ("REDIS_VERSION_NUM", version_number()),
     ] {
         table.define(name, number);
     }
     table.define("REDIS_VERSION", REDIS_VERSION);
+    library.globals.define("server", Value::Table(Rc::clone(table)));
     let metatable = Table::new(0);
     metatable.define("__index", Value::Native(Native::new("__index", undefined_global)));
     library.globals.set_metatable(Some(metatable));
+}
+
+/// Implements `os.clock`. Only the difference of two readings has a meaning.
+fn clock(vm: &mut Vm<'_>, _: Arguments<'_>) -> Outcome {
+    let seconds = vm.host().clock();
+    vm.push_result(seconds);
+    Ok(())
 }
 
 /// Returns the Redis version as a number with one byte per component.
@@ -71,7 +100,7 @@ fn undefined_global(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// Creates a Redis error for raising.
-fn redis_error(vm: &mut Vm<'_>, text: &str) -> Error {
+pub(super) fn redis_error(vm: &mut Vm<'_>, text: &str) -> Error {
     Error::Raised(error_of(vm, text.as_bytes().to_vec()))
 }
 
@@ -181,7 +210,8 @@ fn sha1hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+/// Implements `redis.log`. It writes nothing while it has a true upvalue.
+pub(super) fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count < 2 {
         return Err(redis_error(vm, "ERR redis.log() requires two arguments or more."));
     }
@@ -196,6 +226,9 @@ fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         line.extend(word.iter().take(LINE_MAX.saturating_sub(line.len())));
     }
     vm.charge(COMMAND_WORK)?;
+    if arguments.native.upvalues.borrow().iter().any(Value::is_true) {
+        return Ok(());
+    }
     let text = String::from_utf8_lossy(&line).escape_debug().to_string();
     match level {
         0.0 => tracing::trace!(text, "script logged"),

@@ -1,8 +1,6 @@
 //! The optional first line of a script that declares its flags: `#!lua flags=no-writes`.
 
-/// The accepted flags. Only the first has an effect.
-const FLAGS: [&str; 5] =
-    ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+use crate::command::function::FLAGS;
 
 /// Returns whether a script declares that it does not write.
 ///

@@ -347,6 +347,11 @@ impl Store {
         self.budget.tombstones() < self.limit() / ALL_TOMBSTONES_DIVISOR
     }
 
+    /// Returns the charged bytes. It takes no lock.
+    pub fn used(&self) -> u64 {
+        self.budget.used()
+    }
+
     /// Returns the byte budget.
     pub fn limit(&self) -> u64 {
         self.budget.limit()

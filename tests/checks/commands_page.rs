@@ -79,7 +79,15 @@ const DIFFERENCES: &[(&str, &str)] = &[
          evicted, may count as unchanged. `DEL` of a missing key counts as a change after a \
          failover, or after about a thousand other such deletions.",
     ),
-    ("script|kill", "Also stops a script that has written, and discards its uncommitted writes."),
+    (
+        "script|kill function|kill",
+        "Stops all long scripts and functions. Also stops one that has written, and discards its \
+         uncommitted writes.",
+    ),
+    (
+        "function|load function|restore function|delete",
+        "On the cluster port, repeating a change is no error, because clients send it to every node.",
+    ),
     (
         "pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels pubsub|shardnumsub",
         "Covers the cluster on the client port, and one node on the cluster port.",

@@ -148,6 +148,7 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
         metrics: Metrics::unregistered(),
         table: Arc::new(table()),
         scripts: Executor::Caller,
+        spare_scripts: Executor::Caller,
     };
     let shared = ClusterState::new(options, parts);
     shared.publish(Arc::new(table()));

@@ -33,6 +33,7 @@ pub(crate) fn scripts(text: &[u8]) {
     let call = Call {
         random_seed: 0,
         text,
+        function: text.starts_with(b"#!lua name=").then_some(b"f"),
         keys: &keys,
         arguments: &arguments,
         is_read_only: false,
@@ -50,5 +51,6 @@ pub(crate) fn scripts(text: &[u8]) {
 /// Returns the scripts of the comparison with Redis.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let scripts = LINES.lines().filter_map(|line| line.split_once(' '));
-    scripts.map(|(_, script)| script.as_bytes().to_vec()).collect()
+    let library = "#!lua name=a\nredis.register_function{function_name='f',callback=function(k) return k end}";
+    scripts.map(|(_, script)| script).chain([library]).map(|it| it.as_bytes().to_vec()).collect()
 }

@@ -16,6 +16,7 @@ mod eviction;
 mod example;
 mod export;
 mod failover;
+mod functions;
 mod hosts;
 mod import;
 mod journal;

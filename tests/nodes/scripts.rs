@@ -221,3 +221,24 @@ fn a_script_deletes_thousands_of_keys_of_any_slots_one_by_one() {
     assert_eq!(client.run(&["EVAL", CLEAR, "1", "tag"]), Reply::Int(4_000));
     assert_eq!(client.run(&["DBSIZE"]), Reply::Int(1));
 }
+
+/// Redis 7.0 lacks these, so the comparison with it cannot cover them.
+#[test]
+fn scripts_have_the_features_of_later_servers() {
+    let cluster = Cluster::started(2, &[]);
+    let mut client = cluster.client(0);
+    for (script, expected) in [
+        ("return server.call('rpush', 'a', 'x', 'y')", Reply::Int(2)),
+        ("return redis.call('blpop', 'b', 'a', 0)[2]", bulk("x")),
+        ("return redis.call('blmove', 'a', 'b', 'left', 'left', 0)", bulk("y")),
+        ("return redis.call('brpop', 'a', 0)", NIL),
+        ("return redis.call('wait', 5, 0)", Reply::Int(1)),
+        ("local since = os.clock() while os.clock() == since do end return 1", Reply::Int(1)),
+        ("cjson.encode_number_precision(2) return cjson.encode(1/3)", bulk("0.33")),
+        ("return cjson.encode_number_precision()", Reply::Int(14)),
+    ] {
+        assert_eq!(client.run(&["eval", script, "0"]), expected, "{script}");
+    }
+    let gaps = "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^50] = 1})";
+    assert!(client.run(&["eval", gaps, "0"]).is_error());
+}

@@ -4,7 +4,7 @@ use crate::cluster::primary::eviction::args_len;
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::spec::Group;
-use crate::command::{Runs, blocking};
+use crate::command::{Id, Runs, blocking};
 use crate::limits::READ_AHEAD_MAX;
 use crate::peer::Directory;
 use crate::resp::errors;
@@ -31,6 +31,11 @@ impl ClusterHandle {
             Runs::Slot => self.resolve_slot(call, out),
             Runs::FanOut(merge) => self.start_fan_out(call, merge, out),
             Runs::Keyspace => self.start_keyspace_command(call, out),
+            Runs::Nodes
+                if call.row.name.starts_with("function") && call.row.id != Id::FunctionKill =>
+            {
+                self.start_function_subcommand(call)
+            }
             Runs::Nodes if call.row.group == Group::Scripting => {
                 self.start_script_subcommand(call, out)
             }

@@ -29,7 +29,9 @@ use crate::cluster::transaction::watch::{WatchedKey, watches};
 use crate::cluster::transaction::{answer_plainly, selected};
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall};
 use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Id, Runs, WatchedState, restricted_script, table, transaction};
+use crate::command::{
+    CommandSpec, Flags, Id, Runs, WatchedState, restricted_script, table, transaction,
+};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
@@ -271,6 +273,10 @@ impl ClusterHandle {
         room: usize,
     ) -> Bytes {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
+        // Outside an `EXEC` at its slot, such a command would block.
+        if step.row.flags.has(Flags::BLOCKING.with(Flags::NOSCRIPT)) {
+            return error_reply(step.proto, "ERR This Redis command is not allowed from script");
+        }
         let mut out = Vec::new();
         if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
             let mut reply = Encoder::new(&mut out, step.proto);
@@ -321,7 +327,16 @@ impl ClusterState {
         let is_read_only = is_read_only(script.row);
         let memory = self.workspace.limit();
         let rights = restricted_script::rights(script.row, &args);
-        let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
+        let call = Call {
+            text,
+            function: None,
+            keys,
+            arguments,
+            is_read_only,
+            rights,
+            memory,
+            random_seed,
+        };
         let mut again = Replayer {
             shared: self,
             steps,
@@ -359,6 +374,10 @@ impl Replayer<'_> {
 }
 
 impl Commands for Replayer<'_> {
+    fn clock(&self) -> Duration {
+        self.shared.clock.now().saturating_since(Instant::default())
+    }
+
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
         self.shared.check_script_limits(self.work, self.limits)

@@ -16,11 +16,12 @@ use crate::membership::service::MemberInfo;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::registry::{RegistryAnswer, RegistryEntry};
 use crate::peer::{Directory as _, ServerAnswer};
+use crate::resp::errors;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{Stop, lock};
 use crate::types::{Generation, NodeId, Phase};
 
-use super::Changes;
+use super::{Changes, Libraries};
 
 /// The cluster level from which nodes have a registry.
 const REGISTRY_LEVEL: u16 = 2;
@@ -46,6 +47,34 @@ impl ClusterHandle {
     ) -> impl Future<Output = bool> + Send + use<> {
         let shared = &self.shared;
         self.broadcast(shared.registry.change(changes, shared.options.me, shared.clock.wall()))
+    }
+
+    /// Makes the changes that `plan` derives from the current libraries, and waits until they are
+    /// in effect at each member that answers. The error is the text of the reply.
+    pub(in crate::cluster) async fn change_libraries(
+        &self,
+        plan: impl FnOnce(&Libraries) -> Result<Changes, String>,
+    ) -> Result<(), String> {
+        let shared = &self.shared;
+        let entries =
+            shared.registry.change_libraries(plan, shared.options.me, shared.clock.wall())?;
+        if entries.is_empty() || self.broadcast(entries).await {
+            return Ok(());
+        }
+        Err(errors::outcome_unknown("the change is in effect, but no node has written it to disk"))
+    }
+
+    /// Waits until this node has the entries of its cluster. The error is the text of the reply.
+    pub(in crate::cluster) async fn wait_for_registry(&self) -> Result<(), &'static str> {
+        let caught_up =
+            within(self.shared.options.op_timeout, self.shared.registry.caught_up.opened());
+        caught_up.await.ok_or("TRYAGAIN this node has not received the function libraries yet")
+    }
+
+    /// Exchanges entries with all live members now.
+    pub(in crate::cluster) async fn refresh_registry(&self) {
+        let exchanges: Vec<_> = self.view().peers().map(|node| self.exchange(node)).collect();
+        join_all(exchanges).await;
     }
 
     fn broadcast(&self, entries: Vec<RegistryEntry>) -> impl Future<Output = bool> + Send + use<> {

@@ -8,17 +8,20 @@
 //! writes the libraries to disk, and reports both back. A change is confirmed only after that.
 
 mod exchange;
+mod libraries;
 mod table;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use crate::peer::wire::registry::{RegistryEntry, Subject};
 use crate::runtime::tasks::{Latch, lock};
 use crate::types::{NodeId, WallMillis};
 
+pub(super) use libraries::{FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, Libraries};
 pub(crate) use table::Changes;
 use table::RegistryTable;
 
@@ -41,6 +44,8 @@ struct Effects {
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     table: Mutex<RegistryTable>,
+    /// An index of the libraries in `table`. It is replaced under that lock.
+    libraries: ArcSwap<Libraries>,
     revisions: watch::Sender<Revisions>,
     effects: watch::Sender<Effects>,
     /// Opens once this node has the entries of the cluster that it has joined.
@@ -49,7 +54,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Adopts the entries that are newer than the known ones.
-    pub(crate) fn merge(&self, entries: &[RegistryEntry]) {
+    fn merge(&self, entries: &[RegistryEntry]) {
         self.merge_into(&mut lock(&self.table), entries);
     }
 
@@ -61,10 +66,26 @@ impl Registry {
         entries
     }
 
+    /// Like [`Self::change`], for the changes that `plan` derives from the current libraries.
+    fn change_libraries(
+        &self,
+        plan: impl FnOnce(&Libraries) -> Result<Changes, String>,
+        me: NodeId,
+        now: WallMillis,
+    ) -> Result<Vec<RegistryEntry>, String> {
+        let mut table = lock(&self.table);
+        let entries = table.stamp(plan(&self.libraries())?, me, now);
+        self.merge_into(&mut table, &entries);
+        Ok(entries)
+    }
+
     fn merge_into(&self, table: &mut RegistryTable, entries: &[RegistryEntry]) {
         let adopted = table.merge(entries);
         let has_settings = adopted.iter().any(|it| matches!(it, Subject::Setting(_)));
         let has_libraries = adopted.iter().any(|it| matches!(it, Subject::Library(_)));
+        if has_libraries {
+            self.libraries.store(Arc::new(Libraries::of(table.entries())));
+        }
         self.revisions.send_if_modified(|revisions| {
             revisions.settings += u64::from(has_settings);
             revisions.libraries += u64::from(has_libraries);
@@ -83,6 +104,36 @@ impl Registry {
             Subject::Library(_) => None,
         };
         lock(&self.table).entries().filter_map(named).collect()
+    }
+
+    pub(super) fn libraries(&self) -> Arc<Libraries> {
+        self.libraries.load_full()
+    }
+
+    /// Returns the entries of the libraries, including tombstones.
+    pub(crate) fn library_entries(&self) -> Vec<RegistryEntry> {
+        let is_library = |entry: &&RegistryEntry| matches!(entry.subject, Subject::Library(_));
+        lock(&self.table).entries().filter(is_library).cloned().collect()
+    }
+
+    /// Adopts the entries from this node's disk, before any other.
+    pub(crate) fn restore(&self, entries: &[RegistryEntry]) {
+        self.merge(entries);
+        let revision = self.revisions.borrow().libraries;
+        self.note_saved(revision, true);
+    }
+
+    /// Returns the revision of the libraries that was last written or read.
+    pub(crate) fn saved_revision(&self) -> u64 {
+        self.effects.borrow().revisions.libraries
+    }
+
+    /// Records the result of writing the libraries of `revision` to disk.
+    pub(crate) fn note_saved(&self, revision: u64, is_saved: bool) {
+        self.effects.send_modify(|effects| {
+            effects.revisions.libraries = revision;
+            effects.save_failed = !is_saved;
+        });
     }
 
     /// Returns a receiver that is notified of every change.

@@ -15,10 +15,11 @@ use crate::ring::slot_of;
 use crate::script::Sha;
 use crate::types::Slot;
 
+use super::function_call::{check_arguments, is_function_call};
 use super::{EvalArgs, NEEDS_MANY_SLOTS, is_by_hash, needs_many_slots};
 
 impl ClusterHandle {
-    /// Starts `EVAL`, `EVALSHA`, or one of their read-only variants.
+    /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants.
     ///
     /// At cluster level 1, a script over several slots starts each of its commands with `start`.
     pub(in crate::cluster) fn start_script(
@@ -28,6 +29,9 @@ impl ClusterHandle {
         out: &mut Vec<u8>,
     ) -> StartResult {
         let text = call.args.get(1).copied().unwrap_or_default();
+        if is_function_call(call.row) {
+            return self.start_function_call(call, start, out);
+        }
         if let Err(error) = EvalArgs::of(call.args) {
             return call.refuse(error, out);
         }
@@ -56,6 +60,38 @@ impl ClusterHandle {
         }))
     }
 
+    fn start_function_call(
+        &self,
+        call: &CommandCall<'_>,
+        start: StartFn,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        if let Some(callee) = call.args.get(1).and_then(|name| self.known_function(name)) {
+            return match check_arguments(call.args) {
+                Ok(()) => self.start_with_source(call, &callee.with_code(), start, out),
+                Err(error) => call.refuse(error, out),
+            };
+        }
+        let cluster = self.clone();
+        let owned = OwnedCall::of(call);
+        StartResult::Waiting(Box::pin(async move {
+            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+            let found = cluster.find_function(args.get(1).copied().unwrap_or_default()).await;
+            let text = match found.and_then(|callee| check_arguments(&args).map(|()| callee)) {
+                Ok(callee) => callee.with_code(),
+                Err(error) => return error_reply(owned.proto, error),
+            };
+            let mut out = Vec::new();
+            let started = cluster.start_with_source(
+                &owned.call(&args, &cluster.shared),
+                &text,
+                start,
+                &mut out,
+            );
+            cluster.finish(started, out, owned.proto).await
+        }))
+    }
+
     /// Replaces a script's hash by its source, unless the hash is already in `expanded`. Returns
     /// the command that runs the resulting arguments.
     pub(in crate::cluster) async fn expand_script(
@@ -64,6 +100,14 @@ impl ClusterHandle {
         args: &mut [Bytes],
         expanded: &mut BTreeSet<Sha>,
     ) -> Result<&'static CommandSpec, &'static str> {
+        if is_function_call(row) {
+            let callee = self.find_function(args.get(1).ok_or(errors::SYNTAX)?).await?;
+            check_arguments(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
+            let sha = Sha::of(&callee.code);
+            *args.get_mut(1).ok_or(errors::SYNTAX)? =
+                if expanded.insert(sha) { callee.with_code() } else { callee.with_hash(sha) };
+            return Ok(row);
+        }
         EvalArgs::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
         let text = args.get_mut(1).ok_or(errors::SYNTAX)?;
         if is_by_hash(row) {

@@ -12,7 +12,7 @@ use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Args;
 use crate::runtime::clock::within;
 
-use super::{CounterGuard, SCRIPTS_BUSY};
+use super::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
 
 impl ClusterHandle {
     /// Runs a slow or conflicting script. It ends within [`ClusterState::transaction_timeout`].
@@ -52,17 +52,28 @@ impl ClusterHandle {
             return Err(ExecutionResult::MemoryBusy);
         }
         let _waits = CounterGuard::on(&scripts.waiting);
-        let Some(thread) = within(scripts.time_limit(), scripts.wait_for_thread()).await else {
-            return Ok(RunResult::Failed(SCRIPTS_BUSY));
-        };
-        let program = Program::of(row, run);
-        let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
-        let result = thread.run(shared, move |shared| {
-            program.with_step(|step| {
-                let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
-                shared.run_unlocked(row, &run, scope, Pace::Long(shared.script_limits()))
-            })
-        });
-        result.await.unwrap_or(Err(ExecutionResult::NotPrimary(None)))
+        let waits_until = shared.clock.now() + scripts.time_limit();
+        let mut thread = within(scripts.time_limit(), scripts.wait_for_any_thread()).await;
+        while let Some(permit) = thread.take() {
+            let is_on_spare = permit.is_spare();
+            let program = Program::of(row, run);
+            let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
+            let result = permit.run(shared, move |shared| {
+                program.with_step(|step| {
+                    let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
+                    let limits = ScriptLimits { is_on_spare, ..shared.script_limits() };
+                    shared.run_unlocked(row, &run, scope, Pace::Long(limits))
+                })
+            });
+            match result.await.unwrap_or(Err(ExecutionResult::NotPrimary(None))) {
+                Ok(RunResult::Long) if is_on_spare => {}
+                result => return result,
+            }
+            let left = waits_until.saturating_since(shared.clock.now());
+            if !left.is_zero() {
+                thread = within(left, scripts.wait_for_thread()).await;
+            }
+        }
+        Ok(RunResult::Failed(SCRIPTS_BUSY))
     }
 }

@@ -10,10 +10,17 @@
 //!
 //! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
 //! transaction (`cluster::transaction`). A script that is stopped writes nothing.
+//!
+//! `functions` has the subcommands of `FUNCTION`, and `function_call` turns `FCALL` into a script.
+//! `running` lists the functions in progress, and `info` answers a script's `INFO`.
 
 mod coordinator;
+mod function_call;
+mod functions;
+mod info;
 mod long;
 mod primary;
+mod running;
 mod sources;
 
 use std::sync::Arc;
@@ -25,10 +32,14 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::cluster::ClusterState;
 use crate::command::number::parse_integer;
 use crate::command::{CommandSpec, Id};
-use crate::resp::errors;
+use crate::resp::{Proto, errors};
 use crate::runtime::tasks::Executor;
 use crate::script::{SourceCache, Stop};
 use crate::types::Instant;
+
+pub(super) use function_call::ScriptSource;
+pub(super) use info::info;
+use running::{RunningFunctions, RunningGuard};
 
 /// The error for a script that timed out while it waited for other scripts.
 pub(super) const SCRIPTS_BUSY: &str =
@@ -45,11 +56,19 @@ const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
 /// An upper bound on the work that any machine does in a microsecond.
 const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 
+/// A script on the spare thread may take the memory of one on the main thread, divided by this.
+const SPARE_MEMORY_DIVISOR: usize = 4;
+
 /// A node's state for running scripts.
 #[derive(Debug)]
 pub(super) struct Scripts {
     /// The thread for long scripts.
     pub(super) thread: Executor,
+    /// The thread for long scripts while the main one is busy, so that one endless script delays no
+    /// other. A script that needs much memory moves to the main thread.
+    spare_thread: Executor,
+    spare_turn: Semaphore,
+    functions: RunningFunctions,
     /// The time limit of one script, in microseconds.
     time_limit: AtomicU64,
     texts: std::sync::Mutex<SourceCache>,
@@ -67,9 +86,17 @@ pub(super) struct Scripts {
 }
 
 impl Scripts {
-    pub(super) fn new(thread: Executor, time_limit: Duration, seed: u64) -> Self {
+    pub(super) fn new(
+        thread: Executor,
+        spare_thread: Executor,
+        time_limit: Duration,
+        seed: u64,
+    ) -> Self {
         Self {
             thread,
+            spare_turn: Semaphore::new(usize::from(matches!(spare_thread, Executor::Thread(_)))),
+            spare_thread,
+            functions: RunningFunctions::default(),
             time_limit: AtomicU64::new(micros(time_limit)),
             texts: std::sync::Mutex::default(),
             seeds: AtomicU64::new(seed),
@@ -108,9 +135,32 @@ impl Scripts {
         !matches!(self.thread, Executor::Caller)
     }
 
-    /// Waits until the script thread is free.
+    /// Lists a function as running, given the words of its call.
+    pub(super) fn enter_function<'w>(
+        &self,
+        words: impl Iterator<Item = &'w [u8]>,
+        now: Instant,
+    ) -> RunningGuard<'_> {
+        self.functions.enter(words, now)
+    }
+
+    /// Encodes the description of a running function, for `FUNCTION STATS`.
+    fn describe_function(&self, proto: Proto, now: Instant) -> Option<Vec<u8>> {
+        self.functions.describe(proto, now)
+    }
+
+    /// Waits until either script thread is free.
+    pub(super) async fn wait_for_any_thread(&self) -> ThreadPermit<'_> {
+        tokio::select! {
+            biased;
+            main = self.wait_for_thread() => main,
+            spare = self.spare_turn.acquire() => ThreadPermit { _permit: spare.ok(), is_spare: true },
+        }
+    }
+
+    /// Waits until the main script thread is free.
     pub(super) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
-        ThreadPermit { _permit: self.turn.acquire().await.ok() }
+        ThreadPermit { _permit: self.turn.acquire().await.ok(), is_spare: false }
     }
 }
 
@@ -121,6 +171,7 @@ fn micros(span: Duration) -> u64 {
 /// The right to use the script thread for one run.
 pub(super) struct ThreadPermit<'s> {
     _permit: Option<SemaphorePermit<'s>>,
+    is_spare: bool,
 }
 
 impl ThreadPermit<'_> {
@@ -130,12 +181,27 @@ impl ThreadPermit<'_> {
         shared: &Arc<ClusterState>,
         script: impl FnOnce(&ClusterState) -> T + Send + 'static,
     ) -> Option<T> {
-        let there = Arc::clone(shared);
-        let run = async move {
-            let _runs = CounterGuard::on(&there.scripts.running);
-            script(&there)
+        let counted = move |shared: &ClusterState| {
+            let _runs = CounterGuard::on(&shared.scripts.running);
+            script(shared)
         };
-        shared.scripts.thread.run("script", run).await
+        self.run_unlisted(shared, counted).await
+    }
+
+    /// Like [`Self::run`], for work that `SCRIPT KILL` does not stop.
+    async fn run_unlisted<T: Send + 'static>(
+        self,
+        shared: &Arc<ClusterState>,
+        work: impl FnOnce(&ClusterState) -> T + Send + 'static,
+    ) -> Option<T> {
+        let scripts = &shared.scripts;
+        let thread = if self.is_spare { &scripts.spare_thread } else { &scripts.thread };
+        let there = Arc::clone(shared);
+        thread.run("script", async move { work(&there) }).await
+    }
+
+    pub(super) const fn is_spare(&self) -> bool {
+        self.is_spare
     }
 }
 
@@ -170,14 +236,31 @@ pub(super) struct ScriptLimits {
     kills: u64,
     /// The script's deadline.
     pub(super) deadline: Instant,
+    /// Whether the script runs on the spare thread.
+    pub(super) is_on_spare: bool,
 }
 
-pub(super) const fn is_by_hash(row: &CommandSpec) -> bool {
+impl ScriptLimits {
+    /// Returns the script's memory limit, given the one on the main thread.
+    pub(super) const fn memory(self, on_main: usize) -> usize {
+        if self.is_on_spare { on_main / SPARE_MEMORY_DIVISOR } else { on_main }
+    }
+}
+
+const fn is_by_hash(row: &CommandSpec) -> bool {
     matches!(row.id, Id::EvalSha | Id::EvalShaRo | Id::EvalShaLimited | Id::EvalShaRoLimited)
 }
 
 pub(super) const fn is_read_only(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::EvalRoLimited | Id::EvalShaRoLimited)
+    matches!(
+        row.id,
+        Id::EvalRo
+            | Id::EvalShaRo
+            | Id::EvalRoLimited
+            | Id::EvalShaRoLimited
+            | Id::FCallRo
+            | Id::FCallRoLimited
+    )
 }
 
 pub(super) const fn stop_error(stop: Stop) -> &'static str {
@@ -209,14 +292,18 @@ impl ClusterState {
     /// Returns the limits of a script that starts now.
     pub(super) fn script_limits(&self) -> ScriptLimits {
         let kills = self.scripts.kills.load(Ordering::Relaxed);
-        ScriptLimits { kills, deadline: self.clock.now() + self.scripts.time_limit() }
+        ScriptLimits {
+            kills,
+            deadline: self.clock.now() + self.scripts.time_limit(),
+            is_on_spare: false,
+        }
     }
 
     /// Checks whether a script that has done `work` may continue.
     pub(super) fn check_script_limits(
         &self,
         work: usize,
-        ScriptLimits { kills, deadline: until }: ScriptLimits,
+        ScriptLimits { kills, deadline: until, .. }: ScriptLimits,
     ) -> Result<(), Stop> {
         if self.scripts.kills.load(Ordering::Relaxed) != kills {
             return Err(Stop::Killed);

@@ -21,7 +21,7 @@ use crate::script::{self, Sha};
 use super::{NODE_STOPPING, Scripts};
 
 impl ClusterHandle {
-    /// Starts a subcommand of `SCRIPT`.
+    /// Starts a subcommand of `SCRIPT`, or `FUNCTION KILL`.
     pub(in crate::cluster) fn start_script_subcommand(
         &self,
         call: &CommandCall<'_>,
@@ -120,7 +120,7 @@ impl ClusterHandle {
     }
 
     /// Sends a request to all other members. The future returns the answers that arrived in time.
-    fn ask_members(
+    pub(super) fn ask_members(
         &self,
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
@@ -146,6 +146,13 @@ impl ClusterState {
             Request::FlushScripts => {
                 lock(&self.scripts.texts).clear();
                 Response::Present(true)
+            }
+            Request::RunningFunction { resp3 } => {
+                let proto = if *resp3 { Proto::Resp3 } else { Proto::Resp2 };
+                match self.scripts.describe_function(proto, self.clock.now()) {
+                    Some(description) => return Response::Reply(Raw(&description)).encode(),
+                    None => Response::Present(false),
+                }
             }
             Request::KillScripts => Response::Present(self.scripts.kill()),
             _ => Response::Unsupported,

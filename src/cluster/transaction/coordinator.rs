@@ -67,6 +67,8 @@ struct Coordinator<'c> {
     is_blind: bool,
     /// Whether a program without scripts is too slow for a thread that serves clients.
     is_heavy: bool,
+    /// Whether a script needs more memory than it has on the spare thread.
+    needs_main_thread: bool,
     short_runs: usize,
     waited: Duration,
 }
@@ -163,6 +165,7 @@ impl<'c> Coordinator<'c> {
             wanted,
             history: Arc::default(),
             has_written: false,
+            needs_main_thread: false,
             short_runs: 0,
             waited: Duration::ZERO,
         }
@@ -343,7 +346,10 @@ impl<'c> Coordinator<'c> {
                     self.wanted.extend(missing.keys);
                     attempt.fetch(missing.blocks, self.now).await?;
                 }
-                RunResult::Long => self.pace = Pace::Long(self.limits),
+                RunResult::Long => {
+                    self.needs_main_thread = matches!(self.pace, Pace::Long(_));
+                    self.pace = Pace::Long(self.limits);
+                }
                 RunResult::NeedsHistory => Arc::make_mut(&mut self.history).start_recording(),
                 RunResult::OutOfScope(_) => return refused(NEEDS_MANY_SLOTS),
                 RunResult::Failed(error) => return refused(error),
@@ -363,7 +369,13 @@ impl<'c> Coordinator<'c> {
         }
         if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
             let since = shared.clock.now();
-            thread = Some(shared.scripts.wait_for_thread().await);
+            let permit = if self.is_heavy || self.needs_main_thread {
+                shared.scripts.wait_for_thread().await
+            } else {
+                shared.scripts.wait_for_any_thread().await
+            };
+            self.limits.is_on_spare = permit.is_spare();
+            thread = Some(permit);
             self.limits.deadline += shared.clock.now().saturating_since(since);
         }
         if let Pace::Long(limits) = &mut self.pace {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::cluster::script::{EvalArgs, is_by_hash, is_read_only};
+use crate::cluster::script::{EvalArgs, ScriptSource, is_read_only};
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
 use crate::command::{CommandSpec, Flags, Id, Runs, WatchedState, restricted_script};
@@ -99,7 +99,9 @@ pub(super) fn run(
     if whole.row.id != Id::Exec {
         runner.select(whole.db);
         return match whole.row.runs {
-            Runs::Script => run_script(runner, whole, text_of(whole), reply),
+            Runs::Script => {
+                run_script(runner, whole, ScriptSource::of(whole.row, whole.args), reply)
+            }
             _ => runner.run(whole.row.id.row(), whole.args, reply),
         };
     }
@@ -127,8 +129,9 @@ pub(super) fn run(
             if row.runs != Runs::Script {
                 return runner.run(row, step.args, reply);
             }
-            let named = text_of(step);
-            let text = if is_by_hash(row) {
+            let source = ScriptSource::of(row, step.args);
+            let named = source.text;
+            let text = if source.is_hash {
                 Sha::parse(named).and_then(|sha| texts.get(&sha).copied())
             } else {
                 Some(*texts.entry(Sha::of(named)).or_insert(named))
@@ -137,34 +140,34 @@ pub(super) fn run(
                 reply.error(errors::NOSCRIPT);
                 return Ok(());
             };
-            run_script(runner, step, text, reply)
+            run_script(runner, step, ScriptSource { text, ..source }, reply)
         })?;
     }
     Ok(())
 }
 
-/// Returns the text of a script, or its hash.
-fn text_of<'a>(step: Step<'_, 'a>) -> &'a [u8] {
-    step.args.get(1).copied().unwrap_or_default()
-}
-
 fn run_script(
     runner: &mut Runner<'_>,
     Step { row, args, .. }: Step<'_, '_>,
-    text: &[u8],
+    ScriptSource { function, text, .. }: ScriptSource<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
-    let (memory, random_seed) = runner.begin_script(text)?;
-    match EvalArgs::of(args) {
-        Ok(EvalArgs { keys, arguments }) => {
-            let is_read_only = is_read_only(row);
-            let rights = restricted_script::rights(row, args);
-            let call = Call { text, keys, arguments, is_read_only, rights, memory, random_seed };
-            script::run(&call, runner, reply)
-        }
+    let EvalArgs { keys, arguments } = match EvalArgs::of(args) {
+        Ok(parts) => parts,
         Err(error) => {
             reply.error(error);
-            Ok(())
+            return Ok(());
         }
+    };
+    let (memory, random_seed) = runner.begin_script(text)?;
+    let is_read_only = is_read_only(row);
+    let rights = restricted_script::rights(row, args);
+    let call = Call { text, function, keys, arguments, is_read_only, rights, memory, random_seed };
+    match function {
+        Some(name) => {
+            let words = [row.name.as_bytes(), name].into_iter().chain(args.iter().skip(2).copied());
+            runner.run_listed(words, |runner| script::run(&call, runner, reply))
+        }
+        None => script::run(&call, runner, reply),
     }
 }

@@ -4,12 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::ClusterState;
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::script::{ScriptLimits, stop_error};
+use crate::cluster::script::{ScriptLimits, info, stop_error};
+use crate::command::number::parse_integer;
 use crate::command::pubsub::check_name;
 use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
@@ -24,7 +26,7 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::script::{self, Commands, Stop};
 use crate::types::channel::ChannelKind;
-use crate::types::{Db, Key, Slot, WallMillis};
+use crate::types::{Db, Instant, Key, Slot, WallMillis};
 
 use super::base::BaseValue;
 use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
@@ -169,10 +171,10 @@ impl ClusterState {
             shared: self,
             options,
             draft: Draft::new(source, draft),
-            memory: if is_brief {
-                BRIEF_MEMORY
-            } else {
-                self.workspace.limit().min(DRAFT_BYTES_MAX)
+            memory: match options.pace {
+                Pace::Brief => BRIEF_MEMORY,
+                Pace::Long(limits) => limits.memory(self.workspace.limit().min(DRAFT_BYTES_MAX)),
+                Pace::Plain => self.workspace.limit().min(DRAFT_BYTES_MAX),
             },
             bytes: if is_brief { 0 } else { options.history.bytes() },
             work: 0,
@@ -252,6 +254,18 @@ impl Runner<'_> {
         Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
     }
 
+    /// Runs a function. If that may take long, it is listed with `words` as its call.
+    pub(super) fn run_listed<'w>(
+        &mut self,
+        words: impl Iterator<Item = &'w [u8]>,
+        run: impl FnOnce(&mut Self) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let shared = self.shared;
+        let is_long = matches!(self.options.pace, Pace::Long(_));
+        let _listed = is_long.then(|| shared.scripts.enter_function(words, shared.clock.now()));
+        run(self)
+    }
+
     fn interrupt<T>(&mut self, result: RunResult) -> Result<T, Stop> {
         self.interruption.get_or_insert(Interruption::Result(result));
         Err(Stop::Restart)
@@ -302,6 +316,7 @@ impl Runner<'_> {
             (Err(Stop::Memory), None, _) => {
                 return match self.options.pace {
                     Pace::Brief => RunResult::Long,
+                    Pace::Long(limits) if limits.is_on_spare => RunResult::Long,
                     Pace::Long(_) => RunResult::Failed(stop_error(Stop::Memory)),
                     Pace::Plain => RunResult::Failed(errors::TRANSACTION_NEEDS_MEMORY),
                 };
@@ -400,6 +415,10 @@ impl Runner<'_> {
 }
 
 impl Commands for Runner<'_> {
+    fn clock(&self) -> Duration {
+        self.shared.clock.now().saturating_since(Instant::default())
+    }
+
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
         let is_plain = matches!(self.options.pace, Pace::Plain);
@@ -488,6 +507,12 @@ pub(in crate::cluster) fn answer_plainly(
             reply.bulk((millis / 1_000).to_string());
             reply.bulk((millis % 1_000 * 1_000).to_string());
         }
+        (Id::Info, [_, sections @ ..]) => reply.verbatim(*b"txt", info(&shared.store, sections)),
+        (Id::Wait, [_, count, timeout]) => match parse_integer(count).and(parse_integer(timeout)) {
+            Ok(0..) => reply.count(shared.other_copies()),
+            Ok(_) => reply.error("ERR timeout is negative"),
+            Err(error) => error.encode(reply),
+        },
         (Id::Select, _) if selected(row, args).is_some() => reply.ok(),
         (Id::Select, _) => reply.error("ERR DB index is out of range"),
         _ => reply.error("ERR This Redis command is not allowed from script"),

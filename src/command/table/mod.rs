@@ -150,6 +150,8 @@ macro_rules! commands {
             EvalShaLimited = 1001,
             EvalRoLimited = 1002,
             EvalShaRoLimited = 1003,
+            FCallLimited = 1102,
+            FCallRoLimited = 1103,
             // The specs of these are in `ledger_age`.
             MGetAged = 1005,
             ExistsAged = 1006,
@@ -439,6 +441,38 @@ commands! {
             ["request_policy:all_shards", "response_policy:one_succeeded"];
         335 ScriptHelp "script|help" 2, Node, LOADING | STALE,
             "5.0.0" "Show helpful text about the different subcommands";
+    };
+    1100 FCall "fcall" -3, Script, counted RW_ACCESS_UPDATE, SCRIPT,
+        Scripting "7.0.0" "Call a function";
+    1101 FCallRo "fcall_ro" -3, Script, counted RO_ACCESS, SCRIPT | READONLY,
+        Scripting "7.0.0" "Call a read-only function";
+    682 Function "function" -2, Node, none, NONE,
+        Scripting "7.0.0" "A container for commands on function libraries" {
+        1104 FunctionLoad "function|load" -3, Nodes, WRITE | DENYOOM | NOSCRIPT,
+            "7.0.0" "Load a library"
+            ["request_policy:all_shards", "response_policy:all_succeeded"];
+        1105 FunctionList "function|list" -2, Nodes, NOSCRIPT,
+            "7.0.0" "List the libraries and their functions"
+            ["nondeterministic_output_order"];
+        1106 FunctionDelete "function|delete" 3, Nodes, WRITE | NOSCRIPT,
+            "7.0.0" "Delete a library"
+            ["request_policy:all_shards", "response_policy:all_succeeded"];
+        1107 FunctionFlush "function|flush" -2, Nodes, WRITE | NOSCRIPT,
+            "7.0.0" "Delete all libraries"
+            ["request_policy:all_shards", "response_policy:all_succeeded"];
+        1108 FunctionStats "function|stats" 2, Nodes, NOSCRIPT | ALLOW_BUSY,
+            "7.0.0" "Show a running function, and count the libraries"
+            ["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
+        1109 FunctionKill "function|kill" 2, Nodes, NOSCRIPT | ALLOW_BUSY,
+            "7.0.0" "Stop the running functions"
+            ["request_policy:all_shards", "response_policy:one_succeeded"];
+        1110 FunctionDump "function|dump" 2, Nodes, NOSCRIPT,
+            "7.0.0" "Serialize all libraries";
+        1111 FunctionRestore "function|restore" -3, Nodes, WRITE | DENYOOM | NOSCRIPT,
+            "7.0.0" "Load serialized libraries"
+            ["request_policy:all_shards", "response_policy:all_succeeded"];
+        683 FunctionHelp "function|help" 2, Node, LOADING | STALE,
+            "7.0.0" "Show helpful text about the different subcommands";
     };
     118 PubSub "pubsub" -2, Node, none, NONE,
         PubSub "2.8.0" "A container for Pub/Sub commands" {
@@ -1102,7 +1136,8 @@ mod tests {
              expiretime=29 pexpiretime=30 expire=31 pexpire=32 expireat=33 pexpireat=34 persist=35 \
              object|encoding=281 object|freq=282 object|idletime=283 object|refcount=284 \
              memory|usage=291 scan=36 keys=37 dbsize=38 randomkey=39 flushdb=40 flushall=41 watch=44 exec=45 eval=48 evalsha=49 \
-             eval_ro=50 evalsha_ro=51 cluster|countkeysinslot=720 cluster|getkeysinslot=721 \
+             eval_ro=50 evalsha_ro=51 fcall=1100 fcall_ro=1101 \
+             cluster|countkeysinslot=720 cluster|getkeysinslot=721 \
              hset=400 hsetnx=401 hget=402 hmset=403 hmget=404 hgetall=405 hdel=406 hlen=407 \
              hstrlen=408 hexists=409 hkeys=410 hvals=411 hincrby=412 hincrbyfloat=413 \
              hrandfield=414 hscan=415 hexpire=580 hpexpire=581 hexpireat=582 hpexpireat=583 \

@@ -78,6 +78,14 @@ impl CommandSpec {
             || matches!(self.runs, Runs::Script)
     }
 
+    /// Returns whether a script may call the command. The flags are those of Redis 7.0, but since
+    /// 7.2 a script may call a command that waits, which then returns at once.
+    pub(crate) const fn is_allowed_in_scripts(&self) -> bool {
+        !self.flags.has(Flags::NOSCRIPT)
+            || self.flags.has(Flags::BLOCKING)
+            || matches!(self.id, Id::Wait)
+    }
+
     /// Returns whether the command modifies an existing value instead of replacing it.
     pub fn edits(&self) -> bool {
         let access = self.keys.access;
@@ -384,7 +392,7 @@ pub enum Runs {
     FanOut(Merge),
     /// Over all slots of the cluster or, on the cluster port, over those of this node.
     Keyspace,
-    /// On all nodes. The command is about pub/sub or the script cache.
+    /// On all nodes. The command is about pub/sub, the script cache or the function libraries.
     Nodes,
     /// On the primary of its keys, like `Slot`, but the command runs other commands.
     Script,

@@ -29,6 +29,7 @@
 //! | `Collect` | coordinator → primary | as the parked request |
 //! | `Failover` | coordinator → replica | `Present` |
 //! | `Registry` | any → any | `Registry` |
+//! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Present`, `Probe` | replica in a failover → the primary, a witness | `Present` |
 
@@ -231,6 +232,11 @@ pub enum Request<'a> {
     Snapshot {
         /// The ticket of an earlier request whose result is awaited; `None` for a new request.
         ticket: Option<u64>,
+    },
+    /// Asks for the description of a function that is running, as `FUNCTION STATS` shows it.
+    RunningFunction {
+        /// Whether to encode it in RESP3.
+        resp3: bool,
     },
 }
 

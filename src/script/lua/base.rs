@@ -9,8 +9,8 @@ use super::table::Table;
 use super::value::{Native, NativeFn, Value};
 use super::vm::{self, Arguments, Outcome, Vm};
 
-/// Maximum values that `unpack` returns.
-const UNPACKED_MAX: i64 = 7_990;
+/// Maximum arguments and results of `unpack` together, as in the reference implementation.
+const UNPACKED_MAX: usize = 8_000;
 /// Maximum bytes of a chunk name in error messages.
 const NAME_MAX: usize = 60;
 
@@ -385,7 +385,8 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if from > to {
         return Ok(());
     }
-    if to.checked_sub(from).is_none_or(|count| count >= UNPACKED_MAX) {
+    let span = to.checked_sub(from).and_then(|span| usize::try_from(span).ok());
+    if span.is_none_or(|span| span >= UNPACKED_MAX.saturating_sub(arguments.count)) {
         return Err(vm.error("too many results to unpack"));
     }
     vm.charge(usize::try_from(to - from).unwrap_or(0))?;

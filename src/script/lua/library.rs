@@ -97,6 +97,16 @@ impl Library {
         library
     }
 
+    /// Creates an environment that has only the string methods of this one.
+    pub(crate) fn without_globals(&self) -> Self {
+        Self {
+            globals: Table::new(0),
+            string_metatable: Rc::clone(&self.string_metatable),
+            events: self.events.clone(),
+            random: None,
+        }
+    }
+
     /// Seeds `math.random`.
     pub(crate) fn seed_random(&self, seed: u64) {
         self.random.iter().for_each(|generator| super::maths::seed_random(generator, seed));

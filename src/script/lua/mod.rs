@@ -45,7 +45,7 @@ pub(crate) use library::Library;
 pub(crate) use number::write_with;
 pub(crate) use table::Table;
 pub(crate) use text::Text;
-pub(crate) use value::{Native, Value};
+pub(crate) use value::{Native, NativeFn, Value};
 pub(crate) use vm::{Arguments, Host, Outcome, Vm, load};
 
 #[cfg(test)]

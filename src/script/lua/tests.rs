@@ -20,6 +20,8 @@ impl Host for WorkBudget {
         Ok(())
     }
 
+    fn forbid_writes(&mut self) {}
+
     fn set_resp3(&mut self, _: bool) {}
 
     fn is_resp3(&self) -> bool {

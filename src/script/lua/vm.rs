@@ -50,6 +50,14 @@ pub(crate) trait Host {
     /// Returns whether the script's user may run a command; `None` if there is no such command.
     fn may_run(&self, words: &[&[u8]]) -> Option<bool>;
 
+    /// Returns the reading of a monotonic clock, in seconds.
+    fn clock(&self) -> f64 {
+        0.0
+    }
+
+    /// Refuses all later commands that write.
+    fn forbid_writes(&mut self);
+
     /// Selects RESP3 or RESP2 for the replies of later commands.
     fn set_resp3(&mut self, is_resp3: bool);
 
@@ -140,6 +148,11 @@ impl<'h> Vm<'h> {
             tracked: Vec::new(),
             sweep_at: SWEEP_MIN,
         }
+    }
+
+    /// Switches to other global variables. Existing functions see them too.
+    pub(crate) const fn set_library(&mut self, library: &'h Library) {
+        self.library = library;
     }
 
     /// Returns the host.

@@ -1,5 +1,6 @@
 //! Commands about the node. Runs `TIME` and `ROLE`, and dispatches the others.
 
+use crate::command::number::parse_integer;
 use crate::command::{CommandError, CommandSpec, Id, REDIS_VERSION, glob};
 use crate::resp::{Encoder, errors};
 use crate::runtime::tasks;

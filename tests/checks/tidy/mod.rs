@@ -69,6 +69,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "resp",
             "collections",
             "command",
+            "rdb",
             "script",
             "peer/wire",
             "membership/swim",

@@ -121,3 +121,30 @@ fn scripts_on_large_values() {
     }
     pair.script("lrange l 0 -1\nexists h\nzrange z 0 -1 withscores\nscard s\nttl s");
 }
+
+/// Each line of `functions.txt` is one command, with `|` between its words.
+#[test]
+fn functions_answer_as_in_redis() {
+    let Some(mut pair) = pair() else { return };
+    for line in include_str!("functions.txt").lines() {
+        let line = line.replace("\\n", "\n");
+        pair.same(&line.split('|').map(str::as_bytes).collect::<Vec<_>>(), "");
+    }
+}
+
+#[test]
+fn each_server_restores_the_functions_of_the_other() {
+    let Some(mut pair) = pair() else { return };
+    let padding = "-- compressible\n".repeat(50);
+    let code =
+        format!("#!lua name=a\n{padding}redis.register_function('f', function() return 1 end)");
+    pair.same(&[b"function", b"load", code.as_bytes()], "");
+    for payload in pair.replies(&[b"function", b"dump"]) {
+        let chickadee::resp::Reply::Bulk(payload) = payload else { panic!("{payload:?}") };
+        pair.script("function flush\nfcall f 0");
+        for policy in [&b"append"[..], b"replace", b"flush"] {
+            pair.same(&[b"function", b"restore", &payload, policy], "");
+            pair.script("fcall f 0\nfunction list withcode");
+        }
+    }
+}

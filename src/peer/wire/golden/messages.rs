@@ -83,6 +83,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::Failover(slot(393)),
         Request::Registry { entries: registry_entries(), digest: 397 },
         Request::Snapshot { ticket: Some(398) },
+        Request::RunningFunction { resp3: true },
     ]
 }
 

@@ -1,0 +1,219 @@
+//! The function libraries in the registry, indexed by name and by function.
+//!
+//! The value of a library's entry is the list of its functions in postcard, followed by its code.
+//! So no node runs Lua in order to learn of a library.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::function::FunctionInfo;
+use crate::limits::LIBRARIES_BYTES_MAX;
+use crate::peer::wire::registry::{RegistryEntry, Subject};
+
+use super::Changes;
+
+/// The bytes that are charged for a library beside its name and value.
+const LIBRARY_OVERHEAD: usize = 1_024;
+
+/// The error when the libraries would exceed [`LIBRARIES_BYTES_MAX`].
+pub(in crate::cluster) const LIBRARIES_TOO_LARGE: &str =
+    "OOM all function libraries together may have 16 MiB";
+
+/// A function library.
+#[derive(Debug)]
+pub(in crate::cluster) struct FunctionLibrary {
+    pub(in crate::cluster) name: String,
+    pub(in crate::cluster) functions: Vec<FunctionInfo>,
+    pub(in crate::cluster) code: Bytes,
+}
+
+impl FunctionLibrary {
+    fn encode(&self) -> Bytes {
+        let functions = postcard::to_stdvec(&self.functions).expect("plain fields can be encoded");
+        [&functions[..], &self.code].concat().into()
+    }
+
+    fn decode(name: &str, value: &Bytes) -> Option<Self> {
+        let (functions, code) = postcard::take_from_bytes(value).ok()?;
+        Some(Self { name: name.to_owned(), functions, code: value.slice_ref(code) })
+    }
+
+    /// Returns the bytes that count towards [`LIBRARIES_BYTES_MAX`].
+    pub(in crate::cluster) fn bytes(&self) -> usize {
+        let of_function = |it: &FunctionInfo| {
+            size_of::<FunctionInfo>() + it.name.len() + it.description.as_ref().map_or(0, Vec::len)
+        };
+        let functions: usize = self.functions.iter().map(of_function).sum();
+        LIBRARY_OVERHEAD + self.name.len() + self.code.len() + functions
+    }
+}
+
+/// What happens to the existing libraries when others are installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum InstallPolicy {
+    /// A library of the same name is an error.
+    Append,
+    /// Like `Append`, but a library with the same code is no error.
+    Repeat,
+    /// A library of the same name is replaced.
+    Replace,
+    /// All are deleted.
+    Flush,
+}
+
+/// An immutable index of all libraries.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Libraries {
+    by_name: BTreeMap<String, Arc<FunctionLibrary>>,
+    /// The library of each function, by its name in lower case. If libraries that were loaded at
+    /// the same time register the same name, it is that of the first library by name.
+    by_function: BTreeMap<Vec<u8>, (Arc<FunctionLibrary>, usize)>,
+    deleted: BTreeSet<String>,
+}
+
+impl Libraries {
+    pub(super) fn of<'e>(entries: impl Iterator<Item = &'e RegistryEntry>) -> Self {
+        let mut index = Self::default();
+        for entry in entries {
+            let Subject::Library(name) = &entry.subject else { continue };
+            let Some(value) = &entry.value else {
+                index.deleted.insert(name.clone());
+                continue;
+            };
+            let Some(library) = FunctionLibrary::decode(name, value).map(Arc::new) else {
+                tracing::error!(name, "function library cannot be decoded");
+                continue;
+            };
+            for (position, function) in library.functions.iter().enumerate() {
+                let key = function.name.as_bytes().to_ascii_lowercase();
+                index.by_function.entry(key).or_insert_with(|| (Arc::clone(&library), position));
+            }
+            index.by_name.insert(name.clone(), library);
+        }
+        index
+    }
+
+    /// Returns all libraries, ordered by name.
+    pub(in crate::cluster) fn iter(&self) -> impl Iterator<Item = &FunctionLibrary> + Clone {
+        self.by_name.values().map(|library| &**library)
+    }
+
+    /// Returns a function and its library. The case of the name does not matter.
+    pub(in crate::cluster) fn find(
+        &self,
+        name: &[u8],
+    ) -> Option<(&FunctionInfo, &FunctionLibrary)> {
+        let (library, position) = self.by_function.get(&name.to_ascii_lowercase())?;
+        Some((library.functions.get(*position)?, &**library))
+    }
+
+    /// Checks that `policy` allows a library with this name and code.
+    pub(in crate::cluster) fn check_name(
+        &self,
+        name: &str,
+        code: &[u8],
+        policy: InstallPolicy,
+    ) -> Result<(), String> {
+        let conflicts = self.by_name.get(name).is_some_and(|existing| match policy {
+            InstallPolicy::Append => true,
+            InstallPolicy::Repeat => existing.code != code,
+            InstallPolicy::Replace | InstallPolicy::Flush => false,
+        });
+        if conflicts { Err(already_exists(name)) } else { Ok(()) }
+    }
+
+    /// Returns the changes that install all of `new`, or the error reply.
+    pub(in crate::cluster) fn plan_install(
+        &self,
+        new: &[FunctionLibrary],
+        policy: InstallPolicy,
+    ) -> Result<Changes, String> {
+        let subject = |library: &FunctionLibrary| Subject::Library(library.name.clone());
+        let mut changes = Changes::new();
+        for library in new {
+            self.check_name(&library.name, &library.code, policy)?;
+            if changes.insert(subject(library), Some(library.encode())).is_some() {
+                return Err(already_exists(&library.name));
+            }
+        }
+        let mut kept: Vec<_> =
+            self.iter().filter(|it| !changes.contains_key(&subject(it))).collect();
+        if policy == InstallPolicy::Flush {
+            changes.extend(kept.drain(..).map(|library| (subject(library), None)));
+        }
+        let functions = kept.iter().flat_map(|library| &library.functions);
+        let mut names: BTreeSet<_> = functions.map(|it| it.name.to_ascii_lowercase()).collect();
+        for function in new.iter().flat_map(|library| &library.functions) {
+            if !names.insert(function.name.to_ascii_lowercase()) {
+                return Err(format!("ERR Function {} already exists", function.name));
+            }
+        }
+        let bytes: usize = kept.into_iter().chain(new).map(FunctionLibrary::bytes).sum();
+        if bytes > LIBRARIES_BYTES_MAX { Err(LIBRARIES_TOO_LARGE.to_owned()) } else { Ok(changes) }
+    }
+
+    /// Returns the change that deletes a library, or the error reply. With `may_repeat`, a library
+    /// that was already deleted is no error.
+    pub(in crate::cluster) fn plan_delete(
+        &self,
+        name: &str,
+        may_repeat: bool,
+    ) -> Result<Changes, String> {
+        if self.by_name.contains_key(name) || may_repeat && self.deleted.contains(name) {
+            Ok(Changes::from([(Subject::Library(name.to_owned()), None)]))
+        } else {
+            Err("ERR Library not found".to_owned())
+        }
+    }
+}
+
+fn already_exists(name: &str) -> String {
+    format!("ERR Library '{name}' already exists")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::wire::registry::EntryVersion;
+    use crate::types::NodeId;
+
+    fn library(name: &str, function: &str, code: &[u8]) -> FunctionLibrary {
+        let description = Some(b"d".to_vec());
+        let functions = vec![FunctionInfo { name: function.to_owned(), description, flags: 5 }];
+        FunctionLibrary { name: name.to_owned(), functions, code: Bytes::copy_from_slice(code) }
+    }
+
+    fn index(libraries: &[FunctionLibrary]) -> Libraries {
+        let entry = |library: &FunctionLibrary| RegistryEntry {
+            subject: Subject::Library(library.name.clone()),
+            version: EntryVersion { clock: 1, origin: NodeId(1) },
+            value: Some(library.encode()),
+        };
+        Libraries::of(libraries.iter().map(entry).collect::<Vec<_>>().iter())
+    }
+
+    /// These bytes are stored, and sent between nodes.
+    #[test]
+    fn a_library_keeps_its_bytes() {
+        assert_eq!(library("a", "f", b"code").encode(), b"\x01\x01f\x01\x01d\x05code"[..]);
+    }
+
+    #[test]
+    fn of_two_libraries_with_one_function_the_first_is_called_and_others_still_load() {
+        let libraries = index(&[library("a", "F", b"1"), library("b", "f", b"2")]);
+        assert_eq!(libraries.find(b"f").unwrap().1.name, "a");
+        assert!(libraries.plan_install(&[library("c", "g", b"3")], InstallPolicy::Append).is_ok());
+    }
+
+    #[test]
+    fn the_size_of_all_libraries_is_bounded() {
+        let half = vec![b'x'; LIBRARIES_BYTES_MAX / 2];
+        let libraries = index(&[library("a", "f", &half)]);
+        let plan = |name, policy| libraries.plan_install(&[library(name, "g", &half)], policy);
+        assert_eq!(plan("b", InstallPolicy::Append).unwrap_err(), LIBRARIES_TOO_LARGE);
+        assert_eq!(plan("a", InstallPolicy::Replace).unwrap().len(), 1);
+        assert_eq!(plan("b", InstallPolicy::Flush).unwrap().len(), 2);
+    }
+}

@@ -1,0 +1,86 @@
+//! `FCALL` on its way to the primary. The coordinator replaces the function's name by the name, a
+//! line break and the code of its library. From there on, the call is a script like any other.
+//!
+//! In a transaction, later calls of the same library have its hash in place of its code.
+
+use bytes::Bytes;
+
+use crate::cluster::ClusterHandle;
+use crate::command::number::parse_integer;
+use crate::command::{CommandSpec, Id};
+use crate::script::Sha;
+
+use super::{EvalArgs, is_by_hash};
+
+/// The second argument of a script command, as its primary receives it.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct ScriptSource<'a> {
+    /// The function to call, if `text` is a library.
+    pub(in crate::cluster) function: Option<&'a [u8]>,
+    /// The code, or its hash.
+    pub(in crate::cluster) text: &'a [u8],
+    pub(in crate::cluster) is_hash: bool,
+}
+
+impl<'a> ScriptSource<'a> {
+    pub(in crate::cluster) fn of(row: &CommandSpec, args: &[&'a [u8]]) -> Self {
+        let whole = args.get(1).copied().unwrap_or_default();
+        if !is_function_call(row) {
+            return Self { function: None, text: whole, is_hash: is_by_hash(row) };
+        }
+        let mut parts = whole.splitn(2, |byte| *byte == b'\n');
+        let function = parts.next();
+        let text = parts.next().unwrap_or_default();
+        Self { function, text, is_hash: !text.starts_with(b"#!") }
+    }
+}
+
+/// A function that the coordinator has found.
+pub(super) struct Callee {
+    name: String,
+    pub(super) code: Bytes,
+}
+
+impl Callee {
+    /// Returns the argument that carries the library's code.
+    pub(super) fn with_code(&self) -> Bytes {
+        [self.name.as_bytes(), b"\n", &self.code].concat().into()
+    }
+
+    /// Returns the argument that names the library by its hash.
+    pub(super) fn with_hash(&self, sha: Sha) -> Bytes {
+        format!("{}\n{sha}", self.name).into()
+    }
+}
+
+pub(super) const fn is_function_call(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::FCall | Id::FCallRo | Id::FCallLimited | Id::FCallRoLimited)
+}
+
+/// Checks the number of keys of a call.
+pub(super) fn check_arguments(args: &[&[u8]]) -> Result<(), &'static str> {
+    parse_integer(args.get(2).copied().unwrap_or_default())
+        .map_err(|_| "ERR Bad number of keys provided")?;
+    EvalArgs::of(args).map(drop)
+}
+
+impl ClusterHandle {
+    /// Returns a function from this node's registry, if that is up to date.
+    pub(super) fn known_function(&self, name: &[u8]) -> Option<Callee> {
+        let registry = &self.shared.registry;
+        let libraries = registry.has_caught_up().then(|| registry.libraries())?;
+        let (function, library) = libraries.find(name)?;
+        Some(Callee { name: function.name.clone(), code: library.code.clone() })
+    }
+
+    /// Returns a function. Asks the other members if this node lacks it, because it may have been
+    /// loaded while this node was stalled.
+    pub(super) async fn find_function(&self, name: &[u8]) -> Result<Callee, &'static str> {
+        self.wait_for_registry().await?;
+        if let Some(callee) = self.known_function(name) {
+            return Ok(callee);
+        }
+        self.refresh_registry().await;
+        self.known_function(name).ok_or("ERR Function not found")
+    }
+}

@@ -1,0 +1,66 @@
+//! The functions that are running on the script threads, for `FUNCTION STATS`.
+
+use std::sync::{Arc, Mutex};
+
+use crate::resp::{Encoder, Proto};
+use crate::runtime::tasks::lock;
+use crate::types::Instant;
+
+/// Maximum arguments of a call that are shown.
+const SHOWN_ARGS_MAX: usize = 32;
+/// Maximum bytes of an argument that are shown.
+const SHOWN_BYTES_MAX: usize = 1_024;
+
+#[derive(Debug)]
+struct RunningCall {
+    /// The command, the function, and its other arguments.
+    words: Vec<Vec<u8>>,
+    since: Instant,
+}
+
+/// The running functions, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct RunningFunctions(Mutex<Vec<Arc<RunningCall>>>);
+
+/// The entry of a running function. It is removed when this is dropped.
+pub(in crate::cluster) struct RunningGuard<'r> {
+    functions: &'r RunningFunctions,
+    call: Arc<RunningCall>,
+}
+
+impl Drop for RunningGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.functions.0).retain(|call| !Arc::ptr_eq(call, &self.call));
+    }
+}
+
+impl RunningFunctions {
+    pub(super) fn enter<'w>(
+        &self,
+        words: impl Iterator<Item = &'w [u8]>,
+        now: Instant,
+    ) -> RunningGuard<'_> {
+        let shown = |word: &[u8]| word.get(..SHOWN_BYTES_MAX).unwrap_or(word).to_vec();
+        let words = words.take(SHOWN_ARGS_MAX).map(shown).collect();
+        let call = Arc::new(RunningCall { words, since: now });
+        lock(&self.0).push(Arc::clone(&call));
+        RunningGuard { functions: self, call }
+    }
+
+    /// Encodes the description of the oldest running function.
+    pub(super) fn describe(&self, proto: Proto, now: Instant) -> Option<Vec<u8>> {
+        let call = lock(&self.0).first().cloned()?;
+        let mut out = Vec::new();
+        let mut reply = Encoder::new(&mut out, proto);
+        reply.map(3);
+        reply.bulk("name");
+        reply.bulk(call.words.get(1)?);
+        reply.bulk("command");
+        reply.array(call.words.len());
+        call.words.iter().for_each(|word| reply.bulk(word));
+        reply.bulk("duration_ms");
+        let millis = now.saturating_since(call.since).as_millis();
+        reply.integer(i64::try_from(millis).unwrap_or(i64::MAX));
+        Some(out)
+    }
+}
