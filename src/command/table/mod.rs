@@ -600,9 +600,9 @@ commands! {
             "3.0.0" "Return the node id";
         266 ClusterKeySlot "cluster|keyslot" 3, Node, STALE,
             "3.0.0" "Returns the hash slot of the specified key";
-        720 ClusterCountKeysInSlot "cluster|countkeysinslot" 3, Keyspace, STALE,
+        1301 ClusterCountKeysInSlot "cluster|countkeysinslot" 3, Keyspace, STALE,
             "3.0.0" "Return the number of keys in a slot";
-        721 ClusterGetKeysInSlot "cluster|getkeysinslot" 4, Keyspace, STALE,
+        1302 ClusterGetKeysInSlot "cluster|getkeysinslot" 4, Keyspace, STALE,
             "3.0.0" "Return the names of keys in a slot"
             ["nondeterministic_output"];
         267 ClusterHelp "cluster|help" 2, Node, LOADING | STALE,
@@ -1137,7 +1137,7 @@ mod tests {
              object|encoding=281 object|freq=282 object|idletime=283 object|refcount=284 \
              memory|usage=291 scan=36 keys=37 dbsize=38 randomkey=39 flushdb=40 flushall=41 watch=44 exec=45 eval=48 evalsha=49 \
              eval_ro=50 evalsha_ro=51 fcall=1100 fcall_ro=1101 \
-             cluster|countkeysinslot=720 cluster|getkeysinslot=721 \
+             cluster|countkeysinslot=1301 cluster|getkeysinslot=1302 \
              hset=400 hsetnx=401 hget=402 hmset=403 hmget=404 hgetall=405 hdel=406 hlen=407 \
              hstrlen=408 hexists=409 hkeys=410 hvals=411 hincrby=412 hincrbyfloat=413 \
              hrandfield=414 hscan=415 hexpire=580 hpexpire=581 hexpireat=582 hpexpireat=583 \
