@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::import::contents::Contents;
 use crate::import::real_server::{RealServer, run};
-use crate::import::workload::Writer;
+use crate::import::workload::{Writer, library};
 use crate::support::resp::{Client, Reply, ok};
 use crate::support::servers::Server;
 use crate::support::{Cluster, Node, free_port, program, wait_for};
@@ -212,6 +212,19 @@ fn an_export_loads_in_each_real_server_and_field_expiry_is_never_lost_silently()
         backup.load(server).unwrap().assert_equals(expected);
     }
     assert_eq!(backup.files(), 1);
+}
+
+#[test]
+fn an_export_has_the_function_libraries() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = cluster.client(0);
+    for name in ["first", "second"] {
+        assert!(!client.run(&["FUNCTION", "LOAD", &library(name)]).is_error());
+    }
+    let backup = Backup::new();
+    assert_eq!(backup.write(&cluster.nodes[0], &[]).counts["libraries"], 2);
+    let Some(loaded) = backup.load(Server::Redis7) else { return };
+    loaded.assert_equals(&Contents::of(&mut client));
 }
 
 /// Stores a value of each type that exceeds [`SHORT_REPLIES`].

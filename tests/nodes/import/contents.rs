@@ -22,10 +22,7 @@ impl Contents {
             }
         }
         client.run(&["SELECT", "0"]);
-        for library in match client.run(&["FUNCTION", "LIST", "WITHCODE"]) {
-            Reply::Error(_) => Vec::new(),
-            r => items(r),
-        } {
+        for library in items(client.run(&["FUNCTION", "LIST", "WITHCODE"])) {
             let library = items(library);
             let name = format!("library {}", field(&library, "library_name"));
             contents.0.insert(name, vec![field(&library, "library_code")]);
