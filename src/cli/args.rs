@@ -28,7 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
     ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
     ("Use its keys", &["get", "set", "del", "ttl", "scan", "explain"]),
-    ("Move data", &["export"]),
+    ("Move data", &["import", "export"]),
     ("Secrets and settings", &["keygen", "keys", "cert", "config", "cluster"]),
     ("This program", &["completions", "man", "version", "help"]),
 ];
@@ -134,6 +134,13 @@ pub(super) enum Verb {
         "chickadee export dump.rdb --field-expiry drop" => "for Redis 7.0, which has no field expiry",
     ])]
     Export(ExportArgs),
+    /// Copy a running Redis or an RDB file into the cluster; exit 1 if anything is left out
+    #[command(after_help = examples![
+        "chickadee import dump.rdb" => "a file of Redis or Valkey",
+        "chickadee import redis://old:6379 --follow" => "a server, and its writes until Ctrl-C",
+        "chickadee import rediss://mover@old:6380" => "over TLS; the password is in CHICKADEE_SOURCE_PASSWORD",
+    ])]
+    Import(ImportArgs),
     /// Leave the cluster permanently and stop the node
     #[command(after_help = examples![
         "chickadee leave" => "the node on this machine",
@@ -313,6 +320,26 @@ pub(super) enum Data {
         #[command(flatten)]
         db: InDatabase,
     },
+}
+
+/// The arguments of `import`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ImportArgs {
+    /// An RDB file, or the URL of a server
+    #[arg(value_name = "FILE|URL")]
+    pub(super) source: PathBuf,
+    /// Keep applying the server's writes until Ctrl-C
+    #[arg(long)]
+    pub(super) follow: bool,
+    /// The authorities that sign the server's certificate; those of the system by default
+    #[arg(long, value_name = "FILE")]
+    pub(super) tls_ca_file: Option<PathBuf>,
+    /// The certificate to present to the server
+    #[arg(long, value_name = "FILE", requires = "tls_key_file")]
+    pub(super) tls_cert_file: Option<PathBuf>,
+    /// The key of that certificate
+    #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
+    pub(super) tls_key_file: Option<PathBuf>,
 }
 
 /// The database of a key.

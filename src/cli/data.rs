@@ -9,10 +9,12 @@ use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Data;
+use crate::cli::connection::Endpoint;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
-use crate::cli::resp_client::{Reply, RespClient};
+use crate::cli::resp_client::RespClient;
 use crate::config::load::{PASSWORD_VARIABLE, USER_VARIABLE};
+use crate::resp::Reply;
 use crate::types::Db;
 
 /// How many keys one SCAN asks for.
@@ -44,29 +46,37 @@ pub(super) async fn data(
 /// Asks the node for its client address, connects there, logs in, and selects the database.
 pub(super) async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespClient, Failure> {
     let status: Value = admin_client.get("/v1/status").await?;
-    let address = SocketAddr::deserialize(&status["addresses"]["client"]);
-    let address =
-        reachable(address.map_err(|error| admin_client.unreadable(&error))?, admin_client.host());
-    let mut client = RespClient::connect(&address).await?;
-    if let Some(password) = std::env::var_os(PASSWORD_VARIABLE) {
-        let user = std::env::var_os(USER_VARIABLE);
-        let user = user.as_ref().map(|user| user.as_encoded_bytes());
-        let words = [Some(b"AUTH".as_slice()), user, Some(password.as_encoded_bytes())];
-        client.run(&words.into_iter().flatten().collect::<Vec<_>>()).await?;
-    }
+    let mut client = RespClient::connect(&client_endpoint(admin_client, &status)?).await?;
     if db.get() != 0 {
         client.run(&[b"SELECT", db.get().to_string().as_bytes()]).await?;
     }
     Ok(client)
 }
 
-/// Returns the address to connect to. An unspecified IP address is replaced by `host`, at which the
-/// admin API was reached.
-fn reachable(client: SocketAddr, host: &str) -> String {
+/// Returns the client port of the node that has this status, with the credentials of the
+/// environment.
+pub(super) fn client_endpoint(
+    admin_client: &AdminClient,
+    status: &Value,
+) -> Result<Endpoint, Failure> {
+    let address = SocketAddr::deserialize(&status["addresses"]["client"]);
+    let address = address.map_err(|error| admin_client.unreadable(&error))?;
+    Ok(Endpoint {
+        host: reachable_host(address, admin_client.host()),
+        port: address.port(),
+        tls: None,
+        user: std::env::var_os(USER_VARIABLE),
+        password: std::env::var_os(PASSWORD_VARIABLE),
+    })
+}
+
+/// Returns the host to connect to. An unspecified IP address is replaced by `admin_host`, at which
+/// the admin API was reached.
+fn reachable_host(client: SocketAddr, admin_host: &str) -> String {
     if client.ip().is_unspecified() {
-        format!("{host}:{}", client.port())
+        admin_host.trim_matches(['[', ']']).to_owned()
     } else {
-        client.to_string()
+        client.ip().to_string()
     }
 }
 
@@ -90,7 +100,8 @@ fn no_such_key() -> Failure {
 
 async fn get(client: &mut RespClient, key: &str, output: Output) -> Result<(), Failure> {
     let value = match client.run(&[b"GET", key.as_bytes()]).await? {
-        Reply::Bulk(value) => value,
+        Reply::Bulk(value) => Some(value),
+        Reply::Null => None,
         other => return Err(unexpected(&other)),
     };
     if output.format == Format::Json {
@@ -124,7 +135,7 @@ async fn set(
     match client.run(&parts).await? {
         Reply::Simple(said) => {
             let json = serde_json::json!({ "key": key, "set": true });
-            output.page(&Page { json, head: &[], rows: vec![vec![said]] })
+            output.page(&Page { json, head: &[], rows: vec![vec![printable(&said)]] })
         }
         other => Err(unexpected(&other)),
     }
@@ -163,13 +174,12 @@ async fn scan(client: &mut RespClient, pattern: &str, output: Output) -> Result<
             [b"SCAN", &cursor, b"MATCH", pattern.as_bytes(), b"COUNT", SCAN_COUNT];
         let reply = client.run(&parts).await?;
         let Reply::Array(mut items) = reply else { return Err(unexpected(&reply)) };
-        let (Some(Reply::Array(keys)), Some(Reply::Bulk(Some(next)))) = (items.pop(), items.pop())
-        else {
+        let (Some(Reply::Array(keys)), Some(Reply::Bulk(next))) = (items.pop(), items.pop()) else {
             return Err(Failure::Failed("unexpected reply to SCAN".to_owned()));
         };
         let mut lines = Vec::new();
         for key in keys {
-            let Reply::Bulk(Some(key)) = key else { return Err(unexpected(&key)) };
+            let Reply::Bulk(key) = key else { return Err(unexpected(&key)) };
             lines.extend(line_of(key, output));
         }
         output::write(&lines)?;

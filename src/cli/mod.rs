@@ -8,10 +8,12 @@
 //! | `serve`, `run_node`, `sources`, `logging`, `reload`, `service` | running a node |
 //! | `dev`, `dev_nodes` | running a throwaway cluster |
 //! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
+//! | `connection` | RESP over TCP or TLS, to a node or to another server |
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
 //! | `inspect`, `report`, `wait`, `top`, `doctor` | verbs that inspect |
 //! | `actions`, `keys`, `data` | verbs that change a node, or use its keys |
 //! | `export/` | writes the keys of the cluster to an RDB file |
+//! | `import/` | copies a Redis or its file into the cluster |
 //! | `generate`, `cert`, `pages` | verbs that need no node |
 
 mod actions;
@@ -19,6 +21,7 @@ mod admin_client;
 mod answer;
 mod args;
 mod cert;
+mod connection;
 mod data;
 mod dev;
 mod dev_nodes;
@@ -26,6 +29,7 @@ mod doctor;
 mod export;
 mod failure;
 mod generate;
+mod import;
 mod inspect;
 mod keys;
 mod lenient;
@@ -105,6 +109,9 @@ fn dispatch(args: Args) -> Result<(), Failure> {
             Verb::Data(data) => data::data(&AdminClient::for_query(&common)?, &data, output).await,
             Verb::Export(args) => {
                 export::export(&AdminClient::for_query(&common)?, &args, output).await
+            }
+            Verb::Import(args) => {
+                import::import(&AdminClient::for_query(&common)?, &args, output).await
             }
             Verb::Leave { timeout, force } => {
                 actions::leave(&AdminClient::for_action(&common).await?, timeout, force, output)

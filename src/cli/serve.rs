@@ -64,13 +64,13 @@ pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
 }
 
 /// SIGTERM and SIGINT.
-struct Signals {
+pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    fn new() -> Result<Self, Failure> {
+    pub(super) fn new() -> Result<Self, Failure> {
         let fault = |error| Failure::Failed(format!("cannot receive signals: {error}"));
         Ok(Self {
             terminate: signal(SignalKind::terminate()).map_err(fault)?,
@@ -89,7 +89,7 @@ impl Signals {
 
     /// Opens `stop` at the first signal, for an orderly stop. Returns the number of the second
     /// signal.
-    async fn twice(&mut self, stop: &Latch) -> u8 {
+    pub(super) async fn twice(&mut self, stop: &Latch) -> u8 {
         let number = self.next().await;
         info!(signal = number, "signal received, pausing; another one after a second ends at once");
         stop.open();

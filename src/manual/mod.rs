@@ -3,7 +3,7 @@
 //! | to | read |
 //! |---|---|
 //! | write an application | [`clients`], [`commands`], [`guarantees`] |
-//! | run a cluster | [`operations`], [`upgrading`], [`monitoring`], [`security`], [`performance`] |
+//! | run a cluster | [`operations`], [`migrating`], [`upgrading`], [`monitoring`], [`security`], [`performance`] |
 //! | look up a name | [`settings`], [`metrics`], [`glossary`] |
 //! | change the code | [`architecture`], [`protocol`], [`transactions`], [`decisions`], [`testing`] |
 
@@ -18,6 +18,9 @@ pub mod guarantees {}
 
 #[doc = include_str!("operations.md")]
 pub mod operations {}
+
+#[doc = include_str!("migrating.md")]
+pub mod migrating {}
 
 #[doc = include_str!("upgrading.md")]
 pub mod upgrading {}

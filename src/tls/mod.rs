@@ -23,6 +23,7 @@
 //! - `credentials`, `configs`: the TLS setup between nodes.
 //! - `possession`: the proof that a peer has the secret.
 //! - `clients`: TLS on the client ports.
+//! - `outgoing`: TLS to other servers.
 //! - `sealed`: encrypted files.
 
 pub(crate) mod authority;
@@ -30,6 +31,7 @@ pub mod clients;
 pub mod configs;
 pub(crate) mod credentials;
 pub mod identity;
+pub(crate) mod outgoing;
 pub mod pem;
 pub(crate) mod possession;
 pub(crate) mod sealed;

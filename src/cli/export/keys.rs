@@ -1,12 +1,13 @@
 //! Walks a database, and writes each key from its `DUMP` payload.
 
+use crate::cli::connection::put_command;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
-use crate::cli::resp_client::{Reply, put_command};
 use crate::command::key::dump::convert_level_one;
 use crate::rdb::format::{OP_DATABASE, STRING_MAX, TYPE_HASH_EXPIRING};
 use crate::rdb::write::{Dialect, put_length};
 use crate::rdb::{self, Item, Payload};
+use crate::resp::Reply;
 use crate::types::{ByteSize, Db};
 
 use super::Export;
@@ -86,10 +87,8 @@ impl Export {
                 let value = self.source.client().receive().await?;
                 let after = self.source.client().receive().await?;
                 match (before, value) {
-                    (_, Reply::Bulk(None)) => {}
-                    (expiry @ Reply::Integer(-1..), Reply::Bulk(Some(value)))
-                        if expiry == after =>
-                    {
+                    (_, Reply::Null) => {}
+                    (expiry @ Reply::Integer(-1..), Reply::Bulk(value)) if expiry == after => {
                         self.write_payload(name, source::expiry(&expiry)?, &value)?;
                     }
                     _ => left_over.push(name),
@@ -103,7 +102,7 @@ impl Export {
     async fn write_alone(&mut self, name: &[u8]) -> Result<(), ReadError> {
         for _ in 0..ATTEMPTS_MAX {
             match self.source.atomically([&[b"DUMP", name], &[b"PEXPIRETIME", name]]).await {
-                Ok([Reply::Bulk(None), _]) => return Ok(()),
+                Ok([Reply::Null, _]) => return Ok(()),
                 Ok([value, expiry]) => {
                     let expiry = source::expiry(&expiry)?;
                     return self.write_payload(name, expiry, &source::bulk(value)?);

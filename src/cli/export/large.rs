@@ -3,10 +3,10 @@
 //! A string is read again if it changes meanwhile. A collection may change: the result has every
 //! item that exists throughout, once.
 
-use crate::cli::resp_client::Reply;
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
 use crate::rdb::write::{Dialect, put_length, put_scored, put_string};
+use crate::resp::Reply;
 use crate::types::WallMillis;
 
 use super::Export;
@@ -25,7 +25,7 @@ impl Export {
             self.source.atomically([&[b"TYPE", name], &[b"PEXPIRETIME", name]]).await?;
         let key = LargeKey { name, expiry: source::expiry(&expiry)? };
         let Reply::Simple(kind) = kind else { return Err(source::unexpected()) };
-        match kind.as_str() {
+        match String::from_utf8_lossy(&kind).as_ref() {
             "string" => self.write_string(name).await?,
             "list" => self.write_list(key).await?,
             "set" => self.write_members(key, TYPE_SET).await?,

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::resp_client::Reply;
 use crate::rdb::StreamId;
 use crate::rdb::format::TYPE_STREAM_2;
 use crate::rdb::write::{ConsumerState, Delivery, GroupState, StreamCounters, StreamWriter};
+use crate::resp::Reply;
 use crate::types::WallMillis;
 
 use super::Export;

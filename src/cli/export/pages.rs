@@ -1,7 +1,7 @@
 //! Fetches a large value in pages of a size that suits its items.
 
-use crate::cli::resp_client::Reply;
 use crate::limits::REPLY_LIMIT_MIN;
+use crate::resp::Reply;
 
 use super::recent::RecentNames;
 use super::source::{self, Command, ReadError, Source};
@@ -66,9 +66,9 @@ impl PageSize {
 
 fn size_of_reply(reply: &Reply) -> u64 {
     match reply {
-        Reply::Bulk(Some(bytes)) => bytes.len() as u64,
+        Reply::Bulk(bytes) => bytes.len() as u64,
         Reply::Array(elements) => elements.iter().map(size_of_reply).sum(),
-        Reply::Simple(_) | Reply::Error(_) | Reply::Integer(_) | Reply::Bulk(None) => 0,
+        _ => 0,
     }
 }
 

@@ -3,9 +3,11 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::cli::connection::put_command;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
-use crate::cli::resp_client::{Reply, RespClient, put_command, refusal};
+use crate::cli::resp_client::{RespClient, refusal};
+use crate::resp::Reply;
 use crate::resp::errors::REPLY_TOO_LONG;
 use crate::runtime::clock::{Clock, SystemClock};
 use crate::types::Instant;
@@ -32,7 +34,6 @@ pub(super) enum ReadError {
 }
 
 /// A connection to a node.
-#[derive(Debug)]
 pub(super) struct Source {
     client: RespClient,
     clock: SystemClock,
@@ -140,7 +141,7 @@ impl Source {
 /// Turns an error reply into the error that it stands for.
 fn checked(reply: Reply) -> Result<Reply, ReadError> {
     let Reply::Error(text) = reply else { return Ok(reply) };
-    let text = printable(text.as_bytes());
+    let text = printable(&text);
     let is_any = |starts: &[&str]| starts.iter().any(|start| text.starts_with(start));
     Err(if is_any(&["TRYAGAIN", "CLUSTERDOWN", "LOADING", "ERR outcome unknown"]) {
         ReadError::Unavailable(text)
@@ -161,8 +162,11 @@ pub(super) fn unexpected() -> ReadError {
 }
 
 pub(super) fn array(reply: Reply) -> Result<Vec<Reply>, ReadError> {
-    let Reply::Array(elements) = reply else { return Err(unexpected()) };
-    Ok(elements)
+    match reply {
+        Reply::Array(elements) => Ok(elements),
+        Reply::NullArray => Ok(Vec::new()),
+        _ => Err(unexpected()),
+    }
 }
 
 /// Returns the elements of an array that has exactly `N`.
@@ -171,7 +175,7 @@ pub(super) fn tuple<const N: usize>(reply: Reply) -> Result<[Reply; N], ReadErro
 }
 
 pub(super) fn bulk(reply: Reply) -> Result<Vec<u8>, ReadError> {
-    let Reply::Bulk(Some(bytes)) = reply else { return Err(unexpected()) };
+    let Reply::Bulk(bytes) = reply else { return Err(unexpected()) };
     Ok(bytes)
 }
 
@@ -198,7 +202,7 @@ pub(super) fn parsed<T: FromStr>(text: &[u8]) -> Result<T, ReadError> {
 
 /// Returns the value of `name` in a map, which has names and values in turn.
 pub(super) fn field(map: &[Reply], name: &str) -> Result<Reply, ReadError> {
-    let is_named = |reply: &Reply| matches!(reply, Reply::Bulk(Some(it)) if it == name.as_bytes());
+    let is_named = |reply: &Reply| matches!(reply, Reply::Bulk(it) if it == name.as_bytes());
     let pair = map.as_chunks::<2>().0.iter().find(|[name, _]| is_named(name));
     pair.map(|[_, value]| value.clone()).ok_or_else(unexpected)
 }

@@ -176,13 +176,16 @@ impl Loaded {
 pub const VARIABLE_PREFIX: &str = "CHICKADEE_";
 
 /// Variables with that prefix that are not settings.
-pub const OTHER_VARIABLES: &[&str] = &[PASSWORD_VARIABLE, USER_VARIABLE];
+pub const OTHER_VARIABLES: &[&str] = &[PASSWORD_VARIABLE, USER_VARIABLE, SOURCE_PASSWORD_VARIABLE];
 
 /// The variable with the password for `get`, `set` and the other data verbs.
 pub const PASSWORD_VARIABLE: &str = "CHICKADEE_PASSWORD";
 
 /// The variable with the user name for the data verbs. Without it they log in as `default`.
 pub const USER_VARIABLE: &str = "CHICKADEE_USER";
+
+/// The variable with the password of the server that `import` copies.
+pub const SOURCE_PASSWORD_VARIABLE: &str = "CHICKADEE_SOURCE_PASSWORD";
 
 /// Loads the settings. Returns the first error found.
 pub fn load(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {

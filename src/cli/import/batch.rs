@@ -1,0 +1,187 @@
+//! Encoded commands on their way to the cluster, grouped into the writes that succeed or fail as
+//! one.
+
+use std::fmt;
+use std::ops::Range;
+
+use crate::cli::connection::put_command;
+use crate::cli::output::printable;
+use crate::rdb::ValueKind;
+use crate::resp::{Encoder, Proto};
+use crate::types::Db;
+
+/// The size at which a batch is sent. Two batches exist at a time, which bounds the memory.
+const BATCH_BYTES: usize = 1024 * 1024;
+const BATCH_WRITES: usize = 8192;
+
+/// The number of bytes of a key that a message shows.
+const NAME_SHOWN: usize = 200;
+
+/// A key of the source. Its database may be one that the cluster lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SourceKey {
+    pub(super) db: u64,
+    pub(super) name: Vec<u8>,
+}
+
+impl fmt::Display for SourceKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (shown, rest) = self.name.split_at(self.name.len().min(NAME_SHOWN));
+        let ellipsis = if rest.is_empty() { "" } else { "..." };
+        write!(f, "key \"{}{ellipsis}\" of database {}", printable(shown), self.db)
+    }
+}
+
+/// Returns the cluster's database with the source's number.
+pub(super) fn database(number: u64) -> Option<Db> {
+    u8::try_from(number).ok().and_then(Db::new)
+}
+
+/// What a write does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Replaces a key with its whole value. It can be repeated.
+    Value(ValueKind),
+    /// Stores a piece of a large value. The first piece replaces the key.
+    Piece { kind: ValueKind, is_first: bool, is_last: bool },
+    /// Deletes a key, or moves it to another database. It can be repeated.
+    Deletion,
+    /// Loads a function library.
+    Library,
+    /// Repeats a command of the source.
+    Command,
+}
+
+/// The commands of one write.
+#[derive(Debug, Default)]
+pub(super) struct Commands {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Commands {
+    pub(super) fn add(&mut self, args: &[&[u8]]) {
+        put_command(&mut self.bytes, args);
+        self.count += 1;
+    }
+
+    /// Adds a command whose last arguments are already encoded.
+    pub(super) fn add_with(&mut self, args: &[&[u8]], rest: &Arguments) {
+        let mut encoder = Encoder::new(&mut self.bytes, Proto::Resp2);
+        encoder.array(args.len() + rest.count);
+        for arg in args {
+            encoder.bulk(arg);
+        }
+        self.bytes.extend_from_slice(&rest.bytes);
+        self.count += 1;
+    }
+
+    /// Moves all commands of `other` behind these.
+    pub(super) fn append(&mut self, other: &mut Self) {
+        self.bytes.append(&mut other.bytes);
+        self.count += std::mem::take(&mut other.count);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.count = 0;
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
+/// Encoded arguments of a command that is still being collected.
+#[derive(Debug, Default)]
+pub(super) struct Arguments {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Arguments {
+    pub(super) fn add(&mut self, arg: &[u8]) {
+        Encoder::new(&mut self.bytes, Proto::Resp2).bulk(arg);
+        self.count += 1;
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.count = 0;
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
+/// One write of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Write<'a> {
+    pub(super) db: Db,
+    /// The key, or the name of a library.
+    pub(super) name: &'a [u8],
+    pub(super) purpose: Purpose,
+    pub(super) encoded: &'a [u8],
+    pub(super) commands: usize,
+}
+
+impl Write<'_> {
+    pub(super) fn key(&self) -> SourceKey {
+        SourceKey { db: self.db.get().into(), name: self.name.to_vec() }
+    }
+}
+
+/// Writes in the order of the source.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    bytes: Vec<u8>,
+    entries: Vec<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    db: Db,
+    purpose: Purpose,
+    name: Range<usize>,
+    encoded: Range<usize>,
+    commands: usize,
+}
+
+impl Batch {
+    /// Adds a write, and leaves `commands` empty.
+    pub(super) fn push(&mut self, db: Db, name: &[u8], purpose: Purpose, commands: &mut Commands) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(name);
+        let name = start..self.bytes.len();
+        self.bytes.extend_from_slice(&commands.bytes);
+        let encoded = name.end..self.bytes.len();
+        self.entries.push(Entry { db, purpose, name, encoded, commands: commands.count });
+        commands.clear();
+    }
+
+    /// Adds a write of one command.
+    pub(super) fn push_one(&mut self, db: Db, name: &[u8], purpose: Purpose, args: &[&[u8]]) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(name);
+        let name = start..self.bytes.len();
+        put_command(&mut self.bytes, args);
+        let encoded = name.end..self.bytes.len();
+        self.entries.push(Entry { db, purpose, name, encoded, commands: 1 });
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes.len() >= BATCH_BYTES || self.entries.len() >= BATCH_WRITES
+    }
+
+    pub(super) fn writes(&self) -> Vec<Write<'_>> {
+        let writes = self.entries.iter().map(|entry| Write {
+            db: entry.db,
+            name: &self.bytes[entry.name.clone()],
+            purpose: entry.purpose,
+            encoded: &self.bytes[entry.encoded.clone()],
+            commands: entry.commands,
+        });
+        writes.collect()
+    }
+}

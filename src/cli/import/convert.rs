@@ -1,0 +1,332 @@
+//! Turns the records of RDB data into writes. It does no I/O.
+//!
+//! A string becomes a `SET`. A small collection becomes a `RESTORE` of the source's own bytes,
+//! which is atomic and can be repeated. A large one would block its node, so it is rebuilt by
+//! ordinary commands, in pieces. The size shows only at the end, so both forms are collected until
+//! the first piece is full.
+
+use itoa::Buffer;
+
+use crate::cli::import::batch::{Arguments, Batch, Commands, Purpose, SourceKey, database};
+use crate::cli::import::report::{Count, Report};
+use crate::rdb::{self, Item, KeyHead, Payload, Record, ValueKind, seal_payload};
+use crate::types::{Db, WallMillis};
+
+/// The size of the commands in one piece.
+const PIECE_BYTES: usize = 256 * 1024;
+
+/// The size up to which a stream stays whole. Only `RESTORE` keeps the idle times of consumers, and
+/// the pending entries that have left the stream.
+const WHOLE_STREAM_BYTES: usize = 4 * 1024 * 1024;
+
+/// The bytes that `seal_payload` adds.
+const SEAL_BYTES: usize = 10;
+
+/// The cause for a key in a database above 15.
+pub(super) const NO_SUCH_DATABASE: &str = "Chickadee has only the databases 0 to 15";
+
+/// The converter of one source. Give it each record, and after each step the bytes of that step.
+pub(super) struct Converter<'a> {
+    report: &'a Report,
+    /// The longest argument that the cluster takes.
+    argument_max: usize,
+    now: WallMillis,
+    version: u16,
+    batch: Batch,
+    key: SourceKey,
+    /// The value being read; `None` between keys and while a key is skipped.
+    value: Option<OpenValue>,
+    /// The type and the encoded value so far, while it may still become a `RESTORE`.
+    dump: Vec<u8>,
+    /// The items of the current piece.
+    arguments: Arguments,
+    /// The commands that follow the items of the current piece.
+    trailing: Commands,
+    /// The current group and consumer of a stream.
+    group: Vec<u8>,
+    consumer: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+struct OpenValue {
+    db: Db,
+    kind: ValueKind,
+    expires_at: Option<WallMillis>,
+    /// The offset of the encoded value, while `dump` collects it.
+    dump_from: Option<u64>,
+    has_items: bool,
+    has_pieces: bool,
+}
+
+impl<'a> Converter<'a> {
+    pub(super) fn new(report: &'a Report, argument_max: usize) -> Self {
+        Self {
+            report,
+            argument_max,
+            now: WallMillis(0),
+            version: 0,
+            batch: Batch::default(),
+            key: SourceKey::default(),
+            value: None,
+            dump: Vec::new(),
+            arguments: Arguments::default(),
+            trailing: Commands::default(),
+            group: Vec::new(),
+            consumer: Vec::new(),
+        }
+    }
+
+    /// Sets the time at which keys and fields count as expired.
+    pub(super) fn set_now(&mut self, now: WallMillis) {
+        self.now = now;
+    }
+
+    pub(super) fn has_full_batch(&self) -> bool {
+        self.batch.is_full()
+    }
+
+    pub(super) fn take_batch(&mut self) -> Batch {
+        std::mem::take(&mut self.batch)
+    }
+
+    pub(super) fn handle_record(&mut self, record: Record<'_>) {
+        match record {
+            Record::Key(head) => self.open(head),
+            Record::Item(item) => self.add(item),
+            Record::KeyEnd => self.close(),
+            Record::Library(source) => self.handle_library(source),
+            Record::ModuleData(name) => {
+                self.report.warn(&format_args!("module {name}"), "its own data is not copied");
+            }
+            Record::Aux { .. } => {}
+        }
+    }
+
+    /// Takes the bytes that the latest step consumed at `offset`, in a file of this `version`.
+    pub(super) fn handle_bytes(&mut self, offset: u64, bytes: &[u8], version: u16) {
+        self.version = version;
+        let Some(value) = &mut self.value else { return };
+        let Some(from) = value.dump_from else { return };
+        let skipped = usize::try_from(from.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let bytes = bytes.get(skipped..).unwrap_or_default();
+        if self.dump.len() + bytes.len() + SEAL_BYTES > self.argument_max.min(WHOLE_STREAM_BYTES) {
+            value.dump_from = None;
+        } else {
+            self.dump.extend_from_slice(bytes);
+        }
+    }
+
+    /// Converts the payload of a `DUMP`.
+    pub(super) fn handle_dump(
+        &mut self,
+        key: &SourceKey,
+        expires_at: Option<WallMillis>,
+        dump: &[u8],
+    ) -> Result<(), rdb::Error> {
+        let payload = Payload::open(dump)?;
+        let kind = payload.kind()?;
+        // Nothing is converted unless all of it can be.
+        payload.read(rdb::STRING_MAX, &mut |_| {})?;
+        let type_byte = payload.body().first().copied().unwrap_or_default();
+        let has_metadata = type_byte == rdb::format::OP_KEY_METADATA;
+        let SourceKey { db, name } = key;
+        let head =
+            KeyHead { db: *db, name, expires_at, kind, type_byte, value_offset: 1, has_metadata };
+        if expires_at.is_some_and(|at| at <= self.now) {
+            self.handle_absence(key);
+        }
+        self.open(head);
+        self.handle_bytes(0, payload.body(), payload.version());
+        payload.read(rdb::STRING_MAX, &mut |item| self.add(item))?;
+        self.close();
+        Ok(())
+    }
+
+    /// Deletes a key that the source does not have.
+    pub(super) fn handle_absence(&mut self, key: &SourceKey) {
+        if let Some(db) = database(key.db) {
+            self.batch.push_one(db, &key.name, Purpose::Deletion, &[b"DEL", &key.name]);
+        }
+    }
+
+    pub(super) fn handle_library(&mut self, source: &[u8]) {
+        let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let mut words = first_line.split(u8::is_ascii_whitespace);
+        let name = words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or_default();
+        let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", source];
+        self.batch.push_one(Db::default(), name, Purpose::Library, &load);
+    }
+
+    /// Gives up the current key because the input has ended, and deletes its pieces.
+    pub(super) fn abandon(&mut self) {
+        if self.value.take().is_some_and(|value| value.has_pieces) {
+            let key = std::mem::take(&mut self.key);
+            self.handle_absence(&key);
+        }
+    }
+
+    fn open(&mut self, head: KeyHead<'_>) {
+        let KeyHead { kind, expires_at, .. } = head;
+        self.key.db = head.db;
+        head.name.clone_into(&mut self.key.name);
+        self.value = None;
+        if expires_at.is_some_and(|at| at <= self.now) {
+            return self.report.add(Count::Expired, 1);
+        }
+        let Some(db) = database(head.db) else {
+            return self.report.fail(&self.key, NO_SUCH_DATABASE);
+        };
+        if matches!(kind, ValueKind::Array | ValueKind::Module(_)) {
+            return self.report.fail(&self.key, &format!("Chickadee has no {kind}"));
+        }
+        if head.has_metadata {
+            self.report.warn(&self.key, "the metadata of modules is not copied");
+        }
+        self.dump.clear();
+        self.dump.push(head.type_byte);
+        self.arguments.clear();
+        self.trailing.clear();
+        let dump_from = (kind != ValueKind::String).then_some(head.value_offset);
+        let value =
+            OpenValue { db, kind, expires_at, dump_from, has_items: false, has_pieces: false };
+        self.value = Some(value);
+    }
+
+    fn add(&mut self, item: Item<'_>) {
+        let Some(value) = self.value else { return };
+        let name = self.key.name.as_slice();
+        match item {
+            Item::String(bytes) => {
+                let mut digits = Buffer::new();
+                let at = value.expires_at.map(|at| digits.format(at.0).as_bytes());
+                let set = [b"SET".as_slice(), name, bytes, b"PXAT", at.unwrap_or_default()];
+                let set = if at.is_some() { &set[..] } else { &set[..3] };
+                self.batch.push_one(value.db, name, Purpose::Value(value.kind), set);
+                self.value = None;
+                return;
+            }
+            Item::Element(bytes) | Item::Member(bytes) => self.arguments.add(bytes),
+            Item::Scored { member, score } => {
+                self.arguments.add(format!("{score:?}").as_bytes());
+                self.arguments.add(member);
+            }
+            Item::Field { expires_at: Some(at), .. } if at <= self.now => return,
+            Item::Field { name: field, value, expires_at } => {
+                self.arguments.add(field);
+                self.arguments.add(value);
+                if let Some(at) = expires_at {
+                    let at = at.0.to_string();
+                    self.trailing.add(&[
+                        b"HPEXPIREAT",
+                        name,
+                        at.as_bytes(),
+                        b"FIELDS",
+                        b"1",
+                        field,
+                    ]);
+                }
+            }
+            _ => self.add_to_stream(item, value.has_items),
+        }
+        self.value = Some(OpenValue { has_items: true, ..value });
+        let is_whole_stream = value.kind == ValueKind::Stream && value.dump_from.is_some();
+        let limit = if is_whole_stream { WHOLE_STREAM_BYTES } else { PIECE_BYTES };
+        if self.arguments.size() + self.trailing.size() >= limit {
+            self.push_piece(false);
+        }
+    }
+
+    fn add_to_stream(&mut self, item: Item<'_>, exists: bool) {
+        let key = self.key.name.as_slice();
+        let out = &mut self.trailing;
+        let mut add = |head: &[&[u8]], words: &str| {
+            let words = words.split_whitespace().map(str::as_bytes);
+            out.add(&head.iter().copied().chain(words).collect::<Vec<_>>());
+        };
+        match item {
+            Item::Entry { id, fields } => {
+                let id = id.to_string();
+                add(&[&[b"XADD", key, id.as_bytes()], fields].concat(), "");
+            }
+            Item::StreamState { last, added, removed } => {
+                if !exists {
+                    add(&[b"XGROUP", b"CREATE", key], "temporary 0 MKSTREAM");
+                    add(&[b"XGROUP", b"DESTROY", key], "temporary");
+                }
+                add(
+                    &[b"XSETID", key],
+                    &format!("{last} ENTRIESADDED {added} MAXDELETEDID {removed}"),
+                );
+            }
+            Item::Group { name, last, read } => {
+                name.clone_into(&mut self.group);
+                let read = read.map(|read| format!("ENTRIESREAD {read}")).unwrap_or_default();
+                add(&[b"XGROUP", b"CREATE", key, name], &format!("{last} {read}"));
+            }
+            Item::Consumer { name, .. } => {
+                name.clone_into(&mut self.consumer);
+                add(&[b"XGROUP", b"CREATECONSUMER", key, &self.group, name], "");
+            }
+            Item::Pending { id, delivered_at: WallMillis(at), deliveries } => add(
+                &[b"XCLAIM", key, &self.group, &self.consumer],
+                &format!("0 {id} TIME {at} RETRYCOUNT {deliveries} FORCE JUSTID"),
+            ),
+            Item::Producers(_) => {
+                self.report.warn(&self.key, "the records for idempotent XADD are not copied");
+            }
+            Item::String(_)
+            | Item::Element(_)
+            | Item::Member(_)
+            | Item::Scored { .. }
+            | Item::Field { .. } => {}
+        }
+    }
+
+    fn close(&mut self) {
+        match self.value {
+            None => {}
+            Some(OpenValue { has_items: false, .. }) => {
+                self.report.add(Count::Expired, 1);
+                self.handle_absence(&self.key.clone());
+            }
+            Some(OpenValue { dump_from: None, .. }) => self.push_piece(true),
+            Some(OpenValue { db, kind, expires_at, .. }) => {
+                seal_payload(&mut self.dump, self.version);
+                let mut digits = Buffer::new();
+                let at = digits.format(expires_at.map_or(0, |at| at.0)).as_bytes();
+                let name = self.key.name.as_slice();
+                let restore = [b"RESTORE".as_slice(), name, at, &self.dump, b"REPLACE", b"ABSTTL"];
+                self.batch.push_one(db, name, Purpose::Value(kind), &restore);
+            }
+        }
+        self.value = None;
+    }
+
+    fn push_piece(&mut self, is_last: bool) {
+        let Some(value) = &mut self.value else { return };
+        let OpenValue { db, kind, .. } = *value;
+        let name = self.key.name.as_slice();
+        let is_first = !std::mem::replace(&mut value.has_pieces, true);
+        value.dump_from = None;
+        let mut commands = Commands::default();
+        if is_first {
+            commands.add(&[b"DEL", name]);
+        }
+        if self.arguments.size() > 0 {
+            let command: &[u8] = match kind {
+                ValueKind::List => b"RPUSH",
+                ValueKind::Set => b"SADD",
+                ValueKind::Sorted => b"ZADD",
+                _ => b"HSET",
+            };
+            commands.add_with(&[command, name], &self.arguments);
+            self.arguments.clear();
+        }
+        commands.append(&mut self.trailing);
+        // Set earlier, the expiry could remove the key between two pieces.
+        if is_last && let Some(at) = value.expires_at {
+            commands.add(&[b"PEXPIREAT", name, at.0.to_string().as_bytes()]);
+        }
+        self.batch.push(db, name, Purpose::Piece { kind, is_first, is_last }, &mut commands);
+    }
+}

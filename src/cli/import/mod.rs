@@ -1,0 +1,142 @@
+//! `chickadee import`: copies an RDB file or a running Redis into the cluster, as an ordinary
+//! client.
+//!
+//! ```text
+//! file ──────────────► snapshot ─┐
+//! PSYNC ──► link ─┬──► snapshot ─┼─► convert ─► batch ─► target ─► the primary of each key
+//! SCAN, DUMP ─► scan ────────────┘      ▲                  ▲
+//!                 └──► follow ─► stale keys, by DUMP       │
+//!                        └─────► commands, in order ───────┘
+//! ```
+//!
+//! Whatever does not arrive in the cluster is named and counted in the `report`.
+//!
+//! | files | purpose |
+//! |---|---|
+//! | `job`, `report` | the shared state, the counts and the progress |
+//! | `snapshot`, `convert`, `batch` | from RDB data to writes |
+//! | `target`, `nodes` | sending writes to the cluster |
+//! | `live`, `link`, `source`, `scan` | reading a running server |
+//! | `follow`, `translate`, `stale`, `databases` | applying its later writes |
+//! | `url`, `replies` | the address of a source, and what servers say of themselves |
+
+mod batch;
+mod convert;
+mod databases;
+mod follow;
+mod job;
+mod link;
+mod live;
+mod nodes;
+mod replies;
+mod report;
+mod scan;
+mod snapshot;
+mod source;
+mod stale;
+mod target;
+mod translate;
+mod url;
+
+use crate::cli::admin_client::AdminClient;
+use crate::cli::args::ImportArgs;
+use crate::cli::connection::Endpoint;
+use crate::cli::failure::Failure;
+use crate::cli::import::job::Job;
+use crate::cli::import::nodes::Nodes;
+use crate::cli::import::report::{Count, Report};
+use crate::cli::import::snapshot::FileFeed;
+use crate::cli::import::url::SourceUrl;
+use crate::cli::output::Output;
+use crate::cli::serve::Signals;
+use crate::config::load::SOURCE_PASSWORD_VARIABLE;
+use crate::runtime::clock::{Clock, SystemClock};
+use crate::runtime::tasks::Latch;
+use crate::tls::outgoing;
+use crate::tls::pem::PemFile;
+
+/// What is imported.
+enum Origin {
+    File(FileFeed),
+    Server(Endpoint),
+}
+
+/// Runs the verb. The summary is printed even if the import fails midway.
+pub(super) async fn import(
+    admin_client: &AdminClient,
+    args: &ImportArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut origin = origin(args)?;
+    let clock = SystemClock::new();
+    let report = Report::new();
+    let nodes = Nodes::discover(admin_client, &report).await?;
+    let stop = Latch::new();
+    let mut signals = Signals::new()?;
+    let job = Job { nodes: &nodes, report: &report, clock: &clock, stop: &stop };
+    let copy = async {
+        let copied = match &mut origin {
+            Origin::File(file) => file.import(job).await,
+            Origin::Server(endpoint) => live::import(job, endpoint, args.follow).await,
+        };
+        nodes.report_evictions(&report).await;
+        copied
+    };
+    let copied = tokio::select! {
+        biased;
+        number = signals.twice(&stop) => Err(Failure::Signal(number)),
+        copied = Box::pin(copy) => copied,
+    };
+    let failed = report.failed();
+    let evicted = report.get(Count::Evicted);
+    let printed = if copied.is_ok() || report.keys() + failed > 0 {
+        output.page(&report.page(clock.now().since_origin()))
+    } else {
+        Ok(())
+    };
+    copied?;
+    if failed + evicted > 0 {
+        let counts = format!("{failed} not copied, {evicted} evicted");
+        return Err(Failure::Failed(format!("the import is incomplete: {counts}")));
+    }
+    printed
+}
+
+fn origin(args: &ImportArgs) -> Result<Origin, Failure> {
+    let text = args.source.to_string_lossy();
+    let url = text.contains("://").then(|| SourceUrl::parse(&text));
+    let url = url.transpose().map_err(Failure::Usage)?;
+    let has_tls_files = args.tls_ca_file.is_some() || args.tls_cert_file.is_some();
+    if has_tls_files && !url.as_ref().is_some_and(|url| url.is_tls) {
+        return Err(Failure::Usage("the TLS flags need a rediss:// URL".to_owned()));
+    }
+    let Some(url) = url else {
+        if args.follow {
+            return Err(Failure::Usage("--follow needs a redis:// URL, not a file".to_owned()));
+        }
+        return FileFeed::open(&args.source).map(Origin::File);
+    };
+    let password = std::env::var_os(SOURCE_PASSWORD_VARIABLE).filter(|it| !it.is_empty());
+    if url.user.is_some() && password.is_none() {
+        return Err(Failure::Usage(format!(
+            "a user needs a password in {SOURCE_PASSWORD_VARIABLE}"
+        )));
+    }
+    let files = outgoing::Files {
+        authority: args
+            .tls_ca_file
+            .as_deref()
+            .map(|path| PemFile { setting: "--tls-ca-file", path }),
+        certificate: (args.tls_cert_file.as_deref())
+            .map(|path| PemFile { setting: "--tls-cert-file", path }),
+        key: args.tls_key_file.as_deref().map(|path| PemFile { setting: "--tls-key-file", path }),
+    };
+    let tls = url.is_tls.then(|| outgoing::config(files)).transpose();
+    Ok(Origin::Server(Endpoint {
+        host: url.host.to_owned(),
+        port: url.port,
+        tls: tls.map_err(|error| Failure::Usage(error.to_string()))?,
+        user: url.user.map(Into::into),
+        password,
+    }))
+}

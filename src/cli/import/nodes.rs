@@ -1,0 +1,191 @@
+//! The nodes that an import writes to, and the count of their evictions.
+//!
+//! Any node takes any key on its client port. Sending each key straight to its primary saves a hop,
+//! so the slot map is only a hint: a wrong or missing one costs time, not data.
+
+use std::io;
+use std::net::SocketAddr;
+
+use futures_util::future::join_all;
+use serde_json::Value;
+
+use crate::cli::admin_client::AdminClient;
+use crate::cli::answer::Field;
+use crate::cli::connection::{Connection, Endpoint, error_text};
+use crate::cli::data::client_endpoint;
+use crate::cli::failure::Failure;
+use crate::cli::import::replies::{info_field, is_chickadee, map_entry, slot_ranges};
+use crate::cli::import::report::{Count, Report};
+use crate::cli::resp_client::connect_failure;
+use crate::ring::slot_of;
+use crate::types::SLOTS;
+
+/// The default of `client.max_value_size`, for a user who may not read the setting.
+const ARGUMENT_MAX_DEFAULT: usize = 64 << 20;
+
+/// The nodes of the cluster, as they were when the import began.
+pub(super) struct Nodes {
+    /// The reachable nodes. The first is the one that the command line names.
+    reachable: Vec<Node>,
+    /// The names of the other living members.
+    unreachable: Vec<String>,
+    /// For each slot, the index of the node that gets its keys.
+    node_of_slot: Vec<usize>,
+    argument_max: usize,
+}
+
+struct Node {
+    name: String,
+    endpoint: Endpoint,
+    cluster_address: Option<SocketAddr>,
+    /// Its evictions before the import, if the user may read them.
+    evicted: Option<u64>,
+}
+
+impl Nodes {
+    /// Asks a node for the members, and finds those that can be reached from here.
+    pub(super) async fn discover(admin: &AdminClient, report: &Report) -> Result<Self, Failure> {
+        let status: Value = admin.get("/v1/status").await?;
+        let members: Value = admin.get("/v1/members").await?;
+        let endpoint = client_endpoint(admin, &status)?;
+        let status = Field(&status);
+        let mut connection =
+            connect(&endpoint).await.map_err(|error| connect_failure(&endpoint, &error))?;
+        if status.0["store"]["keys"].as_u64().is_some_and(|keys| keys > 0) {
+            report.note("The cluster has keys. Those that the source has too are replaced.");
+        }
+        let limit = connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"]).await.ok();
+        let limit = limit.as_ref().and_then(|reply| map_entry(reply, b"proto-max-bulk-len"));
+        let own = Node {
+            name: status.at("node").at("name").to_string(),
+            endpoint,
+            cluster_address: address(status.at("addresses").at("cluster")),
+            evicted: evictions(&mut connection).await,
+        };
+        let others = Field(&members).items().filter(|member| {
+            !member.at("self").is_true() && member.at("state").text() == Some("alive")
+        });
+        let probed = join_all(others.map(|member| probe(&own.endpoint, member))).await;
+        let mut nodes = Self {
+            reachable: vec![own],
+            unreachable: Vec::new(),
+            node_of_slot: vec![0; SLOTS.into()],
+            argument_max: limit.and_then(|text| text.parse().ok()).unwrap_or(ARGUMENT_MAX_DEFAULT),
+        };
+        for node in probed {
+            match node {
+                Ok(node) => nodes.reachable.push(node),
+                Err(name) => nodes.unreachable.push(name),
+            }
+        }
+        if nodes.reachable.len() > 1 {
+            nodes.learn_slots().await;
+        }
+        Ok(nodes)
+    }
+
+    /// Reads the slot map from the first node's cluster port, if that can be reached.
+    async fn learn_slots(&mut self) -> Option<()> {
+        let own = self.reachable.first()?;
+        let endpoint = own.endpoint.sibling(&own.endpoint.host, own.cluster_address?.port());
+        let mut connection = Connection::open(&endpoint).await.ok()?;
+        let reply = connection.call(&[b"CLUSTER", b"SLOTS"]).await.ok()?;
+        for range in slot_ranges(&reply)? {
+            let primary = range.host.parse().ok().map(|ip| SocketAddr::new(ip, range.port));
+            let node = self.reachable.iter().position(|node| node.cluster_address == primary);
+            for slot in range.slots() {
+                self.node_of_slot[slot.index()] = node.unwrap_or(0);
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.reachable.len()
+    }
+
+    /// Returns the longest argument that the nodes take.
+    pub(super) const fn argument_max(&self) -> usize {
+        self.argument_max
+    }
+
+    /// Returns the index of the node that should get a key.
+    pub(super) fn index_for(&self, name: &[u8]) -> usize {
+        self.node_of_slot[slot_of(name).index()]
+    }
+
+    /// Connects to the node at `index` or, failing that, to any other.
+    pub(super) async fn connect_near(&self, index: usize) -> Result<Connection, String> {
+        let mut failure = String::new();
+        for node in self.reachable.iter().cycle().skip(index).take(self.count()) {
+            match connect(&node.endpoint).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => failure = format!("{}: {error}", node.endpoint),
+            }
+        }
+        Err(failure)
+    }
+
+    /// Reports the keys that each node has evicted since the import began.
+    pub(super) async fn report_evictions(&self, report: &Report) {
+        let count = async |node: &Node| {
+            let before = node.evicted?;
+            let after = evictions(&mut connect(&node.endpoint).await.ok()?).await?;
+            // A restart resets the counter.
+            Some(after.checked_sub(before).unwrap_or(after))
+        };
+        let counts = join_all(self.reachable.iter().map(count)).await;
+        let names = self.reachable.iter().map(|node| &node.name).chain(&self.unreachable);
+        for (index, name) in names.enumerate() {
+            match counts.get(index).copied().flatten() {
+                Some(0) => {}
+                Some(count) => {
+                    report.add(Count::Evicted, count);
+                    report.note(&format!("node {name} evicted {count} keys for lack of memory"));
+                }
+                None => report.warn(
+                    &format_args!("node {name}"),
+                    "its evictions are unknown, because INFO could not be read",
+                ),
+            }
+        }
+    }
+}
+
+fn address(field: Field<'_>) -> Option<SocketAddr> {
+    field.text()?.parse().ok()
+}
+
+/// Connects to another member. The error is its name.
+async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
+    let name = member.at("name").to_string();
+    let Some(client) = address(member.at("client")) else { return Err(name) };
+    let endpoint = own.sibling(&client.ip().to_string(), client.port());
+    // A loopback address of a remote cluster would lead to some other server on this machine.
+    let is_local = own.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+    if client.ip().is_loopback() && !is_local {
+        return Err(name);
+    }
+    let Ok(mut connection) = connect(&endpoint).await else { return Err(name) };
+    let evicted = evictions(&mut connection).await;
+    Ok(Node { name, endpoint, cluster_address: address(member.at("cluster")), evicted })
+}
+
+/// Connects to a node, and verifies that it is one. During a move, the same address on another
+/// machine is often the source itself.
+async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
+    let mut connection = Connection::open(endpoint).await?;
+    // A refused `SELECT` in a pipeline would send the following keys to the wrong database.
+    if let Some(error) = error_text(&connection.call(&[b"SELECT", b"0"]).await?) {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, error));
+    }
+    if is_chickadee(&connection.call(&[b"HELLO", b"2"]).await?) {
+        Ok(connection)
+    } else {
+        Err(io::Error::other("the server there is not Chickadee"))
+    }
+}
+
+async fn evictions(connection: &mut Connection) -> Option<u64> {
+    info_field(&connection.call(&[b"INFO", b"stats"]).await.ok()?, "evicted_keys")
+}

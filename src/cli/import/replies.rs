@@ -1,0 +1,64 @@
+//! Reads the replies that describe a server: `INFO`, `CONFIG GET`, `HELLO` and `CLUSTER SLOTS`.
+
+use crate::cli::output::printable;
+use crate::resp::Reply;
+use crate::types::Slot;
+
+/// Returns a number from the reply to `INFO`.
+pub(super) fn info_field(reply: &Reply, name: &str) -> Option<u64> {
+    let Reply::Bulk(text) = reply else { return None };
+    let text = String::from_utf8_lossy(text);
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+}
+
+/// Returns a text from a reply that lists names and values in turn.
+pub(super) fn map_entry<'a>(reply: &'a Reply, name: &[u8]) -> Option<&'a str> {
+    let Reply::Array(items) = reply else { return None };
+    items.chunks(2).find_map(|pair| match pair {
+        [Reply::Bulk(key), Reply::Bulk(value)] if key == name => str::from_utf8(value).ok(),
+        _ => None,
+    })
+}
+
+/// Returns whether a reply to `HELLO 2` comes from a node of Chickadee.
+pub(super) fn is_chickadee(hello: &Reply) -> bool {
+    let is_marker = |item: &Reply| matches!(item, Reply::Bulk(it) if it.starts_with(b"chickadee"));
+    matches!(hello, Reply::Array(items) if items.iter().any(is_marker))
+}
+
+/// Consecutive slots and their master.
+pub(super) struct SlotRange {
+    first: Slot,
+    last: Slot,
+    /// Empty if it is the host that was asked.
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+impl SlotRange {
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.first.onward().take_while(|slot| *slot <= self.last)
+    }
+}
+
+/// Reads the reply to `CLUSTER SLOTS`. Returns `None` for any other reply.
+pub(super) fn slot_ranges(reply: &Reply) -> Option<Vec<SlotRange>> {
+    let Reply::Array(ranges) = reply else { return None };
+    ranges.iter().map(slot_range).collect()
+}
+
+fn slot_range(reply: &Reply) -> Option<SlotRange> {
+    let number = |reply: &Reply| match reply {
+        Reply::Integer(number) => u16::try_from(*number).ok(),
+        _ => None,
+    };
+    let Reply::Array(parts) = reply else { return None };
+    let [first, last, Reply::Array(master), ..] = parts.as_slice() else { return None };
+    let [host, port, ..] = master.as_slice() else { return None };
+    Some(SlotRange {
+        first: Slot::new(number(first)?)?,
+        last: Slot::new(number(last)?)?,
+        host: if let Reply::Bulk(host) = host { printable(host) } else { String::new() },
+        port: number(port)?,
+    })
+}

@@ -1,0 +1,190 @@
+//! The counts of an import, its progress display, and the names of what it could not copy.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use serde_json::json;
+
+use crate::cli::output::{self, Page};
+use crate::rdb::ValueKind;
+
+/// The number of names that a terminal shows for each cause. A file or a pipe gets them all.
+const NAMES_ON_TERMINAL: u64 = 20;
+
+/// The number of causes that are counted apart. An error may quote its key, so there is no bound.
+const CAUSES_MAX: usize = 100;
+
+/// The number of names that are remembered, so that a key under writes is reported only once.
+const NAMES_REMEMBERED: usize = 10_000;
+
+/// The copied keys of each type, as JSON names them.
+const TYPES: [(ValueKind, &str); 6] = [
+    (ValueKind::String, "strings"),
+    (ValueKind::Hash, "hashes"),
+    (ValueKind::List, "lists"),
+    (ValueKind::Set, "sets"),
+    (ValueKind::Sorted, "sorted_sets"),
+    (ValueKind::Stream, "streams"),
+];
+
+/// A figure of the summary.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Count {
+    /// Function libraries that were loaded.
+    Libraries,
+    /// Keys that had expired at the source, and were skipped.
+    Expired,
+    /// Writes of the source that were followed.
+    Writes,
+    /// Keys that were fetched again while following.
+    Refetched,
+    /// Keys that the cluster evicted meanwhile.
+    Evicted,
+}
+
+/// The record of one import. The copies of all masters share it, on one thread.
+pub(super) struct Report {
+    keys: [Cell<u64>; TYPES.len()],
+    counts: [Cell<u64>; 5],
+    failures: RefCell<Causes>,
+    warnings: RefCell<Causes>,
+    bars: MultiProgress,
+    is_terminal: bool,
+}
+
+#[derive(Default)]
+struct Causes {
+    counts: BTreeMap<String, u64>,
+    named: BTreeSet<String>,
+}
+
+impl Causes {
+    /// Counts a case. Returns the number of cases with its cause, or `None` if it is not new.
+    fn add(&mut self, line: &str, cause: &str) -> Option<u64> {
+        if self.named.contains(line) {
+            return None;
+        }
+        if self.named.len() < NAMES_REMEMBERED {
+            self.named.insert(line.to_owned());
+        }
+        let has_room = self.counts.len() < CAUSES_MAX || self.counts.contains_key(cause);
+        let cause = if has_room { cause } else { "other causes" };
+        let count = self.counts.entry(cause.to_owned()).or_default();
+        *count += 1;
+        Some(*count)
+    }
+}
+
+impl Report {
+    pub(super) fn new() -> Self {
+        Self {
+            keys: Default::default(),
+            counts: Default::default(),
+            failures: RefCell::default(),
+            warnings: RefCell::default(),
+            bars: MultiProgress::new(),
+            is_terminal: std::io::stderr().is_terminal(),
+        }
+    }
+
+    /// Counts a copied key.
+    pub(super) fn add_key(&self, kind: ValueKind) {
+        if let Some(index) = TYPES.iter().position(|(known, _)| *known == kind) {
+            self.keys[index].update(|count| count + 1);
+        }
+    }
+
+    pub(super) fn add(&self, count: Count, amount: u64) {
+        self.counts[count as usize].update(|count| count + amount);
+    }
+
+    pub(super) fn get(&self, count: Count) -> u64 {
+        self.counts[count as usize].get()
+    }
+
+    pub(super) fn keys(&self) -> u64 {
+        self.keys.iter().map(Cell::get).sum()
+    }
+
+    /// Returns the number of keys, libraries and commands that were not copied.
+    pub(super) fn failed(&self) -> u64 {
+        self.failures.borrow().counts.values().sum()
+    }
+
+    /// Names and counts something that was not copied.
+    pub(super) fn fail(&self, subject: &dyn Display, cause: &str) {
+        self.name(&self.failures, &format!("not copied: {subject}: {cause}"), cause);
+    }
+
+    /// Names and counts the loss of something that no read of a key's data returns.
+    pub(super) fn warn(&self, subject: &dyn Display, cause: &str) {
+        self.name(&self.warnings, &format!("warning: {subject}: {cause}"), cause);
+    }
+
+    fn name(&self, causes: &RefCell<Causes>, line: &str, cause: &str) {
+        let Some(count) = causes.borrow_mut().add(line, cause) else { return };
+        if !self.is_terminal || count <= NAMES_ON_TERMINAL {
+            self.note(line);
+        } else if count == NAMES_ON_TERMINAL + 1 {
+            self.note("More of these are only counted. Redirect stderr to get all names.");
+        }
+    }
+
+    /// Prints a line to stderr, above the progress bars.
+    pub(super) fn note(&self, line: &str) {
+        self.bars.suspend(|| output::note(line));
+    }
+
+    pub(super) const fn is_terminal(&self) -> bool {
+        self.is_terminal
+    }
+
+    /// Adds a line of progress, which shows only on a terminal. With a `length` in bytes it is a
+    /// bar. It disappears when it is dropped.
+    pub(super) fn progress(&self, label: String, length: Option<u64>) -> ProgressBar {
+        let bar = length.map_or_else(ProgressBar::new_spinner, ProgressBar::new);
+        let template = match length {
+            Some(_) => "{prefix} {wide_bar} {bytes}/{total_bytes} {msg} {eta}",
+            None => "{spinner} {prefix} {msg}",
+        };
+        let style = ProgressStyle::with_template(template).expect("the templates are valid");
+        self.bars.add(bar.with_style(style).with_prefix(label))
+    }
+
+    /// Returns the summary.
+    pub(super) fn page(&self, elapsed: Duration) -> Page {
+        let mut figures = vec![("keys", self.keys())];
+        figures.extend(TYPES.iter().zip(&self.keys).map(|((_, name), count)| (*name, count.get())));
+        figures.extend([
+            ("libraries", self.get(Count::Libraries)),
+            ("expired", self.get(Count::Expired)),
+            ("writes", self.get(Count::Writes)),
+            ("refetched", self.get(Count::Refetched)),
+            ("evicted", self.get(Count::Evicted)),
+            ("failed", self.failed()),
+        ]);
+        let failures = &self.failures.borrow().counts;
+        let warnings = &self.warnings.borrow().counts;
+        let seconds = elapsed.as_secs_f64();
+        let mut json = json!({ "failures": failures, "warnings": warnings, "seconds": seconds });
+        let mut rows = Vec::new();
+        for (name, count) in figures {
+            json[name] = json!(count);
+            if count > 0 || matches!(name, "keys" | "failed") {
+                rows.push(vec![name.replace('_', " "), count.to_string()]);
+            }
+        }
+        for (label, causes) in [("failure", failures), ("warning", warnings)] {
+            let row = |(cause, count): (&String, &u64)| {
+                vec![label.to_owned(), count.to_string(), cause.clone()]
+            };
+            rows.extend(causes.iter().map(row));
+        }
+        rows.push(vec!["seconds".to_owned(), format!("{seconds:.1}")]);
+        Page { json, head: &[], rows }
+    }
+}

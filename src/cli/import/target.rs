@@ -1,0 +1,272 @@
+//! Sends writes to the cluster, repeats those that may be repeated, and reports the rest.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use smallvec::SmallVec;
+
+use crate::cli::connection::{Connection, error_text, put_command};
+use crate::cli::failure::Failure;
+use crate::cli::import::batch::{Batch, Purpose, SourceKey, Write};
+use crate::cli::import::nodes::Nodes;
+use crate::cli::import::report::{Count, Report};
+use crate::cli::output::printable;
+use crate::rdb::ValueKind;
+use crate::resp::Reply;
+use crate::runtime::clock::Clock;
+use crate::types::Db;
+
+/// How long an import waits for a server that makes no progress, and how often it tries.
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The error of a node that sees only a minority of its cluster.
+const CUT_OFF: &str = "CLUSTERDOWN";
+/// The errors after which a command has certainly not run, and may succeed later.
+const NOT_RUN: [&str; 4] = ["TRYAGAIN", "LOADING", "BUSY ", CUT_OFF];
+/// The errors after which it may have run.
+const MAY_HAVE_RUN: [&str; 2] = ["ERR outcome unknown", "NOREPLICAS"];
+
+/// The result of a write.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// All of its commands succeeded, with these replies.
+    Done(SmallVec<[Reply; 1]>),
+    /// A command failed with this error, and would fail again.
+    Refused(String),
+    /// The cluster was unavailable.
+    Interrupted { why: String, may_have_run: bool },
+}
+
+impl Outcome {
+    /// Judges the replies to a write. `lost` is the reason why some of them did not arrive.
+    fn of(replies: SmallVec<[Reply; 1]>, lost: Option<&str>) -> Self {
+        let is_one_of = |error: &str, known: &[&str]| known.iter().any(|it| error.starts_with(it));
+        // Later errors may be effects of the first.
+        let Some(error) = replies.iter().find_map(error_text) else {
+            return match lost {
+                Some(why) => Self::Interrupted { why: why.to_owned(), may_have_run: true },
+                None => Self::Done(replies),
+            };
+        };
+        if is_one_of(&error, &NOT_RUN) {
+            Self::Interrupted { why: error, may_have_run: replies.len() > 1 || lost.is_some() }
+        } else if is_one_of(&error, &MAY_HAVE_RUN) {
+            Self::Interrupted { why: error, may_have_run: true }
+        } else {
+            Self::Refused(error)
+        }
+    }
+}
+
+/// A connection to one node, which is reopened when it breaks.
+#[derive(Default)]
+struct Lane {
+    connection: Option<Connection>,
+    /// How often it has moved on to the next node, because its own was cut off.
+    moves: usize,
+}
+
+impl Lane {
+    /// Pipelines the writes in order, and returns one outcome for each.
+    async fn send(&mut self, nodes: &Nodes, index: usize, writes: &[Write<'_>]) -> Vec<Outcome> {
+        if writes.is_empty() {
+            return Vec::new();
+        }
+        let connection = match self.connection.take() {
+            Some(connection) => Ok(connection),
+            None => nodes.connect_near((index + self.moves) % nodes.count()).await,
+        };
+        let mut connection = match connection {
+            Ok(connection) => connection,
+            Err(why) => {
+                let unsent = |_| Outcome::Interrupted { why: why.clone(), may_have_run: false };
+                return writes.iter().map(unsent).collect();
+            }
+        };
+        let mut requests = Vec::new();
+        let mut count = 0;
+        let mut selected = None;
+        for write in writes {
+            if selected.replace(write.db) != Some(write.db) {
+                put_command(&mut requests, &[b"SELECT", write.db.get().to_string().as_bytes()]);
+                count += 1;
+            }
+            requests.extend_from_slice(write.encoded);
+            count += write.commands;
+        }
+        let mut replies = Vec::with_capacity(count);
+        let lost = connection.exchange(&requests, count, &mut replies).await.err();
+        let lost = lost.map(|error| error.to_string());
+        let is_cut_off =
+            replies.iter().filter_map(Reply::as_error).any(|error| error.starts_with(CUT_OFF));
+        self.moves += usize::from(is_cut_off);
+        self.connection = (lost.is_none() && !is_cut_off).then_some(connection);
+
+        let mut replies = replies.into_iter();
+        let mut selected = None;
+        let mut select_error = None;
+        let outcome = |write: &Write<'_>| {
+            if selected.replace(write.db) != Some(write.db) {
+                select_error = replies.next().as_ref().and_then(error_text);
+            }
+            let own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
+            let lost = lost.as_deref().filter(|_| own.len() < write.commands);
+            select_error.clone().map_or_else(|| Outcome::of(own, lost), Outcome::Refused)
+        };
+        writes.iter().map(outcome).collect()
+    }
+}
+
+/// The cluster, as the copy of one source sees it.
+pub(super) struct Target<'a> {
+    nodes: &'a Nodes,
+    report: &'a Report,
+    clock: &'a dyn Clock,
+    lanes: Vec<Lane>,
+    /// Whether a piece of the current large value has failed.
+    is_value_broken: bool,
+    /// Whether stored values count as copied keys, which they do until the source is followed.
+    counts_keys: bool,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn new(nodes: &'a Nodes, report: &'a Report, clock: &'a dyn Clock) -> Self {
+        let lanes = (0..nodes.count()).map(|_| Lane::default()).collect();
+        Self { nodes, report, clock, lanes, is_value_broken: false, counts_keys: true }
+    }
+
+    pub(super) fn set_counts_keys(&mut self, counts_keys: bool) {
+        self.counts_keys = counts_keys;
+    }
+
+    /// Sends writes once, on one connection, so that they take effect in order.
+    pub(super) async fn send_in_order(&mut self, writes: &[Write<'_>]) -> Vec<Outcome> {
+        self.lanes[0].send(self.nodes, 0, writes).await
+    }
+
+    /// Runs a command that can be repeated, and retries while the cluster is unavailable. The inner
+    /// error is the text of a refusal.
+    pub(super) async fn run(
+        &mut self,
+        db: Db,
+        args: &[&[u8]],
+    ) -> Result<Result<Reply, String>, Failure> {
+        let mut batch = Batch::default();
+        batch.push_one(db, b"", Purpose::Command, args);
+        let mut result = Err(String::new());
+        self.settle(batch.writes(), true, &mut |_, outcome| {
+            result = outcome.map(|replies| replies.into_iter().next().unwrap_or(Reply::Null));
+        })
+        .await?;
+        Ok(result)
+    }
+
+    /// Stores a batch of values. Each key has one write in it, or consecutive pieces.
+    pub(super) async fn store(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let writes = batch.writes();
+        let is_piece = |write: &Write<'_>| matches!(write.purpose, Purpose::Piece { .. });
+        for run in writes.chunk_by(|first, second| !is_piece(first) && !is_piece(second)) {
+            if let [piece] = run
+                && let Purpose::Piece { kind, is_first, is_last } = piece.purpose
+            {
+                self.is_value_broken &= !is_first;
+                self.store_piece(*piece, is_first || is_idempotent(kind)).await?;
+                if is_last && !self.is_value_broken && self.counts_keys {
+                    self.report.add_key(kind);
+                }
+                continue;
+            }
+            let Self { report, counts_keys, .. } = *self;
+            let mut count = |write: Write<'_>, result: Settled| match (write.purpose, result) {
+                (Purpose::Library, Ok(_)) => report.add(Count::Libraries, 1),
+                (Purpose::Library, Err(why)) => {
+                    report.fail(&format_args!("library {}", printable(write.name)), &why);
+                }
+                (Purpose::Value(kind), Ok(_)) if counts_keys => report.add_key(kind),
+                (_, Ok(_)) => {}
+                (_, Err(why)) => report.fail(&write.key(), &why),
+            };
+            self.settle(run.to_vec(), true, &mut count).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores a piece. If it fails, the key is deleted, and its other pieces are skipped.
+    async fn store_piece(&mut self, piece: Write<'_>, is_repeatable: bool) -> Result<(), Failure> {
+        if self.is_value_broken {
+            return Ok(());
+        }
+        let mut result = Ok(SmallVec::new());
+        self.settle(vec![piece], is_repeatable, &mut |_, settled| result = settled).await?;
+        let key: SourceKey = piece.key();
+        match result {
+            // Only an `XCLAIM` that finds no entry has this reply.
+            Ok(replies) if replies.contains(&Reply::Array(Vec::new())) => {
+                self.report.warn(&key, "pending entries that have left the stream are not copied");
+            }
+            Ok(_) => {}
+            Err(why) => {
+                self.is_value_broken = true;
+                self.report.fail(&key, &why);
+                if let Err(why) = self.run(piece.db, &[b"DEL", piece.name]).await? {
+                    self.report.warn(&key, &format!("a part of its value may remain: {why}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends each write to its node until it succeeds or is refused, and passes on the result.
+    async fn settle(
+        &mut self,
+        mut pending: Vec<Write<'_>>,
+        is_repeatable: bool,
+        settled: &mut dyn FnMut(Write<'_>, Settled),
+    ) -> Result<(), Failure> {
+        let nodes = self.nodes;
+        let mut progressed_at = self.clock.now();
+        loop {
+            let before = pending.len();
+            let mut shares = vec![Vec::new(); self.lanes.len()];
+            for write in pending.drain(..) {
+                shares[nodes.index_for(write.name)].push(write);
+            }
+            let lanes = self.lanes.iter_mut().zip(&shares).enumerate();
+            let sent = join_all(lanes.map(|(index, (lane, share))| lane.send(nodes, index, share)));
+            let outcomes = sent.await.into_iter().flatten();
+            let mut reason = String::new();
+            for (write, outcome) in shares.into_iter().flatten().zip(outcomes) {
+                match outcome {
+                    Outcome::Done(replies) => settled(write, Ok(replies)),
+                    Outcome::Interrupted { why, may_have_run }
+                        if is_repeatable || !may_have_run =>
+                    {
+                        pending.push(write);
+                        reason = why;
+                    }
+                    Outcome::Refused(why) | Outcome::Interrupted { why, .. } => {
+                        settled(write, Err(why));
+                    }
+                }
+            }
+            let now = self.clock.now();
+            if pending.is_empty() {
+                return Ok(());
+            } else if pending.len() < before {
+                progressed_at = now;
+            } else if now.saturating_since(progressed_at) > RETRY_TIMEOUT {
+                return Err(Failure::Unreachable(format!("the cluster takes no writes: {reason}")));
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// The replies to a write, or why it has finally failed.
+type Settled = Result<SmallVec<[Reply; 1]>, String>;
+
+/// Returns whether adding the same items twice leaves a value of this type as adding them once.
+const fn is_idempotent(kind: ValueKind) -> bool {
+    matches!(kind, ValueKind::Hash | ValueKind::Set | ValueKind::Sorted)
+}
