@@ -16,7 +16,7 @@ use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::store::Access;
-use crate::types::{Instant, Slot};
+use crate::types::{Db, Instant, Slot, SlotSet};
 
 use super::primary::execute::ExecutionResult;
 use super::{ClusterHandle, MemberPort};
@@ -93,6 +93,15 @@ impl PeerService {
             cache.respond(executed, reply, &run).ready().await
         }))
     }
+
+    /// Flushes slots, and answers before the caller times out.
+    fn flush(&self, db: Option<Db>, slots: SlotSet, budget: Duration) -> ServerAnswer {
+        let cache = self.cache.clone();
+        let timeout = budget / 4 * 3;
+        ServerAnswer::Later(Box::pin(async move {
+            Response::Flushed(cache.flush_locally(db, &slots, timeout).await).encode()
+        }))
+    }
 }
 
 fn respond_now(response: &Response<'_>) -> ServerAnswer {
@@ -132,14 +141,7 @@ impl Serve for PeerService {
             }
             Request::Handover { slots } => self.cache.serve_handover(from.node, &slots),
             Request::Keys(_) => shared.serve_keys(request),
-            Request::Flush { db, slots } => {
-                let cache = self.cache.clone();
-                // Answer before the caller times out.
-                let timeout = budget / 4 * 3;
-                ServerAnswer::Later(Box::pin(async move {
-                    Response::Flushed(cache.flush_locally(db, &slots, timeout).await).encode()
-                }))
-            }
+            Request::Flush { db, slots } => self.flush(db, slots, budget),
             Request::Explain { slot, key: Raw(key) } => respond_now(&Response::Explained(
                 explain_local(&shared.store, &shared.clock, slot, key),
             )),

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     fn with(name: &str, value: &str) -> Result<Tunables, String> {
-        let mut tunables = Tunables::of(&Config::on_loopback("a".parse().unwrap(), "data".into()));
+        let mut tunables = Tunables::of(&Config::on_loopback("a".parse().unwrap(), "data"));
         tunables.set(name, value).map(|()| tunables)
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::{ClusterOptions, ClusterParts};
+use crate::cluster::{ClusterOptions, ClusterParts, ClusterState};
 use crate::config::{Config, seed_address};
 use crate::hlc::Hlc;
 use crate::limits::STORE_SHARDS_MAX;
@@ -29,7 +29,7 @@ use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
 use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
-use super::{Addresses, Error, Seams};
+use super::{Addresses, Error, Seams, library_file};
 
 /// The inputs from which a node's parts are built.
 pub(super) struct Bootstrap {
@@ -195,7 +195,7 @@ impl Bootstrap {
     }
 
     /// Returns the options of the cluster layer.
-    pub(super) fn cluster_options(&self) -> ClusterOptions {
+    fn cluster_options(&self) -> ClusterOptions {
         let config = &self.config;
         ClusterOptions {
             me: self.file.node,
@@ -213,15 +213,16 @@ impl Bootstrap {
         }
     }
 
-    /// Returns the dependencies of the cluster layer. `table` is the current member table.
-    pub(super) fn cluster_parts(
+    /// Creates the state of the cluster layer, with the stored function libraries. `table` is the
+    /// current member table.
+    pub(super) fn cluster_state(
         &self,
         metrics: &Metrics,
         table: Arc<MemberTable>,
         scripts: Executor,
         spare_scripts: Executor,
-    ) -> ClusterParts {
-        ClusterParts {
+    ) -> Result<Arc<ClusterState>, Error> {
+        let parts = ClusterParts {
             store: Arc::new(self.store()),
             clock: Arc::clone(&self.clock),
             rng: self.seams.rng.clone(),
@@ -229,7 +230,11 @@ impl Bootstrap {
             table,
             scripts,
             spare_scripts,
-        }
+        };
+        let shared = ClusterState::new(self.cluster_options(), parts);
+        let stored = library_file::read(&*self.seams.storage, &self.config.cluster.name)?;
+        shared.registry().restore(&stored);
+        Ok(shared)
     }
 
     fn store(&self) -> Store {

@@ -35,7 +35,7 @@ use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
-use super::{Error, Node, NodeState, Seams, library_file};
+use super::{Error, Node, NodeState, Seams};
 
 /// How often the node file is checked for changes to write.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -89,10 +89,7 @@ async fn start(
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
 
-    let parts = bootstrap.cluster_parts(&metrics, members.table(), scripts, spare_scripts);
-    let shared = cluster::ClusterState::new(bootstrap.cluster_options(), parts);
-    let stored = library_file::read(&*bootstrap.seams.storage, &bootstrap.config.cluster.name)?;
-    shared.registry().restore(&stored);
+    let shared = bootstrap.cluster_state(&metrics, members.table(), scripts, spare_scripts)?;
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
     let handle = cluster::ClusterHandle::new(Arc::clone(&shared), Arc::clone(&control_peers));
@@ -136,9 +133,7 @@ async fn start(
     inner.begin_warm_start(file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
     service.start(gossip);
-    run(&inner, &joined, &control);
-    accept_clients(&inner, ports.entrances);
-    inner.log_started();
+    run(&inner, &joined, &control, ports.entrances);
     Ok(inner)
 }
 
@@ -161,8 +156,13 @@ fn members_parts(
     }
 }
 
-/// Spawns the background tasks of a running node.
-fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
+/// Spawns the background tasks of a running node, and begins to accept clients.
+fn run(
+    inner: &Arc<NodeState>,
+    port: &Arc<dyn MemberPort>,
+    control: &Executor,
+    entrances: Vec<(TcpListener, ListenerKind)>,
+) {
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
     tasks.spawn_on(control, "peer port", async move { transport.run().await });
@@ -181,6 +181,8 @@ fn run(inner: &Arc<NodeState>, port: &Arc<dyn MemberPort>, control: &Executor) {
         let exchange = shard.cache.clone().run_registry_exchange(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "registry", exchange);
     }
+    accept_clients(inner, entrances);
+    inner.log_started();
 }
 
 /// Keeps the node file up to date: clock reservation, cluster facts, level and known members.

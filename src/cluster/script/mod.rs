@@ -149,6 +149,11 @@ impl Scripts {
         self.functions.describe(proto, now)
     }
 
+    /// Waits until a script thread is free that the work may use.
+    pub(super) async fn wait_for_turn(&self, may_use_spare: bool) -> ThreadPermit<'_> {
+        if may_use_spare { self.wait_for_any_thread().await } else { self.wait_for_thread().await }
+    }
+
     /// Waits until either script thread is free.
     pub(super) async fn wait_for_any_thread(&self) -> ThreadPermit<'_> {
         tokio::select! {

@@ -369,11 +369,8 @@ impl<'c> Coordinator<'c> {
         }
         if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
             let since = shared.clock.now();
-            let permit = if self.is_heavy || self.needs_main_thread {
-                shared.scripts.wait_for_thread().await
-            } else {
-                shared.scripts.wait_for_any_thread().await
-            };
+            let may_use_spare = !self.is_heavy && !self.needs_main_thread;
+            let permit = shared.scripts.wait_for_turn(may_use_spare).await;
             self.limits.is_on_spare = permit.is_spare();
             thread = Some(permit);
             self.limits.deadline += shared.clock.now().saturating_since(since);

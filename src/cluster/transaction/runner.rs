@@ -508,11 +508,13 @@ pub(in crate::cluster) fn answer_plainly(
             reply.bulk((millis % 1_000 * 1_000).to_string());
         }
         (Id::Info, [_, sections @ ..]) => reply.verbatim(*b"txt", info(&shared.store, sections)),
-        (Id::Wait, [_, count, timeout]) => match parse_integer(count).and(parse_integer(timeout)) {
-            Ok(0..) => reply.count(shared.other_copies()),
-            Ok(_) => reply.error("ERR timeout is negative"),
-            Err(error) => error.encode(reply),
-        },
+        (Id::Wait, [_, count, timeout]) => {
+            match parse_integer(count).and_then(|_| parse_integer(timeout)) {
+                Ok(0..) => reply.count(shared.other_copies()),
+                Ok(_) => reply.error("ERR timeout is negative"),
+                Err(error) => error.encode(reply),
+            }
+        }
         (Id::Select, _) if selected(row, args).is_some() => reply.ok(),
         (Id::Select, _) => reply.error("ERR DB index is out of range"),
         _ => reply.error("ERR This Redis command is not allowed from script"),

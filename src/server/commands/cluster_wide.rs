@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::command::{CommandSpec, Id};
 use crate::resp::Encoder;
-use crate::runtime::tasks::BoxFuture;
+use crate::runtime::tasks::{self, BoxFuture};
 use crate::server::backend::SaveMode;
 use crate::server::commands::config;
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX};
@@ -39,6 +39,24 @@ pub(in crate::server) fn start(
         }
         out.into()
     }))
+}
+
+/// Starts a command of a transaction, whose reply does not wait for the other nodes.
+pub(super) fn schedule(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    context: &CommandContext<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), ErrorReply> {
+    let confirmed = start(row, args, context)?;
+    tasks::spawn("command of a transaction", async move {
+        if let Some(error) = confirmed.await.strip_prefix(b"-") {
+            let error = String::from_utf8_lossy(error.trim_ascii_end());
+            tracing::warn!(%error, "scheduled snapshot was not started");
+        }
+    });
+    reply.simple(if row.id == Id::BgSave { "Background saving scheduled" } else { "OK" });
+    Ok(())
 }
 
 /// Checks the arguments of `BGSAVE`. A request always waits for a running snapshot, so `SCHEDULE`

@@ -3,7 +3,6 @@
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, CommandSpec, Id, REDIS_VERSION, glob};
 use crate::resp::{Encoder, errors};
-use crate::runtime::tasks;
 use crate::server::CHICKADEE_VERSION;
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, check_reply_size,
@@ -53,19 +52,8 @@ fn execute(
             config::get(patterns, context, reply);
             Ok(())
         }
-        // These come here only from `EXEC`, whose reply does not wait for the other nodes.
-        (Id::ConfigSet | Id::BgSave, _) => {
-            let confirmed = cluster_wide::start(row, args, context)?;
-            tasks::spawn("command of a transaction", async move {
-                let reply = confirmed.await;
-                if let Some(error) = reply.strip_prefix(b"-") {
-                    let error = String::from_utf8_lossy(error.trim_ascii_end());
-                    tracing::warn!(%error, "scheduled snapshot was not started");
-                }
-            });
-            reply.simple(if row.id == Id::BgSave { "Background saving scheduled" } else { "OK" });
-            Ok(())
-        }
+        // These come here only from `EXEC`.
+        (Id::ConfigSet | Id::BgSave, _) => cluster_wide::schedule(row, args, context, reply),
         (Id::ConfigResetStat, _) => {
             let facts = context.backend.facts();
             context.server.stats().reset(StatsBaseline {
