@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Flags, Id};
 use crate::runtime::clock::{Clock, sleep_until};
+use crate::server::session::queue::TransactionQueue;
 use crate::types::Instant;
 
 /// The times until which writes and all commands are paused.
@@ -16,9 +17,20 @@ struct PauseDeadlines {
 }
 
 impl PauseDeadlines {
-    fn of(self, row: &CommandSpec) -> Instant {
-        if row.is_write() { self.writes.max(self.all) } else { self.all }
+    fn of(self, row: &CommandSpec, queue: Option<&TransactionQueue>) -> Instant {
+        let writes = if row.id == Id::Exec {
+            queue.is_some_and(|queue| queue.commands.iter().any(|(row, _)| counts_as_write(row)))
+        } else {
+            counts_as_write(row)
+        };
+        if writes { self.writes.max(self.all) } else { self.all }
     }
+}
+
+/// Returns whether a pause of writes holds a command. Redis adds the commands that it replicates.
+const fn counts_as_write(row: &CommandSpec) -> bool {
+    row.is_write() && !row.flags.has(Flags::READONLY)
+        || matches!(row.id, Id::Publish | Id::SPublish | Id::PfCount)
 }
 
 /// The pause of a node's clients, if there is one.
@@ -47,18 +59,29 @@ impl Pause {
         });
     }
 
-    /// Returns whether a command is paused. `CLIENT UNPAUSE` never is.
-    pub(super) fn applies_to(&self, row: &CommandSpec, clock: &dyn Clock) -> bool {
+    /// Returns whether a command is paused. `CLIENT UNPAUSE` never is, and `EXEC` writes only if a
+    /// command in `queue` does.
+    pub(super) fn applies_to(
+        &self,
+        row: &CommandSpec,
+        queue: Option<&TransactionQueue>,
+        clock: &dyn Clock,
+    ) -> bool {
         self.is_on.load(Ordering::Acquire)
             && row.id != Id::ClientUnpause
-            && self.until.borrow().of(row) > clock.now()
+            && self.until.borrow().of(row, queue) > clock.now()
     }
 
     /// Waits until a command may run.
-    pub(super) async fn wait(&self, row: &CommandSpec, clock: &dyn Clock) {
+    pub(super) async fn wait(
+        &self,
+        row: &CommandSpec,
+        queue: Option<&TransactionQueue>,
+        clock: &dyn Clock,
+    ) {
         let mut changes = self.until.subscribe();
-        while self.applies_to(row, clock) {
-            let until = changes.borrow_and_update().of(row);
+        while self.applies_to(row, queue, clock) {
+            let until = changes.borrow_and_update().of(row, queue);
             tokio::select! {
                 biased;
                 _changed = changes.changed() => {}
@@ -83,14 +106,14 @@ mod tests {
         let [get, set] = ["get", "set"].map(|name| lookup(name.as_bytes()).unwrap());
         let after = |millis| Instant::from_origin(Duration::from_millis(millis));
         pause.begin(after(300), true);
-        assert!(pause.applies_to(set, &clock) && !pause.applies_to(get, &clock));
-        pause.wait(set, &clock).await;
+        assert!(pause.applies_to(set, None, &clock) && !pause.applies_to(get, None, &clock));
+        pause.wait(set, None, &clock).await;
         assert_eq!(clock.now(), after(300));
 
         pause.begin(after(500), false);
         pause.begin(after(400), false);
-        assert!(pause.applies_to(set, &clock) && pause.applies_to(get, &clock));
-        pause.wait(get, &clock).await;
+        assert!(pause.applies_to(set, None, &clock) && pause.applies_to(get, None, &clock));
+        pause.wait(get, None, &clock).await;
         assert_eq!(clock.now(), after(500), "a shorter one does not shorten it");
 
         pause.begin(after(9_000), false);
@@ -98,7 +121,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(100)).await;
             pause.end();
         };
-        tokio::join!(pause.wait(get, &clock), ends);
+        tokio::join!(pause.wait(get, None, &clock), ends);
         assert_eq!(clock.now(), after(600));
     }
 }

@@ -99,6 +99,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "client|list client|kill client|pause client|unpause client|unblock",
         "Covers only the clients of this node.",
     ),
+    (
+        "client|pause",
+        "`WRITE` also holds a script that declares `no-writes`, unless its command ends in `_RO`: \
+         its flags are read where it runs.",
+    ),
     ("info", "Describes this node. On the client port, the key counts cover the cluster."),
     ("config|set", "Changes only [some parameters](#parameters)."),
     ("config|get", "Knows only some of the parameters of Redis."),

@@ -77,6 +77,8 @@ pub(crate) struct Client {
     subscriptions: Mutex<Subscriptions>,
     mailbox: OnceLock<Arc<Mailbox>>,
     moving: MovingNotice,
+    /// Whether `CLIENT PAUSE` holds one of its commands.
+    paused: AtomicBool,
     /// Ends its blocking command.
     unblock: Mutex<Option<oneshot::Sender<UnblockMode>>>,
 }
@@ -208,6 +210,7 @@ impl Clients {
             subscriptions: Mutex::default(),
             mailbox: OnceLock::new(),
             moving: MovingNotice::default(),
+            paused: AtomicBool::new(false),
             unblock: Mutex::default(),
         });
         connected.by_id.insert(id, Arc::clone(&client));
@@ -242,7 +245,7 @@ impl Clients {
         self.connected().by_id.values().filter(|client| client.entrance.port == port).count()
     }
 
-    /// Returns the number of clients that wait in a blocking command.
+    /// Returns the number of clients that wait in a blocking command, or for the end of a pause.
     pub(super) fn count_blocked(&self) -> usize {
         self.connected().by_id.values().filter(|client| client.is_blocked()).count()
     }
@@ -255,6 +258,11 @@ impl Clients {
     /// Returns all clients, in ascending order of id.
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.connected().by_id.values().cloned().collect()
+    }
+
+    /// Returns the clients that have not been asked to close, in ascending order of id.
+    pub(super) fn staying(&self) -> Vec<Arc<Client>> {
+        self.connected().by_id.values().filter(|client| !client.is_closing()).cloned().collect()
     }
 
     /// Asks each connection to close, once its current requests are answered, if its user is
@@ -346,9 +354,15 @@ impl Client {
         unblocked
     }
 
-    /// Returns whether the client waits in a blocking command.
+    /// Records whether `CLIENT PAUSE` holds one of the client's commands.
+    pub(super) fn set_paused(&self, is_paused: bool) {
+        self.paused.store(is_paused, Ordering::Relaxed);
+    }
+
+    /// Returns whether the client waits in a blocking command, or for the end of a pause.
     pub(super) fn is_blocked(&self) -> bool {
-        lock(&self.unblock).as_ref().is_some_and(|unblock| !unblock.is_closed())
+        self.paused.load(Ordering::Relaxed)
+            || lock(&self.unblock).as_ref().is_some_and(|unblock| !unblock.is_closed())
     }
 
     /// Ends the client's blocking command. Returns `false` if there is none.

@@ -487,7 +487,7 @@ fn list(
     context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), ErrorReply> {
-    let all = context.server.clients.all();
+    let all = context.server.clients.staying();
     let chosen: Vec<_> = match filter {
         [] => all,
         [name, kind] if name.eq_ignore_ascii_case(b"TYPE") => {
@@ -587,7 +587,7 @@ fn kill(filter: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>)
     let now = context.server.clock.now();
     let mut killed = 0_usize;
     let mut after = AfterCommand::Continue;
-    for client in context.server.clients.all() {
+    for client in context.server.clients.staying() {
         if !victims.matches(&client, me, now) {
             continue;
         }

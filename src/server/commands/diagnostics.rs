@@ -116,10 +116,12 @@ fn histogram(names: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<
 #[expect(clippy::cast_precision_loss, reason = "parts are shown")]
 fn memory_stats(facts: &ServerFacts, context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let used = facts.memory_used.0;
+    let peak = facts.memory_peak.0.max(used);
     let entries = facts.memory_entries.0;
     let resident = facts.memory_resident.map_or(used, |resident| resident.0);
     let keys: u64 = facts.databases.iter().map(|database| database.keys).sum();
     let integers = [
+        ("peak.allocated", peak),
         ("total.allocated", used),
         ("startup.allocated", 0),
         ("clients.normal", context.server.buffered() as u64),
@@ -131,6 +133,7 @@ fn memory_stats(facts: &ServerFacts, context: &CommandContext<'_>, reply: &mut E
     ];
     let parts = [
         ("dataset.percentage", entries as f64 / used.max(1) as f64 * 100.0),
+        ("peak.percentage", used as f64 / peak.max(1) as f64 * 100.0),
         ("fragmentation", resident as f64 / used.max(1) as f64),
     ];
     reply.map(integers.len() + parts.len());

@@ -24,6 +24,7 @@ use crate::types::WallMillis;
 
 /// A blocking command, such as `BLPOP`, that has no reply yet.
 pub(super) struct BlockedCommand {
+    pub(super) row: &'static CommandSpec,
     pub(super) reply: BoxFuture<'static, Bytes>,
     pub(super) wanted: bool,
     /// The size of its arguments in bytes.

@@ -43,6 +43,7 @@ impl<B: Backend> RequestContext<'_, B> {
             self.show_to_monitors(row, args);
         }
         let done = self.dispatch(row, args, wanted);
+        self.replies.name_last(row);
         // As in Redis, `EXEC` is shown after the commands of its transaction.
         if row.id == Id::Exec {
             self.show_to_monitors(row, args);
@@ -172,7 +173,7 @@ impl<B: Backend> RequestContext<'_, B> {
     fn add_reply(
         &mut self,
         started: StartResult,
-        row: &CommandSpec,
+        row: &'static CommandSpec,
         args: &[&[u8]],
         ReplyTarget { wanted, offset, .. }: ReplyTarget,
     ) -> Route {
@@ -190,7 +191,7 @@ impl<B: Backend> RequestContext<'_, B> {
                 let bytes = args.iter().map(|arg| arg.len()).sum();
                 let written = self.session.tracking.iter().flat_map(|_| written_keys(row, args));
                 let written = written.map(Bytes::copy_from_slice).collect();
-                *self.blocked = Some(BlockedCommand { reply, wanted, bytes, written });
+                *self.blocked = Some(BlockedCommand { row, reply, wanted, bytes, written });
                 Route::Proxied
             }
             StartResult::Waiting(reply) => {

@@ -246,7 +246,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Waits for the reply of a blocking command, as long as the client stays connected.
     async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
-        let Some(BlockedCommand { mut reply, wanted, bytes, written }) = self.blocked.take() else {
+        let Some(BlockedCommand { row, mut reply, wanted, bytes, written }) = self.blocked.take()
+        else {
             return Ok(());
         };
         let client = Arc::clone(&self.client);
@@ -289,6 +290,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let reply = ended.map_or(reply, |how| how.reply(proto));
         if reply.starts_with(b"-") {
             self.server.stats.count_error(&reply);
+            self.server.stats.command_failed(Some(row), false);
         }
         if wanted {
             self.io.outbox.push(reply);
@@ -381,8 +383,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.replies.arrived().next().is_some() {
             self.server.log_lock_waits(&self.order, &self.client);
         }
-        for failure in self.replies.arrived().filter(|reply| reply.first() == Some(&b'-')) {
+        for (row, failure) in self.replies.failures() {
             self.server.stats.count_error(failure);
+            self.server.stats.command_failed(row, false);
             if let Some(tracking) = &mut self.session.tracking
                 && errors::is_outcome_unknown(failure)
             {
@@ -567,7 +570,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Returns whether `CLIENT PAUSE` applies to the request.
     fn is_paused(&self, request: &ParsedRequest) -> bool {
-        let held = |row: &&CommandSpec| self.server.pause.applies_to(row, &*self.server.clock);
+        let queue = self.session.queue.as_ref();
+        let clock = &*self.server.clock;
+        let held = |row: &&CommandSpec| self.server.pause.applies_to(row, queue, clock);
         request.row.filter(held).is_some_and(|row| !self.session.is_queueing(row))
     }
 
@@ -575,11 +580,15 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// first.
     async fn wait_while_paused(&mut self, request: &ParsedRequest) -> bool {
         let Some(row) = request.row else { return true };
-        tokio::select! {
+        let queue = self.session.queue.as_ref();
+        self.client.set_paused(true);
+        let may_run = tokio::select! {
             biased;
             () = self.client.closed() => false,
-            () = self.server.pause.wait(row, &*self.server.clock) => true,
-        }
+            () = self.server.pause.wait(row, queue, &*self.server.clock) => true,
+        };
+        self.client.set_paused(false);
+        may_run
     }
 
     /// Returns the command of a request if this connection may run it now.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
+use crate::command::CommandSpec;
 use crate::command::script_trace::Lookups;
 use crate::limits;
 use crate::runtime::tasks::BoxFuture;
@@ -48,6 +49,8 @@ struct DeferredReply {
     wanted: bool,
     state: ReplyState,
     review: Option<Review>,
+    /// The command that it answers.
+    row: Option<&'static CommandSpec>,
 }
 
 /// A bundle of commands whose replies arrive together.
@@ -106,14 +109,25 @@ impl Wake for ReplyWaker {
 impl Replies {
     /// Appends a reply that is in flight.
     pub(super) fn push_pending(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
-        let state = ReplyState::Pending(reply, ReplyWaker::new(&self.parent));
-        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state, review: None });
+        self.defer(ReplyState::Pending(reply, ReplyWaker::new(&self.parent)), wanted);
     }
 
     /// Appends a reply that arrives as part of a bundle.
     pub(super) fn push_bundled(&mut self, position: BundlePosition, wanted: bool) {
-        let state = ReplyState::InBundle(position);
-        self.waiting.push(DeferredReply { at: self.ready.len(), wanted, state, review: None });
+        self.defer(ReplyState::InBundle(position), wanted);
+    }
+
+    fn defer(&mut self, state: ReplyState, wanted: bool) {
+        let at = self.ready.len();
+        self.waiting.push(DeferredReply { at, wanted, state, review: None, row: None });
+    }
+
+    /// Records the command that has just started, in case its reply is in flight.
+    #[inline]
+    pub(super) fn name_last(&mut self, row: &'static CommandSpec) {
+        if let Some(last) = self.waiting.last_mut() {
+            last.row.get_or_insert(row);
+        }
     }
 
     /// Marks the reply that was appended last, and is in flight, for [`Self::take_reviews`].
@@ -260,6 +274,14 @@ impl Replies {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             ReplyState::Done(reply) => Some(reply),
             ReplyState::Pending(..) | ReplyState::InBundle(_) => None,
+        })
+    }
+
+    /// Returns the deferred replies that are errors, each with its command.
+    pub(super) fn failures(&self) -> impl Iterator<Item = (Option<&'static CommandSpec>, &Bytes)> {
+        self.waiting.iter().filter_map(|waiting| match &waiting.state {
+            ReplyState::Done(reply) if reply.starts_with(b"-") => Some((waiting.row, reply)),
+            _ => None,
         })
     }
 

@@ -187,6 +187,45 @@ fn statistics_cover_the_clients_of_the_node() {
 }
 
 #[test]
+fn a_failed_call_is_counted_wherever_it_ran() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 2) else { return };
+    pair.script("config resetstat");
+    compare(&pair, "a: set #k x; a& incr #k | strlen #k | llen #k; a<; a<; a<; a: blpop #k 1");
+    let [chickadee, redis] = [&mut pair.chickadee, &mut pair.redis].map(|side| {
+        let info = ask(side, "info commandstats");
+        ["incr", "strlen", "llen", "blpop"].map(|name| {
+            let line = info.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:")));
+            let count = line.unwrap().split(',').find_map(|it| it.strip_prefix("failed_calls="));
+            count.unwrap().to_owned()
+        })
+    });
+    assert_eq!(chickadee, redis);
+    assert_eq!(redis, ["6", "0", "6", "6"]);
+}
+
+#[test]
+fn a_pause_of_writes_holds_what_redis_replicates() {
+    let Some(pair) = Pair::against(Server::Redis8, 1) else { return };
+    for (before, held) in [
+        ("a: ping", "a: multi; a: get k; a: exec; a: eval_ro return(1) 0; a~ incr k"),
+        ("a: ping", "a~ publish c m"),
+        ("a: ping", "a~ pfcount h"),
+        ("a: multi; a: incr k", "a~ exec"),
+    ] {
+        let scenario =
+            format!("{before}; b: client pause 60000 write; {held}; b: client unpause; a<");
+        let [chickadee, redis] = pair.addresses.map(|address| play(address, &scenario));
+        assert_eq!(chickadee, redis, "{held}");
+    }
+}
+
+#[test]
+fn a_killed_client_is_gone_at_once() {
+    let Some(pair) = Pair::against(Server::Redis8, 1) else { return };
+    compare(&pair, "a& client kill id $id | client list id $id | client kill id $id; a<; a<; a<");
+}
+
+#[test]
 fn a_client_is_described_with_the_fields_of_redis() {
     let Some(pair) = Pair::against(Server::Redis8, 1) else { return };
     let scenario = "b: client tracking on bcast; b: watch k l; b: multi; b: get k
