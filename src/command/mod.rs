@@ -79,6 +79,7 @@ pub mod transaction;
 pub use call::Call;
 pub use error::CommandError;
 pub(crate) use hash::field_expiry::DROP_EXPIRED_FIELDS;
+pub(crate) use key::object::ENCODING_LIMITS;
 pub use key::scan::KeyspaceCommand;
 pub use keyspace::{EntryStats, EntryView, Keyspace, Value};
 pub use memory_keyspace::{MemoryKeyspace, OwnedEntries, OwnedEntry};

@@ -48,6 +48,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("object|encoding", "Reports the encoding that Redis would choose for the current contents."),
     ("object|freq", "Counts from 0 to 3."),
     ("object|idletime", "Always an error for an existing key: access times are not tracked."),
+    ("pfcount", "Does not cache its result in the value's header, so that it is not a write."),
     ("object|refcount", "Always 1."),
     ("wait", "Never blocks. Returns the number of replicas that a write currently waits for."),
     ("waitaof", "Never blocks. No copy has an append-only file, so both counts are 0."),
@@ -106,7 +107,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("info", "Describes this node. On the client port, the key counts cover the cluster."),
     ("config|set", "Changes only [some parameters](#parameters)."),
-    ("config|get", "Knows only some of the parameters of Redis."),
+    (
+        "config|get",
+        "Knows only some of the parameters of Redis. The limits of encodings are constants for \
+         `OBJECT ENCODING`.",
+    ),
     ("monitor slowlog|get slowlog|len latency|histogram", "Covers only this node."),
     ("latency|latest latency|history module|list", "Always empty."),
     ("role", "Always `master`, without replicas, except on the sentinel port."),

@@ -19,6 +19,17 @@ const ITEM_MAX: usize = 64;
 /// The size in bytes up to which Redis stores a list as one listpack.
 const LIST_MAX: usize = 8 * 1024;
 
+/// The parameters of Redis for these limits, which `CONFIG GET` reports.
+pub(crate) const ENCODING_LIMITS: [(&str, usize); 7] = [
+    ("hash-max-listpack-entries", HASH_MAX),
+    ("hash-max-listpack-value", ITEM_MAX),
+    ("set-max-intset-entries", HASH_MAX),
+    ("set-max-listpack-entries", ITEMS_MAX),
+    ("set-max-listpack-value", ITEM_MAX),
+    ("zset-max-listpack-entries", ITEMS_MAX),
+    ("zset-max-listpack-value", ITEM_MAX),
+];
+
 /// Returns the encoding that Redis would use for this collection.
 fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) -> &'static [u8] {
     let is_short = |text: &[u8]| text.len() <= ITEM_MAX;

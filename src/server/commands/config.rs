@@ -1,9 +1,9 @@
 //! `CONFIG GET` and `CONFIG SET`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::glob;
 use crate::command::number::parse_integer;
+use crate::command::{ENCODING_LIMITS, glob};
 use crate::config::tunables;
 use crate::resp::{Encoder, errors};
 use crate::runtime::tasks::BoxFuture;
@@ -29,6 +29,7 @@ pub(super) fn set(
 ) -> Result<BoxFuture<'static, ()>, ErrorReply> {
     let known = parameters(context);
     let mut values = BTreeMap::new();
+    let mut named = BTreeSet::new();
     let (mut above, mut entries) = context.server.slow.parameters();
     for pair in pairs.chunks(2) {
         let [name, value] = pair else { return Err(SYNTAX) };
@@ -43,6 +44,9 @@ pub(super) fn set(
         };
         let name =
             if *known_name == SCRIPT_TIME_ALIAS { tunables::SCRIPT_TIME } else { *known_name };
+        if !named.insert(name) {
+            return Err(refused("duplicate parameter"));
+        }
         match name {
             SLOWER_THAN => {
                 let micros = parse_integer(value).ok().filter(|micros| *micros >= -1);
@@ -78,7 +82,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     let config = &live.config;
     let (slower_than, slow_entries) = context.server.slow.parameters();
     let script_time = context.backend.script_time_limit().as_millis();
-    vec![
+    let mut all = vec![
         ("appendonly", "no".to_owned()),
         ("bind", context.client.to().ip().to_string()),
         (SCRIPT_TIME_ALIAS, script_time.to_string()),
@@ -93,13 +97,17 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         ("port", context.client.to().port().to_string()),
         ("proto-max-bulk-len", config.max_value_size.0.to_string()),
         ("replica-read-only", "yes".to_owned()),
+        ("replicaof", String::new()),
         ("save", String::new()),
         ("slave-read-only", "yes".to_owned()),
+        ("slaveof", String::new()),
         (SLOWER_THAN, slower_than.to_string()),
         (SLOW_ENTRIES, slow_entries.to_string()),
         ("tcp-keepalive", config.tcp_keepalive.as_secs().to_string()),
         (tunables::IDLE_TIMEOUT, context.server.idle_timeout().as_secs().to_string()),
-    ]
+    ];
+    all.extend(ENCODING_LIMITS.map(|(name, limit)| (name, limit.to_string())));
+    all
 }
 
 /// Runs `CONFIG GET`.

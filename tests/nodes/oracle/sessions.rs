@@ -220,6 +220,24 @@ fn a_pause_of_writes_holds_what_redis_replicates() {
 }
 
 #[test]
+fn parameters_have_the_defaults_of_redis_and_are_set_once() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 1) else { return };
+    pair.script(
+        "config get hash-max-listpack-entries
+         config get hash-max-listpack-value
+         config get set-max-intset-entries
+         config get set-max-listpack-entries
+         config get set-max-listpack-value
+         config get zset-max-listpack-entries
+         config get zset-max-listpack-value
+         config get replicaof
+         config get slaveof
+         config set slowlog-max-len 1 slowlog-max-len 2
+         config get slowlog-max-len",
+    );
+}
+
+#[test]
 fn a_killed_client_is_gone_at_once() {
     let Some(pair) = Pair::against(Server::Redis8, 1) else { return };
     compare(&pair, "a& client kill id $id | client list id $id | client kill id $id; a<; a<; a<");
