@@ -37,6 +37,6 @@ fn the_verdict_after_a_wait_is_current() {
     cluster.nodes[1].start();
     let waited = cluster.nodes[1].cli(&["status", "--wait", "replicated"]);
     let printed = String::from_utf8_lossy(&waited.stdout);
-    assert!(waited.status.success() && printed.contains("ready"), "{printed}");
+    assert!(waited.status.success() && printed.contains("ready"), "{waited:?}");
     assert!(!printed.contains("chickadee form"), "{printed}");
 }
