@@ -559,7 +559,7 @@ pub(crate) const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_hours(2
 pub(crate) const PASSWORDS_MAX: usize = 8;
 
 /// The longest user or password file, in bytes.
-pub(crate) const ACL_FILE_MAX: u64 = 1024 * 1024;
+pub(crate) const ACL_FILE_MAX: usize = 1024 * 1024;
 
 /// The number of wrong passwords that one source may send within [`AUTH_FAILURE_WINDOW`] before it
 /// is throttled.
@@ -577,6 +577,10 @@ pub(crate) const AUTH_FAILURE_SOURCES_MAX: usize = 1024;
 
 /// Maximum sources of wrong passwords that are logged at a time.
 pub(crate) const AUTH_FAILURE_LINES_MAX: usize = 8;
+
+/// Maximum selectors of one user. A request may be checked against each, and all travel with each
+/// script.
+pub(crate) const SELECTORS_MAX: usize = 128;
 
 /// Maximum users in one file.
 pub(crate) const USERS_MAX: usize = 1024;

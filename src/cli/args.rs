@@ -451,10 +451,13 @@ const DEFAULT_CLUSTER: &str = "chickadee";
 /// The verbs of `config`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigVerb {
-    /// Load the settings as `serve` would; exit 2 if they are invalid
+    /// Load the settings and the files that they name as `serve` would; exit 2 if one is invalid
     Check {
         /// The settings file; by default the one that `serve` would use
         file: Option<PathBuf>,
+        /// Read no other file, such as on a host that has no secrets
+        #[arg(long)]
+        settings_only: bool,
     },
     /// Print every setting
     Show {

@@ -9,8 +9,11 @@ use std::time::Duration;
 use crate::admin::status::Stamp;
 use crate::cli::args::{CertVerb, IssueArgs};
 use crate::cli::failure::Failure;
+use crate::cli::file_report;
 use crate::cli::output::{self, Output, Page, span};
+use crate::limits::CERTIFICATE_FILE_MAX;
 use crate::runtime::clock::{Clock, SystemClock};
+use crate::runtime::input_file::InputFile;
 use crate::tls::authority::{Authority, Pair, Validity};
 use crate::tls::pem::{self, CertificateSummary};
 use crate::types::WallMillis;
@@ -47,12 +50,13 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let text = |end: &str| {
         let path = args.ca.join(format!("{CA}.{end}"));
-        fs::read_to_string(&path).map(zeroize::Zeroizing::new).map_err(|error| {
+        let file = InputFile::read(&path, CERTIFICATE_FILE_MAX).map_err(|error| {
             Failure::Failed(format!(
                 "cannot read {}: {error}: make an authority with `chickadee cert ca`",
                 path.display()
             ))
-        })
+        })?;
+        file.text().map_err(|error| Failure::Failed(format!("{} {error}", path.display())))
     };
     let authority = Authority::load(&text("pem")?, &text("key")?).map_err(failed)?;
     let name = args.name.as_str();
@@ -83,7 +87,7 @@ fn write(folder: &Path, name: &str, pair: &Pair) -> Result<[PathBuf; 2], Failure
 
 /// Prints the certificates of a file. Exits with 1 if one is not valid now.
 fn show(file: &Path, output: Output) -> Result<(), Failure> {
-    let certificates = pem::describe(file).map_err(failed)?;
+    let certificates = file_report::noting_warnings(|| pem::describe(file)).map_err(failed)?;
     let now = SystemClock::new().wall();
     let json = certificates.iter().map(entry).collect();
     let rows = certificates.iter().map(|certificate| row(certificate, now)).collect();

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use crate::cli::args::ConfigVerb;
 use crate::cli::failure::Failure;
+use crate::cli::file_report::{FileVerdict, file_reports, note_warnings};
 use crate::cli::output::{self, Format, Output, Page};
 use crate::cli::sources;
 use crate::config::describe::{Example, Shown};
@@ -45,14 +46,7 @@ pub(super) fn write_secret(path: &Path) -> Result<(), Failure> {
 /// Runs `config check`, `config show` or `config example`.
 pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     match verb {
-        ConfigVerb::Check { file } => {
-            sources::service_settings(file.as_deref(), &[])?;
-            if let Some(variables) = sources::ignored_variables() {
-                output::note(&format!("ignored, they describe a Kubernetes service: {variables}"));
-            }
-            output::note("settings are good");
-            Ok(())
-        }
+        ConfigVerb::Check { file, settings_only } => check(file.as_deref(), *settings_only),
         ConfigVerb::Show { config, origin, settings } => {
             let loaded = sources::settings(config.as_deref(), &settings.0, false)?;
             if output.format == Format::Table {
@@ -77,6 +71,29 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
         }
         ConfigVerb::Example => output::write(Example.to_string().as_bytes()),
     }
+}
+
+/// Runs `config check`. Reports every bad group of files, not only the first.
+fn check(file: Option<&Path>, settings_only: bool) -> Result<(), Failure> {
+    let loaded = sources::service_settings(file, &[])?;
+    if let Some(variables) = sources::ignored_variables() {
+        output::note(&format!("ignored, they describe a Kubernetes service: {variables}"));
+    }
+    let reports = if settings_only { Vec::new() } else { file_reports(&loaded) };
+    let mut errors = Vec::new();
+    for report in reports {
+        note_warnings(&report.warnings);
+        match report.verdict {
+            FileVerdict::Good => {}
+            FileVerdict::Unchecked(why) => output::note(&format!("not checked: {why}")),
+            FileVerdict::Denied(why) | FileVerdict::Bad(why) => errors.push(why),
+        }
+    }
+    if !errors.is_empty() {
+        return Err(Failure::Usage(errors.join("\nchickadee: ")));
+    }
+    output::note("settings are good");
+    Ok(())
 }
 
 /// Runs `version`.

@@ -12,6 +12,7 @@ use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::args::KeysVerb;
 use crate::cli::failure::Failure;
+use crate::cli::file_report;
 use crate::cli::output::{self, Output, Page};
 use crate::tls::Secret;
 
@@ -53,7 +54,7 @@ fn secret(file: &Path) -> Result<Secret, Failure> {
         stdin().lock().take(INPUT_MAX + 1).read_to_end(&mut contents).map_err(fault)?;
         Secret::parse(&contents)
     } else {
-        Secret::read(file)
+        file_report::noting_warnings(|| Secret::read(file))
     };
     read.map_err(|error| Failure::Failed(error.to_string()))
 }

@@ -14,6 +14,7 @@
 //! | `actions`, `keys`, `data` | verbs that change a node, or use its keys |
 //! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `import/` | copies a Redis or its file into the cluster |
+//! | `file_report` | reading the files of a node without starting it |
 //! | `generate`, `cert`, `pages` | verbs that need no node |
 
 mod actions;
@@ -28,6 +29,7 @@ mod dev_nodes;
 mod doctor;
 mod export;
 mod failure;
+mod file_report;
 mod generate;
 mod import;
 mod inspect;

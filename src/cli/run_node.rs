@@ -1,25 +1,36 @@
 //! The one place where the command line starts a node.
 
+use std::path::Path;
+
+use crate::cli::file_report;
 use crate::cli::reload::Reload;
 use crate::cli::service::ServiceManager;
 use crate::config::Config;
 use crate::node::{Error, Node};
+use crate::persist::NodeFileError;
 use crate::runtime::tasks::{BoxFuture, Latch};
 
 /// The reason why a node failed to run.
 #[derive(Debug)]
 pub(super) enum NodeFailure {
-    /// The settings, or the secret file that they name, are invalid.
+    /// The settings or a file are invalid, so another start would fail too.
     Settings(String),
     /// Any other error, such as a port that is in use or a final snapshot that failed.
     Failed(String),
 }
 
-impl From<Error> for NodeFailure {
-    fn from(error: Error) -> Self {
+impl NodeFailure {
+    /// Classifies the error of a start with this secret file.
+    fn of(error: &Error, secret_file: Option<&Path>) -> Self {
+        let text = file_report::describe(error, secret_file);
         match error {
-            Error::Settings(_) | Error::Secret(_) => Self::Settings(error.to_string()),
-            other => Self::Failed(other.to_string()),
+            Error::NodeFile(NodeFileError::Storage(_)) => Self::Failed(text),
+            Error::Settings(_)
+            | Error::Secret(_)
+            | Error::Users(_)
+            | Error::Pem(_)
+            | Error::NodeFile(_) => Self::Settings(text),
+            _ => Self::Failed(text),
         }
     }
 }
@@ -34,7 +45,9 @@ pub(super) fn run_node(
     Box::pin(async move {
         let manager = ServiceManager::default();
         let stop_timeout = config.cluster.leave_timeout;
-        let node = Node::start(config).await?;
+        let secret_file = config.security.secret_file.clone();
+        let started = Node::start(config).await;
+        let node = started.map_err(|error| NodeFailure::of(&error, secret_file.as_deref()))?;
         let life = async {
             tokio::select! {
                 biased;

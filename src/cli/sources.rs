@@ -1,19 +1,22 @@
 //! Reads the sources of settings: the file, the environment, the flags and the machine.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
+use zeroize::Zeroizing;
+
 use crate::cli::failure::Failure;
-use crate::config::load::{FileText, Flag, Loaded, Machine, Sources, load, service_variables};
+use crate::config::load::{
+    FileText, Flag, HOME_VARIABLE, Loaded, Machine, Sources, load, service_variables,
+};
 use crate::persist::machine::{Folders, this_machine};
-use crate::types::text_file;
+use crate::runtime::input_file::InputFile;
 
 /// The settings file that is read if it exists and no other is named.
 const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
 
 /// The largest settings file.
-const FILE_MAX: u64 = 1 << 20;
+const FILE_MAX: usize = 1 << 20;
 
 /// The variable that names the folder of credentials from the service manager.
 pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
@@ -63,7 +66,12 @@ fn load_on(
         }
         None => None,
     };
-    let environment = environment();
+    let mut environment = environment();
+    // Release 0.1.0 takes `~/data` as a relative path, and creates the folder `~`. A node must find
+    // its files there again.
+    if Path::new("~").is_dir() {
+        environment.insert(HOME_VARIABLE.to_owned(), "./~".to_owned());
+    }
     let sources = Sources {
         file: text.as_ref().map(|(path, text)| FileText { path, text }),
         environment: &environment,
@@ -87,14 +95,10 @@ pub(super) fn ignored_variables() -> Option<String> {
     (!names.is_empty()).then(|| names.join(" "))
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
+fn read(path: &Path) -> Result<Zeroizing<String>, Failure> {
     let fault = |why: String| {
         Failure::Usage(format!("cannot read the settings file {}: {why}", path.display()))
     };
-    let size = fs::metadata(path).map_err(|error| fault(error.to_string()))?.len();
-    if size > FILE_MAX {
-        return Err(fault("it is too large".to_owned()));
-    }
-    let bytes = fs::read(path).map_err(|error| fault(error.to_string()))?;
-    text_file::decode(&bytes).map(str::to_owned).map_err(|error| fault(format!("it {error}")))
+    let file = InputFile::read(path, FILE_MAX).map_err(|error| fault(error.to_string()))?;
+    file.text().map_err(|error| fault(format!("it {error}")))
 }

@@ -1,21 +1,25 @@
-//! A user's permissions for commands, keys and channels.
+//! A user's permissions for commands, keys, channels and databases.
 //!
-//! The front end checks each request against these rights. They also travel with a script (see
+//! A user has one or more [`Selector`]s. A request is allowed if a single selector allows all of
+//! it; selectors never add up.
+//!
+//! The front end checks each request. The selectors also travel with a script as [`Rights`] (see
 //! [`restricted_script`](super::restricted_script)), so their encoding is part of the protocol
 //! between nodes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::command::table::{self, parse};
-use crate::command::{CommandSpec, glob, pubsub};
+use crate::command::{CommandSpec, Flags, Id, Runs, glob, pubsub};
+use crate::types::Db;
 
 /// A set of commands and subcommands, with one bit for each command number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CommandSet(Vec<u64>);
+struct CommandSet(Vec<u64>);
 
 impl CommandSet {
     /// Returns the set of all commands.
-    pub(crate) fn all() -> Self {
+    fn all() -> Self {
         let mut set = Self::default();
         for row in table::ROWS {
             set.put(row, true);
@@ -24,7 +28,7 @@ impl CommandSet {
     }
 
     /// Adds or removes a command with its subcommands, or a single subcommand.
-    pub(crate) fn put(&mut self, row: &CommandSpec, allowed: bool) {
+    fn put(&mut self, row: &CommandSpec, allowed: bool) {
         for row in std::iter::once(row).chain(row.subcommands) {
             let number = usize::from(row.id.wire());
             if allowed && self.0.len() <= number / 64 {
@@ -63,9 +67,18 @@ impl KeyPattern {
     }
 }
 
-/// The reason that a user may not run a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A command that is allowed only with this first argument, as in `+select|0`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FirstArgument {
+    command: u16,
+    argument: String,
+}
+
+/// The reason that a user may not run a request, in the order of the checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AclDenial {
+    /// The user may not access a database.
+    Database,
     /// The user may not run the command.
     Command,
     /// The user may not access one of the keys.
@@ -74,30 +87,52 @@ pub(crate) enum AclDenial {
     Channel,
 }
 
-/// A user's permissions. The default allows nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The part of a request that a user lacks the right for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Violation<'a> {
+    pub(crate) reason: AclDenial,
+    /// The number of keys or channels before it.
+    position: usize,
+    /// The key, the channel, the number of a database, or else the command's name.
+    pub(crate) object: &'a [u8],
+}
+
+impl<'a> Violation<'a> {
+    const fn first(reason: AclDenial, object: &'a [u8]) -> Self {
+        Self { reason, position: 0, object }
+    }
+}
+
+/// Checks a request in the database `db`. As in Redis, the error is that of the selector that came
+/// closest to allowing it.
+pub(crate) fn check<'s, 'a>(
+    selectors: impl IntoIterator<Item = &'s Selector>,
+    row: &CommandSpec,
+    args: &[&'a [u8]],
+    db: Db,
+) -> Result<(), Violation<'a>> {
+    let mut closest = None;
+    for selector in selectors {
+        match selector.check(row, args, db) {
+            Ok(()) => return Ok(()),
+            Err(violation) => closest = closest.max(Some(violation)),
+        }
+    }
+    Err(closest.unwrap_or_else(|| Violation::first(AclDenial::Command, row.name.as_bytes())))
+}
+
+/// The permissions of a running script.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Rights {
-    pub(crate) commands: CommandSet,
-    pub(crate) all_keys: bool,
-    pub(crate) keys: Vec<KeyPattern>,
-    pub(crate) all_channels: bool,
-    pub(crate) channels: Vec<String>,
+    selectors: Vec<Selector>,
+    /// The database that the script has selected.
+    db: Db,
 }
 
 impl Rights {
-    /// Returns rights that allow everything.
-    pub(crate) fn unrestricted() -> Self {
-        Self { commands: CommandSet::all(), all_keys: true, all_channels: true, ..Self::default() }
-    }
-
-    /// Returns whether the rights allow everything, so that no check is needed.
-    pub(crate) fn are_unrestricted(&self) -> bool {
-        self.all_keys && self.all_channels && self.commands == CommandSet::all()
-    }
-
-    /// Returns the bytes that travel with a script.
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("plain values can be written to a vector")
+    /// Returns the bytes that travel with a script that starts in `db`.
+    pub(crate) fn encode(selectors: &[&Selector], db: Db) -> Vec<u8> {
+        postcard::to_stdvec(&(selectors, db)).expect("plain values can be written to a vector")
     }
 
     /// Decodes the output of [`Self::encode`]. Trailing bytes are refused: they could hold a
@@ -107,19 +142,74 @@ impl Rights {
         rest.is_empty().then_some(rights)
     }
 
-    /// Checks the command, keys and channels of a request. Commands that may run before a login
-    /// need no right, so the caller does not check them.
+    /// Checks a command of the script.
     pub(crate) fn check(&self, row: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
-        if !self.commands.has(row) {
-            return Err(AclDenial::Command);
-        }
-        self.check_keys(row, args)?;
-        let (channels, are_patterns) = pubsub::channels(row, args);
-        let may = |name: &&[u8]| self.allows_channel(name, are_patterns);
-        if channels.iter().all(may) { Ok(()) } else { Err(AclDenial::Channel) }
+        check(&self.selectors, row, args, self.db).map_err(|violation| violation.reason)
     }
 
-    /// Returns whether a channel may be used. A pattern must be one of the user's own.
+    /// Follows the script into another database, given a command that it ran and the reply.
+    pub(crate) fn follow_select(&mut self, args: &[&[u8]], reply: &[u8]) {
+        if let [name, number] = args
+            && name.eq_ignore_ascii_case(b"select")
+            && reply.ends_with(b"+OK\r\n")
+        {
+            self.db = named_db(number).unwrap_or(self.db);
+        }
+    }
+}
+
+/// Returns the database that an argument names. It accepts every spelling that any command does.
+fn named_db(number: &[u8]) -> Option<Db> {
+    let number: i64 = str::from_utf8(number).ok()?.parse().ok()?;
+    Db::new(u8::try_from(number).ok()?)
+}
+
+/// One set of permissions. The default allows no command, key or channel, and every database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Selector {
+    commands: CommandSet,
+    first_arguments: Vec<FirstArgument>,
+    pub(crate) all_keys: bool,
+    pub(crate) keys: Vec<KeyPattern>,
+    pub(crate) all_channels: bool,
+    pub(crate) channels: Vec<String>,
+    /// The numbers of the allowed databases; `None` allows all.
+    pub(crate) databases: Option<Vec<u32>>,
+}
+
+impl Selector {
+    /// Returns a selector that allows everything.
+    pub(crate) fn unrestricted() -> Self {
+        Self { commands: CommandSet::all(), all_keys: true, all_channels: true, ..Self::default() }
+    }
+
+    /// Returns whether the selector allows everything, so that no check is needed.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.all_keys
+            && self.all_channels
+            && self.databases.is_none()
+            && self.commands == CommandSet::all()
+    }
+
+    /// Allows or denies every command.
+    pub(crate) fn put_all_commands(&mut self, allowed: bool) {
+        self.commands = if allowed { CommandSet::all() } else { CommandSet::default() };
+        self.first_arguments.clear();
+    }
+
+    /// Allows or denies a command with any arguments, or a subcommand.
+    pub(crate) fn put_command(&mut self, row: &CommandSpec, allowed: bool) {
+        self.commands.put(row, allowed);
+        self.first_arguments.retain(|first| first.command != row.id.wire());
+    }
+
+    /// Allows a command if its first argument is `argument`, in any case.
+    pub(crate) fn allow_first_argument(&mut self, row: &CommandSpec, argument: &str) {
+        let first = FirstArgument { command: row.id.wire(), argument: argument.to_owned() };
+        self.first_arguments.push(first);
+    }
+
+    /// Returns whether a channel may be used. A pattern must be one of the selector's own.
     pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let fits = |own: &String| {
             if is_pattern { own.as_bytes() == name } else { glob::matches(own.as_bytes(), name) }
@@ -127,20 +217,75 @@ impl Rights {
         self.all_channels || self.channels.iter().any(fits)
     }
 
-    fn check_keys(&self, row: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
+    fn check<'a>(&self, row: &CommandSpec, args: &[&'a [u8]], db: Db) -> Result<(), Violation<'a>> {
+        if let Some(object) = self.forbidden_database(row, args, db) {
+            return Err(Violation::first(AclDenial::Database, object));
+        }
+        if !self.allows_command(row, args) {
+            return Err(Violation::first(AclDenial::Command, row.name.as_bytes()));
+        }
+        self.check_keys(row, args)?;
+        let (channels, are_patterns) = pubsub::channels(row, args);
+        let mut channels = channels.iter().copied().enumerate();
+        match channels.find(|(_, name)| !self.allows_channel(name, are_patterns)) {
+            Some((position, object)) => {
+                Err(Violation { reason: AclDenial::Channel, position, object })
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn allows_command(&self, row: &CommandSpec, args: &[&[u8]]) -> bool {
+        let is_given = |first: &FirstArgument| {
+            first.command == row.id.wire()
+                && args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(first.argument.as_bytes()))
+        };
+        self.commands.has(row)
+            || row.flags.has(Flags::NO_AUTH)
+            || self.first_arguments.iter().any(is_given)
+    }
+
+    /// Returns the argument that names a forbidden database, or the command's name if it would use
+    /// one without naming it.
+    fn forbidden_database<'a>(
+        &self,
+        row: &CommandSpec,
+        args: &[&'a [u8]],
+        db: Db,
+    ) -> Option<&'a [u8]> {
+        let allowed = self.databases.as_ref()?;
+        let is_forbidden = |db: Db| !allowed.contains(&u32::from(db.get()));
+        let uses_selected = row.runs == Runs::Script
+            || row.id == Id::Watch
+            || row.categories().any(|of| matches!(of, "keyspace" | "read" | "write"));
+        // The other options of `COPY` are not numbers.
+        let (numbers, uses_selected) = match row.name {
+            "flushall" => return Some(row.name.as_bytes()),
+            "select" | "swapdb" => (args.get(1..), false),
+            "move" => (args.get(2..), true),
+            "copy" => (args.get(3..), true),
+            _ => (None, uses_selected),
+        };
+        let mut numbers = numbers.unwrap_or_default().iter().copied();
+        let named = numbers.find(|number| named_db(number).is_some_and(is_forbidden));
+        named.or_else(|| (uses_selected && is_forbidden(db)).then_some(row.name.as_bytes()))
+    }
+
+    fn check_keys<'a>(&self, row: &CommandSpec, args: &[&'a [u8]]) -> Result<(), Violation<'a>> {
         if self.all_keys {
             return Ok(());
         }
+        let mut keys = parse::keys(row, args).zip(parse::accesses(row, args)).enumerate();
+        if let Some((position, (object, _))) =
+            keys.find(|(_, (key, access))| !self.allows_key(key, access))
+        {
+            return Err(Violation { reason: AclDenial::Key, position, object });
+        }
         let reads_all = |pattern: &KeyPattern| pattern.read && pattern.pattern == "*";
         if parse::reads_other_keys(row, args) && !self.keys.iter().any(reads_all) {
-            return Err(AclDenial::Key);
+            return Err(Violation::first(AclDenial::Key, b"*"));
         }
-        let mut keys = parse::keys(row, args).zip(parse::accesses(row, args));
-        if keys.all(|(key, access)| self.allows_key(key, access)) {
-            Ok(())
-        } else {
-            Err(AclDenial::Key)
-        }
+        Ok(())
     }
 
     /// Returns whether a single pattern allows every access to a key. A command that neither reads
@@ -160,15 +305,14 @@ impl Rights {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Id;
 
     #[test]
     fn a_pattern_of_sort_needs_the_right_to_read_all_keys() {
         let check = |pattern: &str, line: &str| {
             let keys = vec![KeyPattern { read: true, write: false, pattern: pattern.to_owned() }];
-            let rights = Rights { commands: CommandSet::all(), keys, ..Rights::default() };
+            let selector = Selector { commands: CommandSet::all(), keys, ..Selector::default() };
             let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            rights.check(Id::SortRo.row(), &args)
+            selector.check(Id::SortRo.row(), &args, Db::default()).map_err(|it| it.reason)
         };
         assert_eq!(check("own*", "sort_ro own by nosort get #"), Ok(()));
         assert_eq!(check("own*", "sort_ro own by secret*"), Err(AclDenial::Key));
@@ -179,14 +323,18 @@ mod tests {
     /// Nodes of different releases exchange these bytes, so they must never change.
     #[test]
     fn rights_travel_as_these_bytes() {
-        let mut rights = Rights::default();
-        rights.commands.put(Id::Get.row(), true);
-        rights.commands.put(Id::HSet.row(), true);
-        rights.keys.push(KeyPattern { read: true, write: false, pattern: "a*".to_owned() });
-        rights.channels.push("c".to_owned());
-        let bytes = b"\x07\x02\0\0\0\0\0\x80\x80\x04\0\x01\x01\0\x02a*\0\x01\x01c";
-        assert_eq!(rights.encode(), bytes);
-        assert_eq!(Rights::decode(bytes), Some(rights));
+        let mut selector = Selector::default();
+        selector.put_command(Id::Get.row(), true);
+        selector.put_command(Id::HSet.row(), true);
+        selector.allow_first_argument(Id::Select.row(), "0");
+        selector.keys.push(KeyPattern { read: true, write: false, pattern: "a*".to_owned() });
+        selector.channels.push("c".to_owned());
+        selector.databases = Some(vec![2]);
+        let db = Db::new(3).unwrap();
+        let bytes = b"\x01\x07\x02\0\0\0\0\0\x80\x80\x04\x01\x69\x010\
+                      \0\x01\x01\0\x02a*\0\x01\x01c\x01\x01\x02\x03";
+        assert_eq!(Rights::encode(&[&selector], db), bytes);
+        assert_eq!(Rights::decode(bytes), Some(Rights { selectors: vec![selector], db }));
         for damaged in [&b""[..], b"eval", &bytes[..bytes.len() - 1], &[bytes, &b"\0"[..]].concat()]
         {
             assert_eq!(Rights::decode(damaged), None, "{damaged:?}");

@@ -571,8 +571,7 @@ pub const SETTINGS: &[Setting] = &[
         fallback: "none: one user, `default`, who may do everything",
         change: Change::Reload,
         doc: "The file of users and their permissions, in the format of Redis's ACL files.",
-        more: "Commands are allowed by name, subcommand and category, and keys by patterns. \
-               Selectors, and rules about the arguments of commands, are not supported.",
+        more: "A file that `ACL SAVE` of Redis or Valkey has written can be used as it is.",
         put: |c, v| c.client.acl_file = v.text().map(PathBuf::from),
         get: |c| path(c.client.acl_file.as_ref()),
         ..BLANK

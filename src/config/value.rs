@@ -182,17 +182,15 @@ impl Kind {
             Self::Notices if Notices::parse(text).is_none() => {
                 Err(format!("{text:?} has a letter that names no events"))
             }
-            Self::Choice(words) if !words.contains(&text) => {
-                Err(format!("{text:?} is none of {}", words.join(", ")))
-            }
+            Self::Choice(words) => match words.iter().find(|it| it.eq_ignore_ascii_case(text)) {
+                Some(word) => Ok(Value::Texts(vec![(*word).to_owned()])),
+                None => Err(format!("{text:?} is none of {}", words.join(", "))),
+            },
             Self::Filter => log_filter::parse(text).map(|_| Value::Texts(vec![text.to_owned()])),
             Self::Path => parse_path(text),
-            Self::Choice(_)
-            | Self::Notices
-            | Self::Addresses
-            | Self::Seeds
-            | Self::Hosts
-            | Self::Prefixes => Ok(Value::Texts(vec![text.to_owned()])),
+            Self::Notices | Self::Addresses | Self::Seeds | Self::Hosts | Self::Prefixes => {
+                Ok(Value::Texts(vec![text.to_owned()]))
+            }
         }
     }
 
@@ -235,9 +233,6 @@ fn parse_path(text: &str) -> Result<Value, String> {
     if is_cluster_secret || is_pem || text.contains('\n') {
         return Err("takes the name of a file, and this looks like its content".to_owned());
     }
-    if text.starts_with("~/") {
-        return Err(format!("only a shell expands the ~ of {text:?}: write the whole path"));
-    }
     Ok(Value::Texts(vec![text.to_owned()]))
 }
 
@@ -275,14 +270,29 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
 /// Parses `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address. The result always has a
 /// port.
 fn parse_seed(text: &str) -> Result<String, String> {
-    let wrong = || format!("not a seed: {text:?}; write host or host:port");
+    let advise = |advice: &str| format!("not a seed: {text:?}; {advice}");
+    let wrong = || advise("write host or host:port");
+    let port_zero =
+        || advise(&format!("write the port of its peer.listen, by default {SEED_PORT}"));
     if let Ok(address) = text.parse::<SocketAddr>() {
-        return if address.port() == 0 { Err(wrong()) } else { Ok(text.to_owned()) };
+        return if address.port() == 0 { Err(port_zero()) } else { Ok(text.to_owned()) };
     }
-    if let Some(host) = text.strip_suffix(&format!(":{SEED_PORT}"))
-        && host.parse::<std::net::Ipv6Addr>().is_ok()
+    if let Ok(port) = text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
+        return Err(advise(&format!("a port needs its host, as in 127.0.0.1:{port}")));
+    }
+    if text.contains("://") {
+        return Err(advise("write host or host:port, without a scheme"));
+    }
+    if text.contains(char::is_whitespace) {
+        return Err(advise("separate seeds with commas"));
+    }
+    // Any other last group may well belong to the address.
+    if let Some((host, port)) = text.rsplit_once(':')
+        && host.parse::<std::net::Ipv6Addr>().is_ok_and(|host| {
+            port.parse::<u16>().is_ok_and(|port| port == SEED_PORT || host.is_loopback())
+        })
     {
-        return Err(format!("{text:?} is ambiguous: write [{host}]:{SEED_PORT} or [{text}]"));
+        return Err(format!("{text:?} is ambiguous: write [{host}]:{port} or [{text}]"));
     }
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     if bare.parse::<std::net::Ipv6Addr>().is_ok() {
@@ -290,8 +300,11 @@ fn parse_seed(text: &str) -> Result<String, String> {
     }
     let (host, port) = text.split_once(':').unwrap_or((text, ""));
     let port = if port.is_empty() { Ok(SEED_PORT) } else { port.parse().map_err(|_| wrong()) }?;
-    if !is_host(host) || host.parse::<u16>().is_ok() || port == 0 {
+    if !is_host(host) || host.parse::<u16>().is_ok() {
         return Err(wrong());
+    }
+    if port == 0 {
+        return Err(port_zero());
     }
     Ok(format!("{host}:{port}"))
 }
@@ -407,8 +420,19 @@ mod tests {
         assert_eq!(seed("::1").unwrap(), "[::1]:7401");
         assert_eq!(seed("[::1]:5").unwrap(), "[::1]:5");
         assert_eq!(seed("[fe80::2]").unwrap(), "[fe80::2]:7401");
-        for wrong in ["a:b", "a:0", "a b", ":7", "http://a", "7401", "127.0.0.1:0", "::1:7401"] {
-            assert!(seed(wrong).is_err(), "{wrong}");
+        assert_eq!(seed("fd00::1:2").unwrap(), "[fd00::1:2]:7401");
+        for (wrong, advice) in [
+            ("a:b", "write host or host:port"),
+            ("a:0", "peer.listen"),
+            ("127.0.0.1:0", "peer.listen"),
+            ("a b", "commas"),
+            (":7", "as in 127.0.0.1:7"),
+            ("7401", "as in 127.0.0.1:7401"),
+            ("http://a", "without a scheme"),
+            ("::1:7402", "write [::1]:7402"),
+            ("fd00::1:7401", "write [fd00::1]:7401"),
+        ] {
+            assert!(seed(wrong).unwrap_err().contains(advice), "{wrong}");
         }
     }
 
@@ -455,8 +479,11 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_has_any_case_and_a_path_has_no_tilde() {
+    fn a_switch_and_a_choice_have_any_case() {
         assert_eq!(parse(Kind::Switch, "True"), Ok(Value::Switch(true)));
-        assert!(parse(Kind::Path, "~/cache").unwrap_err().contains("write the whole path"));
+        assert_eq!(
+            parse(Kind::Choice(&["one", "quorum"]), "QUORUM").unwrap().to_string(),
+            "quorum"
+        );
     }
 }

@@ -51,13 +51,12 @@ pub(super) struct Bootstrap {
 impl Bootstrap {
     /// Reads the files that the settings name, and starts a new generation in the node file. This
     /// blocks the thread, which is harmless because nothing else runs yet.
+    ///
+    /// A file that is read here needs a group in `file_check`.
     pub(super) fn load(config: Config, mut seams: Seams) -> Result<Self, Error> {
         let clock = Arc::new(SteadyClock::new(seams.clock));
         seams.clock = Arc::clone(&clock) as SharedClock;
-        let secret = match &config.security.secret_file {
-            Some(path) => Secret::read(path)?,
-            None => Secret::development(),
-        };
+        let secret = secret(&config)?;
         let admission = admission(&config, &seams.clock)?;
         let rng = &seams.rng;
         let new_id = || NodeId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
@@ -259,6 +258,14 @@ impl Bootstrap {
 
 fn key_file(config: &Config, seams: &Seams, secret: &Secret) -> KeyFile {
     KeyFile::new(secret, &config.cluster.name, seams.rng.clone())
+}
+
+/// Reads the cluster secret.
+pub(super) fn secret(config: &Config) -> Result<Secret, Error> {
+    match &config.security.secret_file {
+        Some(path) => Ok(Secret::read(path)?),
+        None => Ok(Secret::development()),
+    }
 }
 
 /// Reads the users and the certificate for clients.

@@ -31,6 +31,7 @@ mod descriptors;
 mod disk;
 mod disk_health;
 mod error;
+mod file_check;
 #[cfg(test)]
 mod golden;
 mod key_file;
@@ -78,9 +79,11 @@ use crate::server::Server;
 use crate::server::stats::BUCKETS;
 use crate::types::{ByteSize, Generation, Instant, NodeId, Phase};
 
+pub(crate) use crate::server::UsersError;
 pub use client::Cache;
 pub(crate) use descriptors::files_for;
 pub use error::{Error, Outcome};
+pub(crate) use file_check::{FileGroup, allows_anonymous};
 pub use liveness::Stuck;
 pub use stats::Stats;
 

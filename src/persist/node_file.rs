@@ -11,13 +11,14 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::peer::wire::hello::Protocols;
-use crate::persist::storage::{Storage, StorageError};
+use crate::persist::storage::{Storage, StorageError, read_in};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{ClusterFacts, Generation, NodeId, WallMillis};
 
@@ -123,25 +124,38 @@ impl NodeFile {
 
     /// Checks that a release with these levels may start from the file, if there is one.
     pub fn check_level(storage: &dyn Storage, levels: Protocols) -> Result<(), NodeFileError> {
-        let level = Self::read(storage)?.map_or(0, |file| file.level);
+        let file = Self::read(storage)?;
+        file.map_or(Ok(()), |file| file.check_levels(levels, storage.describe(NAME)))
+    }
+
+    /// Checks the file in `folder` as a start does, but without owning or changing the folder.
+    pub(crate) fn check_in(folder: &Path, levels: Protocols) -> Result<(), NodeFileError> {
+        let Some(bytes) = read_in(folder, NAME)? else { return Ok(()) };
+        let path = folder.join(NAME).display().to_string();
+        Self::parse(&bytes, path.clone())?.check_levels(levels, path)
+    }
+
+    fn check_levels(&self, levels: Protocols, path: String) -> Result<(), NodeFileError> {
+        let level = self.level;
         if level == 0 || levels.speak(level) {
             return Ok(());
         }
         let Protocols { oldest, newest } = levels;
-        Err(NodeFileError::Level { path: storage.describe(NAME), level, oldest, newest })
+        Err(NodeFileError::Level { path, level, oldest, newest })
     }
 
     /// Reads the file; `None` if it does not exist.
     pub fn read(storage: &dyn Storage) -> Result<Option<Self>, NodeFileError> {
-        let path = || storage.describe(NAME);
-        let Some(bytes) = storage.read(NAME)? else { return Ok(None) };
-        match decode(&bytes) {
-            Ok(file) => Ok(Some(file)),
-            Err(DecodeFault::Later(version)) => {
-                Err(NodeFileError::Later { path: path(), version: char::from(version) })
+        storage.read(NAME)?.map(|bytes| Self::parse(&bytes, storage.describe(NAME))).transpose()
+    }
+
+    fn parse(bytes: &[u8], path: String) -> Result<Self, NodeFileError> {
+        decode(bytes).map_err(|fault| match fault {
+            DecodeFault::Later(version) => {
+                NodeFileError::Later { path, version: char::from(version) }
             }
-            Err(DecodeFault::Damaged(why)) => Err(NodeFileError::Damaged { path: path(), why }),
-        }
+            DecodeFault::Damaged(why) => NodeFileError::Damaged { path, why },
+        })
     }
 
     /// Replaces the file.

@@ -173,6 +173,16 @@ pub(crate) fn available_in(folder: &Path) -> io::Result<Option<u64>> {
     Ok((system.f_blocks > 0).then(|| system.f_bavail.saturating_mul(system.f_frsize)))
 }
 
+/// Reads a file of `folder`, which another process may own; `None` if it does not exist.
+pub(super) fn read_in(folder: &Path, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
+    let path = folder.join(name);
+    match fs::read(&path) {
+        Ok(contents) => Ok(Some(contents)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_error("cannot read", &path)(error)),
+    }
+}
+
 fn private_file_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(0o600);
@@ -186,12 +196,7 @@ fn io_error(what: &'static str, path: &Path) -> impl Fn(io::Error) -> StorageErr
 
 impl Storage for DirectoryStorage {
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        let path = self.folder.join(name);
-        match fs::read(&path) {
-            Ok(contents) => Ok(Some(contents)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io_error("cannot read", &path)(error)),
-        }
+        read_in(&self.folder, name)
     }
 
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {

@@ -15,6 +15,8 @@ pub(crate) const NOPERM_KEY: &str =
 /// The user may not access a channel.
 pub(crate) const NOPERM_CHANNEL: &str =
     "NOPERM this user has no permissions to access one of the channels used as arguments";
+/// The user may not access a database. The text is that of Valkey.
+pub(crate) const NOPERM_DATABASE: &str = "NOPERM No permissions to access database";
 /// A user with limited rights sent a script, and the cluster is at level 1.
 pub(crate) const NOPERM_SCRIPT: &str = "NOPERM scripts of users with limited rights need cluster level 2: \
 upgrade all nodes, then run `chickadee cluster upgrade`";

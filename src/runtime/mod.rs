@@ -3,9 +3,11 @@
 //! - `clock`: monotonic and wall-clock time.
 //! - `rng`: seedable randomness.
 //! - `net`: TCP and UDP sockets.
+//! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
 
 pub mod clock;
+pub(crate) mod input_file;
 pub mod net;
 pub mod rng;
 pub mod tasks;

@@ -360,6 +360,7 @@ impl Session<'_> {
                 "ERR The user executing the script can't publish to the channel mentioned in the \
                  command"
             }
+            AclDenial::Database => "ERR The user executing the script can't access the database",
         })
     }
 }
@@ -374,7 +375,8 @@ impl Host for Session<'_> {
     }
 
     fn command(&mut self, words: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop> {
-        let mut reply = Encoder::new(reply, self.proto);
+        let out = reply;
+        let mut reply = Encoder::new(out, self.proto);
         let refusal = match parse::resolve(words) {
             Err(crate::command::CommandError::WrongArity(_)) => {
                 "ERR Wrong number of args calling Redis command from script"
@@ -387,7 +389,13 @@ impl Host for Session<'_> {
             Ok(row) if self.is_read_only && row.is_write() => {
                 "ERR Write commands are not allowed from read-only scripts."
             }
-            Ok(row) => return self.commands.run(row, words, &mut reply),
+            Ok(row) => {
+                self.commands.run(row, words, &mut reply)?;
+                if let Some(rights) = &mut self.rights {
+                    rights.follow_select(words, out);
+                }
+                return Ok(());
+            }
         };
         reply.error(refusal);
         Ok(())

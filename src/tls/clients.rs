@@ -51,7 +51,7 @@ impl ClientTls {
     pub fn read(files: ClientTlsFiles<'_>, clock: &SharedClock) -> Result<Self, PemError> {
         let certificate = PemFile { setting: keys::TLS_CERT_FILE, path: files.certificate };
         let key = PemFile { setting: keys::TLS_KEY_FILE, path: files.key };
-        let chain = certificate.certificates()?;
+        let chain = certificate.chain()?;
         let not_after = chain.first().map_or(Ok(WallMillis(0)), expiry_of);
         let not_after = not_after.map_err(|why| certificate.unusable(&why))?;
         let private = key.private_key()?;
@@ -63,7 +63,7 @@ impl ClientTls {
                 key: files.key.to_owned(),
                 certificate: files.certificate.to_owned(),
             },
-            // Errors in the certificate were already reported above.
+            other @ rustls::Error::InvalidCertificate(_) => certificate.unusable(&other),
             other => key.unusable_key(&other),
         };
         let builder = ServerConfig::builder_with_details(Arc::clone(&provider), time)

@@ -127,7 +127,7 @@ impl Credentials {
         let key = PemFile { setting: keys::KEY_FILE, path: files.key };
         let authority = PemFile { setting: keys::CA_FILE, path: files.authority };
         let roots = authority.certificates()?;
-        let chain = certificate.certificates()?;
+        let chain = certificate.chain()?;
         let own = chain.first().ok_or_else(|| certificate.unusable(&"no certificate"))?;
         let end = expiry_of(own).map_err(|why| certificate.unusable(&why))?;
         verify_chain(&chain, &roots, cluster, now).map_err(|why| match why {
@@ -232,6 +232,9 @@ fn describe_rejection(error: &webpki::Error) -> String {
         webpki::Error::CertNotValidYet { .. } => "is not valid yet".to_owned(),
         webpki::Error::RequiredEkuNotFoundContext(_) => {
             "is not made for both servers and clients".to_owned()
+        }
+        webpki::Error::CaUsedAsEndEntity => {
+            "begins with an authority: the node's own certificate must come first".to_owned()
         }
         other => format!("is not to be trusted: {other}"),
     }

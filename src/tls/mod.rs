@@ -19,7 +19,7 @@
 //!
 //! - `secret`: the cluster secret and key derivation.
 //! - `identity`: the derived authority and node certificates.
-//! - `pem`, `authority`: reading and issuing an operator's certificates.
+//! - `pem`, `pem_layout`, `authority`: reading and issuing an operator's certificates.
 //! - `credentials`, `configs`: the TLS setup between nodes.
 //! - `possession`: the proof that a peer has the secret.
 //! - `clients`: TLS on the client ports.
@@ -33,6 +33,7 @@ pub(crate) mod credentials;
 pub mod identity;
 pub(crate) mod outgoing;
 pub mod pem;
+mod pem_layout;
 pub(crate) mod possession;
 pub(crate) mod sealed;
 pub mod secret;
@@ -49,13 +50,3 @@ pub(crate) use possession::{Possession, Side};
 pub(crate) use sealed::FileSeal;
 pub(crate) use secret::Secret;
 pub use secret::SecretError;
-
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::MetadataExt;
-
-/// Returns the permission bits of a file that holds a secret. Fails if it is a folder.
-pub(crate) fn mode_of(file: &File) -> io::Result<u32> {
-    let about = file.metadata()?;
-    if about.is_dir() { Err(io::ErrorKind::IsADirectory.into()) } else { Ok(about.mode() & 0o777) }
-}

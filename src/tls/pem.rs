@@ -4,8 +4,7 @@
 //! Any of these files may hold a private key. The errors of the PEM parser quote their input, so
 //! none of them is passed on.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use memchr::memmem;
@@ -13,14 +12,15 @@ use rustls::pki_types::pem::{Error as FormError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use thiserror::Error;
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{ASN1Time, X509Certificate};
+use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 use zeroize::Zeroizing;
 
 use crate::limits::{CERTIFICATE_FILE_MAX, CERTIFICATES_MAX};
+use crate::runtime::input_file::{InputFile, ReadError};
 use crate::types::WallMillis;
-use crate::types::text_file::{self, BYTE_ORDER_MARK, EncodingError};
+use crate::types::text_file::{self, BYTE_ORDER_MARK};
 
-use super::mode_of;
+use super::pem_layout::{PemLayout, SkippedCertificate};
 use super::secret::FORBIDDEN_MODE;
 
 /// The reason why a file cannot be used. A node must not start with it; a running node keeps its
@@ -99,6 +99,10 @@ pub enum PemError {
     },
 }
 
+const WITHOUT_END: &str = "a BEGIN line has no matching END line";
+const VERSION_1: &str = "is an X.509 version 1 certificate, and version 3 is needed: issue it with \
+                         an extension such as subjectAltName (`openssl x509 -extfile`)";
+
 /// A file and the setting that names it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PemFile<'a> {
@@ -118,14 +122,46 @@ impl PemFile<'_> {
     /// Reads the certificates in the file, in order. There is at least one.
     pub(crate) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let bytes = self.read(false)?;
+        let layout = PemLayout::of(&bytes);
+        if let Some(line) = layout.unclosed_begin {
+            return Err(self.at_line(Some(line), WITHOUT_END));
+        }
         let found: Result<Vec<_>, FormError> =
             CertificateDer::pem_slice_iter(&bytes).take(CERTIFICATES_MAX + 1).collect();
-        let found = found.map_err(|error| self.malformed(&error))?;
+        let found = found.map_err(|error| self.malformed(&error, &bytes))?;
+        if let Some(SkippedCertificate { line, cause }) = layout.skipped {
+            if found.is_empty() {
+                return Err(self.at_line(Some(line), cause));
+            }
+            // Running nodes have such files. To read it now would trust another authority.
+            tracing::warn!(file = %self.path.display(), line, cause, "a certificate is not used");
+        }
         match found.len() {
             0 => Err(self.nothing("certificate")),
             1..=CERTIFICATES_MAX => Ok(found),
             _ => Err(self.too_large()),
         }
+    }
+
+    /// Reads a node's certificate, followed by those of its intermediate authorities.
+    pub(crate) fn chain(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
+        let chain = self.certificates()?;
+        for (position, certificate) in (1_usize..).zip(&chain) {
+            match parsed(certificate) {
+                Ok(own) if position == 1 && own.version() == X509Version::V1 => {
+                    return Err(self.unusable(&VERSION_1));
+                }
+                Ok(_) => {}
+                Err(why) if position == 1 => {
+                    return Err(self.unusable(&format_args!("the certificate is damaged: {why}")));
+                }
+                Err(_) => {
+                    let file = self.path.display();
+                    tracing::warn!(%file, position, "a certificate of the chain is damaged");
+                }
+            }
+        }
+        Ok(chain)
     }
 
     /// Reads the private key. Only the owner and the group may have access to the file.
@@ -137,7 +173,7 @@ impl PemFile<'_> {
         }
         PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
             FormError::NoItemsFound => without_passphrase(),
-            other => self.malformed(&other),
+            other => self.malformed(&other, &bytes),
         })
     }
 
@@ -149,13 +185,25 @@ impl PemFile<'_> {
         ))
     }
 
-    fn malformed(self, error: &FormError) -> PemError {
-        self.unusable(&match error {
-            FormError::MissingSectionEnd { .. } => "a BEGIN line has no matching END line",
-            FormError::IllegalSectionStart { .. } => "a BEGIN line does not end with five dashes",
-            FormError::Base64Decode(_) => "the text between BEGIN and END is not base64",
-            _ => "is not in PEM form",
-        })
+    fn malformed(self, error: &FormError, bytes: &[u8]) -> PemError {
+        let layout = PemLayout::of(bytes);
+        match error {
+            FormError::MissingSectionEnd { .. } => self.at_line(layout.unclosed_begin, WITHOUT_END),
+            FormError::IllegalSectionStart { .. } => {
+                self.unusable(&"a BEGIN line does not end with five dashes")
+            }
+            FormError::Base64Decode(_) => {
+                self.at_line(layout.not_base64, "the text between BEGIN and END is not base64")
+            }
+            _ => self.unusable(&"is not in PEM form"),
+        }
+    }
+
+    fn at_line(self, line: Option<usize>, cause: &str) -> PemError {
+        match line {
+            Some(line) => self.unusable(&format_args!("line {line}: {cause}")),
+            None => self.unusable(&cause),
+        }
     }
 
     fn nothing(self, content: &'static str) -> PemError {
@@ -167,30 +215,28 @@ impl PemFile<'_> {
     }
 
     fn read(self, secret: bool) -> Result<Zeroizing<Vec<u8>>, PemError> {
-        let setting = self.setting;
-        let path = self.path.to_owned();
-        let failed =
-            |source| PemError::Read { setting: self.setting, path: self.path.to_owned(), source };
-        let file = File::open(self.path).map_err(failed)?;
-        let mode = mode_of(&file).map_err(failed)?;
+        let Self { setting, path } = self;
+        let file = InputFile::read(path, CERTIFICATE_FILE_MAX).map_err(|error| match error {
+            ReadError::Io(source) => PemError::Read { setting, path: path.to_owned(), source },
+            ReadError::TooLarge(_) => self.too_large(),
+        })?;
+        let mode = file.mode();
         if secret && mode & FORBIDDEN_MODE != 0 {
-            return Err(PemError::Exposed { setting, path, mode });
+            return Err(PemError::Exposed { setting, path: path.to_owned(), mode });
         }
-        // Allocate the full size up front: reallocation would leave copies of a key in memory.
-        let mut bytes = Zeroizing::new(Vec::with_capacity(CERTIFICATE_FILE_MAX + 1));
-        let limit = CERTIFICATE_FILE_MAX as u64 + 1;
-        file.take(limit).read_to_end(&mut bytes).map_err(failed)?;
-        if bytes.len() > CERTIFICATE_FILE_MAX {
-            return Err(self.too_large());
-        }
-        if text_file::is_utf16(&bytes) {
-            return Err(self.unusable(&EncodingError::Utf16));
-        }
+        // The text around the sections may be in any encoding of single bytes.
+        let mut bytes = Zeroizing::new(if text_file::is_wide(file.bytes()) {
+            file.text().map_err(|error| self.unusable(&error))?.as_bytes().to_vec()
+        } else {
+            file.bytes().to_vec()
+        });
         remove_byte_order_marks(&mut bytes);
-        if let Some(line) = misplaced_begin(&bytes) {
-            return Err(self.unusable(&format_args!(
-                "line {line}: BEGIN and END each need a line of their own, without indentation"
-            )));
+        if let line @ Some(_) = PemLayout::of(&bytes).misplaced_begin {
+            let cause = "BEGIN and END each need a line of their own, without indentation";
+            return Err(self.at_line(line, cause));
+        }
+        if matches!(**bytes, [0x30, 0x81 | 0x82, ..]) && memmem::find(&bytes, b"-----").is_none() {
+            return Err(self.unusable(&"is in DER or PKCS#12 form: convert it to PEM"));
         }
         Ok(bytes)
     }
@@ -205,22 +251,6 @@ fn remove_byte_order_marks(bytes: &mut Vec<u8>) {
         from += found;
         bytes.drain(from..from + mark.len());
     }
-}
-
-/// Returns the number of the first line in which a BEGIN marker does not stand alone. The parser
-/// would skip that section without an error.
-fn misplaced_begin(bytes: &[u8]) -> Option<usize> {
-    const BEGIN: &[u8] = b"-----BEGIN ";
-    let is_misplaced = |line: &[u8]| {
-        let label = line.strip_prefix(BEGIN).and_then(|rest| rest.strip_suffix(b"-----"));
-        let is_alone = label.is_some_and(|label| !label.contains(&b'-'));
-        !is_alone && !line.starts_with(b"#") && memmem::find(line, BEGIN).is_some()
-    };
-    // A carriage return alone ends a line too.
-    let has_one = |line: &[u8]| {
-        line.split(|byte| *byte == b'\r').any(|part| is_misplaced(part.trim_ascii_end()))
-    };
-    bytes.split(|byte| *byte == b'\n').position(has_one).map(|index| index + 1)
 }
 
 fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
@@ -317,10 +347,13 @@ mod tests {
             (key.replacen('\n', "", 1), alone),
             (key.replacen("-----\n", "", 1), alone),
             (format!("  {key}"), alone),
-            (key.replace("-----END PRIVATE KEY-----", ""), "a BEGIN line has no matching END line"),
+            (
+                key.replace("-----END PRIVATE KEY-----", ""),
+                "line 1: a BEGIN line has no matching END line",
+            ),
             (
                 key.replace(body, &format!("{body}!")),
-                "the text between BEGIN and END is not base64",
+                "line 3: the text between BEGIN and END is not base64",
             ),
         ] {
             let (as_certificate, as_key) = read(&damaged);
@@ -340,7 +373,16 @@ mod tests {
         assert_eq!(count(format!("# -----BEGIN CERTIFICATE-----\n{one}").as_bytes()), Ok(1));
         let joined = count(format!("{}{one}", one.trim_end()).as_bytes()).unwrap_err();
         assert!(joined.contains(&format!("line {}:", one.lines().count())), "{joined}");
-        assert!(count(b"\xff\xfe-\0").unwrap_err().contains("UTF-16"));
+        let wide = format!("\u{feff}{one}{one}");
+        let wide: Vec<u8> = wide.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(count(&wide), Ok(2));
+        assert!(count(&wide[2..]).unwrap_err().contains("UTF-16"));
+        assert_eq!(count(&[b"subject=Gr\xf6\xdfe\n", one.as_bytes()].concat()), Ok(1));
+        let unclosed = one.replace("-----END CERTIFICATE-----\n", "") + &one;
+        assert!(count(unclosed.as_bytes()).unwrap_err().contains("line 1: a BEGIN line has no"));
+        let trusted = one.replace("CERTIFICATE", "TRUSTED CERTIFICATE");
+        assert!(count(trusted.as_bytes()).unwrap_err().contains("line 1: a TRUSTED"));
+        assert!(count(b"\x30\x82\x01\x0a").unwrap_err().contains("DER"));
         assert!(read(format!("\u{feff}{key}")).1.is_ok());
     }
 }

@@ -6,17 +6,15 @@
 //! because HKDF cannot add entropy.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ring::hkdf::{HKDF_SHA256, KeyType, Salt};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+use crate::runtime::input_file::{InputFile, ReadError};
 use crate::types::{ClusterName, NodeId, text_file};
-
-use super::mode_of;
 
 /// The minimum length of a secret in bytes.
 pub(crate) const SECRET_MIN: usize = 32;
@@ -92,36 +90,33 @@ impl fmt::Debug for Secret {
 impl Secret {
     /// Reads a secret file. Only the owner and the group may have access to it.
     pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
-        let failed = |source| SecretError::Read { path: path.to_owned(), source };
-        let mut file = match File::open(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(SecretError::Missing { path: path.to_owned() });
+        let file = InputFile::read(path, FILE_MAX).map_err(|error| match error {
+            ReadError::Io(error) if error.kind() == ErrorKind::NotFound => {
+                SecretError::Missing { path: path.to_owned() }
             }
-            opened => opened.map_err(failed)?,
-        };
-        let mode = mode_of(&file).map_err(failed)?;
+            ReadError::Io(source) => SecretError::Read { path: path.to_owned(), source },
+            ReadError::TooLarge(_) => SecretError::TooLong,
+        })?;
+        let mode = file.mode();
         if mode & FORBIDDEN_MODE != 0 {
             return Err(SecretError::Exposed { path: path.to_owned(), mode });
         }
-        let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_MAX + 1));
-        let limit = FILE_MAX as u64 + 1;
-        file.by_ref().take(limit).read_to_end(&mut bytes).map_err(failed)?;
-        Self::parse(&bytes)
+        // These bytes are kept: without them, nodes that already run with this file would reject
+        // this node.
+        if let Some(cause) = incidental_bytes(file.bytes()) {
+            tracing::warn!(
+                file = %path.display(),
+                cause,
+                "only nodes with the very same secret file can connect"
+            );
+        }
+        Self::parse(file.bytes())
     }
 
     /// Parses the contents of a secret file or environment variable.
     pub(crate) fn parse(contents: &[u8]) -> Result<Self, SecretError> {
         if contents.len() > FILE_MAX {
             return Err(SecretError::TooLong);
-        }
-        if let Some(encoding) = marked_encoding(contents) {
-            // The mark is kept: without it, nodes that already run with this file would reject this
-            // node.
-            tracing::warn!(
-                encoding,
-                "the secret begins with a byte-order mark, which is part of it: only nodes with \
-                 the very same file can connect"
-            );
         }
         let trimmed = contents.trim_ascii();
         let bytes = from_hex(trimmed).unwrap_or_else(|| Zeroizing::new(trimmed.to_vec()));
@@ -202,12 +197,25 @@ impl Secret {
     }
 }
 
-/// Returns the encoding that a byte-order mark at the start of a file announces.
-fn marked_encoding(contents: &[u8]) -> Option<&'static str> {
-    if contents.starts_with(text_file::BYTE_ORDER_MARK.as_bytes()) {
-        return Some("UTF-8");
+/// Describes the bytes of a secret file that an editor or a shell has probably added.
+fn incidental_bytes(contents: &[u8]) -> Option<&'static str> {
+    if text_file::is_wide(contents) {
+        return Some("it is in UTF-16, and that encoding is part of the secret");
     }
-    text_file::is_utf16(contents).then_some("UTF-16")
+    let text = str::from_utf8(contents.trim_ascii()).ok()?;
+    if text.contains(text_file::BYTE_ORDER_MARK) {
+        Some("its byte-order mark is part of the secret")
+    } else if text.contains('\n') && text.lines().any(|line| line.starts_with('#')) {
+        Some("its comment is part of the secret")
+    } else if text.contains('\r') {
+        Some("the carriage returns between its lines are part of the secret")
+    } else if text.starts_with(['"', '\'']) && text.ends_with(['"', '\'']) {
+        Some("its quotes are part of the secret")
+    } else if text.lines().any(|line| text_file::hidden_character(line).is_some()) {
+        Some("an invisible character is part of the secret")
+    } else {
+        None
+    }
 }
 
 fn first_word(key: &DerivedKey) -> u64 {
@@ -297,8 +305,18 @@ mod tests {
     #[test]
     fn a_byte_order_mark_is_noticed_and_stays_part_of_the_secret() {
         let text = format!("\u{feff}{}", "07".repeat(SECRET_MIN));
-        assert_eq!(marked_encoding(text.as_bytes()), Some("UTF-8"));
+        assert!(incidental_bytes(text.as_bytes()).unwrap().contains("byte-order mark"));
         assert_eq!(*Secret::parse(text.as_bytes()).unwrap().0, text.as_bytes());
-        assert_eq!(marked_encoding(secret().to_file_text().as_bytes()), None);
+        for (text, cause) in [
+            ("a\0b\0", "UTF-16"),
+            ("# ours\nab", "comment"),
+            ("a\r\nb", "carriage"),
+            ("'a'", "quotes"),
+        ] {
+            assert!(incidental_bytes(text.as_bytes()).unwrap().contains(cause), "{text:?}");
+        }
+        for plain in ["0707 \r\n", "YWJj\nZGVm\n", "#a"] {
+            assert_eq!(incidental_bytes(plain.as_bytes()), None, "{plain:?}");
+        }
     }
 }

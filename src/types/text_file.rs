@@ -11,29 +11,76 @@ pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EncodingError {
-    /// The file is in UTF-16, as Windows PowerShell writes it.
-    #[error("is in UTF-16: save it as UTF-8")]
+    /// The file is in UTF-16 without a byte-order mark, or is damaged UTF-16.
+    #[error("is in UTF-16, but damaged or without a byte-order mark: save it as UTF-8")]
     Utf16,
+    /// The file is in UTF-32.
+    #[error("is in UTF-32: save it as UTF-8")]
+    Utf32,
     /// The line with this number, from 1, is in another encoding.
     #[error("is not UTF-8 in line {0}: save it as UTF-8")]
     Line(usize),
 }
 
-/// Returns whether a file begins with a byte-order mark of UTF-16.
-pub const fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+/// Returns whether a file begins as UTF-16 or UTF-32 does: with a byte-order mark, or with two
+/// ASCII characters of two bytes each.
+pub const fn is_wide(bytes: &[u8]) -> bool {
+    matches!(
+        bytes,
+        [0xff, 0xfe, ..]
+            | [0xfe, 0xff, ..]
+            | [0, 0, 0xfe, 0xff, ..]
+            | [1..=127, 0, 1..=127, 0, ..]
+            | [0, 1..=127, 0, 1..=127, ..]
+    )
 }
 
-/// Returns the text of a file, without a byte-order mark.
-pub fn decode(bytes: &[u8]) -> Result<&str, EncodingError> {
-    if is_utf16(bytes) {
+/// Returns the text of a file, without a byte-order mark. The file is in UTF-8, or in UTF-16 with a
+/// byte-order mark, as Windows PowerShell writes it.
+pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
+    match bytes {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(EncodingError::Utf32),
+        [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
+        [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
+        // Such a file is valid UTF-8 too. Its last line, a zero byte, would be a password.
+        _ if is_wide(bytes) => Err(EncodingError::Utf16),
+        _ => match str::from_utf8(bytes) {
+            Ok(text) => Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned()),
+            Err(error) => {
+                let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
+                Err(EncodingError::Line(valid.split(|byte| *byte == b'\n').count()))
+            }
+        },
+    }
+}
+
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
+    let (pairs, []) = bytes.as_chunks::<2>() else { return Err(EncodingError::Utf16) };
+    // A unit takes at most three bytes. Reallocation would leave copies of a secret in memory.
+    let mut text = String::with_capacity(pairs.len().saturating_mul(3));
+    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        text.push(character.map_err(|_| EncodingError::Utf16)?);
+    }
+    // `echo >>` in a shell appends bytes to such a file. They would turn into other characters.
+    if text.ends_with(|last| matches!(u32::from(last), 0x0a0d | 0x0a20..=0x0a7e)) {
         return Err(EncodingError::Utf16);
     }
-    let text = str::from_utf8(bytes).map_err(|error| {
-        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        EncodingError::Line(valid.split(|byte| *byte == b'\n').count())
-    })?;
-    Ok(text.trim_start_matches(BYTE_ORDER_MARK))
+    Ok(text)
+}
+
+/// Describes a character of a line that an editor does not show, or shows as a space or a line
+/// break, although it is none here.
+pub fn hidden_character(line: &str) -> Option<&'static str> {
+    line.chars().find_map(|character| match character {
+        '\r' => Some("it has a carriage return, which ends no line: save the file with LF or CRLF"),
+        '\t' | ' ' => None,
+        '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+            Some("it has an invisible character, such as a zero-width space")
+        }
+        _ if character.is_control() => Some("it has a control character"),
+        _ if character.is_whitespace() => Some("it has a special space, such as a no-break space"),
+        _ => None,
+    })
 }
 
 /// Returns the lines with their numbers, from 1. Line breaks are removed, and so are byte-order
@@ -52,11 +99,32 @@ pub fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
 mod tests {
     use super::*;
 
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    }
+
     #[test]
-    fn another_encoding_is_named_and_a_byte_order_mark_is_dropped() {
-        assert_eq!(decode(b"\xef\xbb\xbfa\n"), Ok("a\n"));
-        assert_eq!(decode(b"\xff\xfea\0"), Err(EncodingError::Utf16));
-        assert_eq!(decode(b"\xfe\xff\0a"), Err(EncodingError::Utf16));
+    fn a_byte_order_mark_selects_the_encoding_and_is_dropped() {
+        let marked = "\u{feff}gr\u{fc}n \u{1f426}\r\n";
+        let utf8 = marked.as_bytes().to_vec();
+        for bytes in [utf8, utf16(marked, u16::to_le_bytes), utf16(marked, u16::to_be_bytes)] {
+            assert_eq!(decode(&bytes).unwrap(), "gr\u{fc}n \u{1f426}\r\n");
+        }
+    }
+
+    #[test]
+    fn another_encoding_is_named() {
+        let appended = [utf16("\u{feff}one\r\n", u16::to_le_bytes), b"two\n".to_vec()].concat();
+        for bytes in [
+            &utf16("pw\n", u16::to_le_bytes)[..],
+            &utf16("pw\n", u16::to_be_bytes),
+            b"\xff\xfea\0b",
+            b"\xff\xfe\0\xd8a\0",
+            &appended,
+        ] {
+            assert_eq!(decode(bytes), Err(EncodingError::Utf16), "{bytes:?}");
+        }
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(EncodingError::Utf32));
         assert_eq!(decode(b"a\n# Gr\xf6\xdfe\n"), Err(EncodingError::Line(2)));
     }
 

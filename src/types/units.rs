@@ -19,7 +19,9 @@ pub enum UnitError {
     #[error("not a size: {0:?}; write a number and B, KiB, MiB, GiB or TiB, as in `512MiB`")]
     Size(String),
     /// Not a duration.
-    #[error("not a span of time: {0:?}; write a number and ms, s, m, h or d, as in `250ms`")]
+    #[error(
+        "not a span of time: {0:?}; write a number and ms, s, m, h or d, as in `250ms` or `1h30m`"
+    )]
     Span(String),
 }
 
@@ -51,10 +53,10 @@ impl FromStr for ByteSize {
         let (number, unit) = split(text);
         let unit = match unit.to_ascii_lowercase().as_str() {
             "" | "b" => 1,
-            "k" | "kb" | "kib" => 1 << 10,
-            "m" | "mb" | "mib" => 1 << 20,
-            "g" | "gb" | "gib" => 1 << 30,
-            "t" | "tb" | "tib" => 1 << 40,
+            "k" | "kb" | "ki" | "kib" => 1 << 10,
+            "m" | "mb" | "mi" | "mib" => 1 << 20,
+            "g" | "gb" | "gi" | "gib" => 1 << 30,
+            "t" | "tb" | "ti" | "tib" => 1 << 40,
             _ => return Err(UnitError::Size(text.to_owned())),
         };
         scaled(number, unit).map(Self).ok_or_else(|| UnitError::Size(text.to_owned()))
@@ -78,20 +80,46 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// Parses a duration such as `250ms`, `5s` or `10m`. A bare number means seconds.
+/// Parses a duration such as `250ms`, `10m` or `1h30m`. A bare number means seconds.
 pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
-    let (number, unit) = split(text);
-    let wrong = || UnitError::Span(text.to_owned());
-    let nanos: u64 = match unit {
-        "us" => 1_000,
-        "ms" => 1_000_000,
-        "" | "s" => 1_000_000_000,
-        "m" | "min" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        "d" => 86_400_000_000_000,
-        _ => return Err(wrong()),
+    let nanos = match split(text) {
+        (number, "") => scaled(number, SECOND),
+        _ => sum_of_parts(text),
     };
-    scaled(number, nanos).map(|nanos| Duration::from_micros(nanos / 1_000)).ok_or_else(wrong)
+    let span = nanos.map(|nanos| Duration::from_micros(nanos / 1_000));
+    span.ok_or_else(|| UnitError::Span(text.to_owned()))
+}
+
+/// The nanoseconds of a second.
+const SECOND: u64 = 1_000_000_000;
+
+/// Returns the nanoseconds of numbers with units, which must be in descending order.
+fn sum_of_parts(mut text: &str) -> Option<u64> {
+    let mut total: u64 = 0;
+    let mut previous_unit = u64::MAX;
+    while !text.is_empty() {
+        let (number, rest) = split(text);
+        let end = rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len());
+        let unit = nanos_of(&rest[..end]).filter(|unit| *unit < previous_unit)?;
+        total = total.checked_add(scaled(number, unit)?)?;
+        previous_unit = unit;
+        text = &rest[end..];
+    }
+    Some(total)
+}
+
+fn nanos_of(unit: &str) -> Option<u64> {
+    Some(match unit.to_ascii_lowercase().as_str() {
+        // Other programs read it as months.
+        _ if unit == "M" => return None,
+        "us" | "\u{b5}s" => 1_000,
+        "ms" => 1_000_000,
+        "s" | "sec" | "second" | "seconds" => SECOND,
+        "m" | "min" | "minute" | "minutes" => 60 * SECOND,
+        "h" | "hour" | "hours" => 3_600 * SECOND,
+        "d" | "day" | "days" => 86_400 * SECOND,
+        _ => return None,
+    })
 }
 
 /// Formats a duration in the largest unit that divides it evenly.
@@ -120,6 +148,19 @@ mod tests {
         for text in ["250ms", "5s", "10m", "1h", "2d", "24025us"] {
             assert_eq!(format_span(parse_span(text).unwrap()), text);
         }
+    }
+
+    #[test]
+    fn the_spellings_of_go_and_kubernetes_are_read() {
+        for (text, seconds) in
+            [("1h30m", 5400), (" 1h 30min ", 5400), ("1.5H", 5400), ("2 days", 172_800), ("7", 7)]
+        {
+            assert_eq!(parse_span(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+        for text in ["1h30", "30m1h", "1s1s", "1M", "1h,30m", "h", "1 2s", "213503d24h"] {
+            assert!(parse_span(text).is_err(), "{text}");
+        }
+        assert_eq!("1Gi".parse(), Ok(ByteSize(1 << 30)));
     }
 
     #[test]

@@ -127,7 +127,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Writes the snapshot of every live node on the client port, and of one node on the cluster \
          port. Blocks no other client. `BGSAVE` reports a later failure only in the log and `INFO`.",
     ),
-    ("acl|load", "Reloads the ACL file of this node. Selectors are not supported."),
+    ("acl|load", "Reloads the ACL file of this node."),
 ];
 
 /// Returns every command and subcommand that can run, which excludes mere containers.

@@ -74,7 +74,7 @@ fn each_failure_is_a_line_with_advice() {
     settings.extend(["--secret-file".to_owned(), secret.display().to_string()]);
     let mut command = program();
     let output = command.args(["doctor", "--format", "plain"]).args(&settings).output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(output.status.code(), Some(2));
     let lines = String::from_utf8(output.stdout).unwrap();
     let line = lines.lines().find(|line| line.contains("\tsecret\t")).unwrap();
     assert!(line.starts_with("FAIL\t"), "{line}");
@@ -152,6 +152,6 @@ fn expiring_and_invalid_certificates_are_reported() {
         std::fs::write(file(name, "pem"), "no certificate").unwrap();
         let (found_code, found) = doctor(&settings);
         assert_eq!(finding(&found, "certificates")["level"], "fail", "{found}");
-        assert_eq!(found_code, 1);
+        assert_eq!(found_code, 2);
     }
 }

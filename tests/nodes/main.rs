@@ -16,6 +16,7 @@ mod eviction;
 mod example;
 mod export;
 mod failover;
+mod files;
 mod functions;
 mod hosts;
 mod import;

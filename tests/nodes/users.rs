@@ -256,3 +256,36 @@ fn a_script_has_the_rights_of_its_user_at_every_node() {
         assert_eq!(free.run(&["EVAL", call, "1", &own, "GET", &other]), bulk("hidden"));
     }
 }
+
+#[test]
+fn a_script_is_bound_to_the_selectors_and_databases_of_its_user() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("users.acl");
+    let app = "user app on >a db=0,1 +eval +select (db=0 ~*a +get) (db=1 ~*b +set)";
+    fs::write(&file, format!("user default on nopass ~* &* +@all\n{app}\n")).unwrap();
+    let cluster = Cluster::started(2, &[&setting("acl_file", &file)]);
+    let mut app = cluster.client(0);
+    assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
+    let script = "redis.pcall('select', ARGV[1]) return redis.call(unpack(ARGV, 2))";
+    // Both nodes are the primary of some of these keys.
+    for number in 0..8 {
+        let [a, b] = ["a", "b"].map(|end| format!("{number}{end}"));
+        let mut run = |rest: &[&str]| app.run(&[&["EVAL", script, "0"], rest].concat());
+        assert_eq!(run(&["0", "GET", &a]), Reply::Bulk(None));
+        assert_eq!(run(&["1", "SET", &b, "v"]), ok());
+        for denied in [
+            &["0", "GET", &b][..],
+            &["0", "SET", &b, "v"],
+            &["1", "GET", &a],
+            &["1", "SET", &a, "v"],
+            &["2", "SET", &b, "v"],
+            &["0", "SELECT", "+2"],
+        ] {
+            assert!(error(&run(denied)).contains("The user executing the script"), "{denied:?}");
+        }
+    }
+    assert_eq!(app.run(&["SELECT", "1"]), ok());
+    assert_eq!(app.run(&["EVAL", "return redis.call('set', 'b', 1)", "0"]), ok());
+    assert!(app.run(&["EVAL", "return redis.call('get', 'a')", "0"]).is_error());
+    assert_eq!(error(&app.run(&["SELECT", "2"])), "NOPERM No permissions to access database");
+}

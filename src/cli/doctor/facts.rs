@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::admin::status::{LargestValue, Member, Peer, Ring, Status};
+use crate::cli::file_report::FileReport;
 use crate::config::Config;
 use crate::config::load::Loaded;
 use crate::types::{ByteSize, WallMillis};
@@ -22,8 +23,12 @@ pub(super) struct Facts {
     pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
     pub(super) secret: Option<SecretFileState>,
-    /// The file of client passwords; `None` if none is set.
-    pub(super) password: Option<SecretFileState>,
+    /// The result of reading the files that a node reads at its start.
+    pub(super) files: Vec<FileReport>,
+    /// The permission bits of the password file; `None` if there is none.
+    pub(super) password_mode: Option<u32>,
+    /// Whether clients need no login; `None` if the users cannot be read.
+    pub(super) allows_anonymous: Option<bool>,
     /// The files of certificates.
     pub(super) certificates: Vec<CertificateFile>,
     /// The wall-clock time.
@@ -86,7 +91,7 @@ pub(super) struct SetAsideFiles {
     pub(super) superseded: Option<PathBuf>,
 }
 
-/// The state of a file that holds a secret or passwords.
+/// The state of a file that holds a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SecretFileState {
     /// It is valid and private.
@@ -221,7 +226,9 @@ mod fixtures {
             folder: Folder::Writable(Some(ByteSize(1 << 40))),
             set_aside: SetAsideFiles::default(),
             secret: None,
-            password: None,
+            files: Vec::new(),
+            password_mode: None,
+            allows_anonymous: Some(true),
             certificates: Vec::new(),
             now: WallMillis(1_800_000_000_000),
             ports: Vec::new(),

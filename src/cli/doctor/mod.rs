@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   probe, query ──► facts ──► checks ──► findings ──► a page
-//!                              (settings, host, trust, certificates, reach, cluster)
+//!                              (settings, host, trust, certificates, files, reach, cluster)
 //! ```
 //!
 //! Probes have no side effects: they write nothing, keep no port bound, and change no node. A check
@@ -12,6 +12,7 @@
 mod certificates;
 mod cluster;
 mod facts;
+mod files;
 mod host;
 mod probe;
 mod query;
@@ -87,6 +88,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     trust::secret,
     trust::password,
     certificates::certificates,
+    files::files,
     reach::ports,
     reach::seeds,
     reach::mtu,
@@ -104,7 +106,8 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::level,
 ];
 
-/// Runs `doctor`. Exits with 1 if a check fails.
+/// Runs `doctor`. Exits with 2 if a node would not start with its files, and else with 1 if a check
+/// fails.
 pub(super) async fn doctor(
     args: &DoctorArgs,
     common: &Common,
@@ -116,6 +119,9 @@ pub(super) async fn doctor(
     let facts = probe::facts(loaded, node).await;
     let findings: Vec<Finding> = CHECKS.iter().flat_map(|check| check(&facts)).collect();
     output.page(&page(&findings))?;
+    if files::prevent_start(&facts) {
+        return Err(Failure::Usage("a node does not start with these files".to_owned()));
+    }
     if is_healthy(&findings) { Ok(()) } else { Err(Failure::Unhealthy) }
 }
 

@@ -13,17 +13,19 @@ use rustix::fs::{Access, access};
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use rustix::process::{Resource, geteuid, getrlimit};
 
+use crate::cli::file_report::file_reports;
 use crate::cli::sources;
 use crate::config::keys;
 use crate::config::load::Loaded;
 use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
+use crate::node::allows_anonymous;
 use crate::persist::{aside, available_in, snapshot_file};
 use crate::runtime::clock::{Clock, SystemClock, within};
 use crate::runtime::net::Net;
 use crate::tls::pem::{self, PemError};
 use crate::tls::{Secret, SecretError};
-use crate::types::{ByteSize, text_file};
+use crate::types::ByteSize;
 
 use super::facts::{
     CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Route,
@@ -34,8 +36,6 @@ use super::facts::{
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The file with the mode of transparent huge pages.
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
-/// The permission bits for users other than the owner and the group.
-const OTHERS: u32 = 0o007;
 
 /// Gathers the input of all checks.
 pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
@@ -46,7 +46,9 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
         folder: folder(&config.node.data_dir),
         set_aside: set_aside(&config.node.data_dir),
         secret: config.security.secret_file.as_deref().map(secret),
-        password: config.client.password_file.as_deref().map(password),
+        files: file_reports(&loaded),
+        password_mode: config.client.password_file.as_deref().and_then(mode),
+        allows_anonymous: allows_anonymous(config),
         certificates: certificates(config),
         now: SystemClock::new().wall(),
         ports: ports(config),
@@ -136,37 +138,8 @@ fn secret(path: &Path) -> SecretFileState {
     }
 }
 
-fn password(path: &Path) -> SecretFileState {
-    let mode = fs::metadata(path).map(|file| file.permissions().mode());
-    let text = fs::read(path);
-    match (mode, text) {
-        (Err(error), _) | (_, Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
-            SecretFileState::Denied
-        }
-        (Err(error), _) | (_, Err(error)) => {
-            SecretFileState::Bad(format!("{}: {error}", path.display()))
-        }
-        (_, Ok(text)) if let Some(why) = without_password(&text) => {
-            SecretFileState::Bad(format!("{} {why}", path.display()))
-        }
-        (Ok(mode), Ok(_)) if mode & OTHERS != 0 => {
-            let mode = mode & 0o777;
-            SecretFileState::Exposed(format!(
-                "{} is open to other users (mode {mode:03o})",
-                path.display()
-            ))
-        }
-        (Ok(_), Ok(_)) => SecretFileState::Good,
-    }
-}
-
-/// Returns why the content of a password file yields no password, if that is so.
-fn without_password(bytes: &[u8]) -> Option<String> {
-    match text_file::decode(bytes) {
-        Ok(text) if text_file::entries(text).next().is_some() => None,
-        Ok(_) => Some("is empty, or holds only comments".to_owned()),
-        Err(error) => Some(error.to_string()),
-    }
+fn mode(path: &Path) -> Option<u32> {
+    Some(fs::metadata(path).ok()?.permissions().mode() & 0o777)
 }
 
 fn certificates(config: &Config) -> Vec<CertificateFile> {
@@ -287,10 +260,7 @@ mod tests {
         assert!(matches!(secret(&file(at, "open", 0o644, &hex)), SecretFileState::Exposed(_)));
         assert!(matches!(secret(&file(at, "short", 0o600, "abc")), SecretFileState::Bad(_)));
         assert!(matches!(secret(&at.join("none")), SecretFileState::Bad(_)));
-        assert_eq!(password(&file(at, "password", 0o640, "x")), SecretFileState::Good);
-        assert!(matches!(password(&file(at, "shown", 0o644, "x")), SecretFileState::Exposed(_)));
-        assert!(matches!(password(&file(at, "blank", 0o600, " \n")), SecretFileState::Bad(_)));
-        assert!(matches!(password(&at.join("none")), SecretFileState::Bad(_)));
+        assert_eq!((mode(&at.join("open")), mode(&at.join("none"))), (Some(0o644), None));
         assert!(matches!(folder(&at.join("good/below")), Folder::Refused(_)));
     }
 

@@ -1,12 +1,18 @@
-//! Checks of the secret and the clients' password.
+//! Checks of the secret and the clients' passwords.
 
 use std::net::SocketAddr;
 
-use crate::config::keys;
+use crate::cli::file_report::FileVerdict;
+use crate::config::{ClientConfig, keys};
+use crate::node::FileGroup;
 
 use super::Finding;
 use super::facts::{Facts, SecretFileState};
+use super::files::RUN_AS_ROOT;
 use super::settings::not_known;
+
+/// The permission bits for users other than the owner and the group.
+const OTHERS: u32 = 0o007;
 
 /// Checks the secret file, which keeps unauthorized nodes out of the cluster.
 pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
@@ -26,30 +32,61 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Checks the password file. Without one, warns of client ports beyond loopback.
+/// Checks the password file and the ACL file. Warns if clients on other hosts need no login.
 pub(super) fn password(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "password";
     let client = &facts.config().client;
-    let path = client.password_file.as_ref().map(|path| path.display().to_string());
-    if let (Some(state), Some(path)) = (&facts.password, path) {
-        return vec![finding_of(
+    let report = facts.files.iter().find(|report| report.group == FileGroup::Users);
+    let files = [&client.password_file, &client.acl_file].into_iter().flatten();
+    let files: Vec<String> = files.map(|path| path.display().to_string()).collect();
+    let exposed = facts.password_mode.filter(|mode| mode & OTHERS != 0).zip(files.first());
+    let is_open = facts.allows_anonymous == Some(true);
+    vec![match report.map(|report| &report.verdict) {
+        Some(FileVerdict::Bad(why)) => {
+            Finding::fail(CHECK, why, "correct the file, and give every node the same")
+        }
+        Some(FileVerdict::Denied(why) | FileVerdict::Unchecked(why)) => {
+            Finding::warn(CHECK, why, RUN_AS_ROOT)
+        }
+        _ if let Some((mode, path)) = exposed => Finding::fail(
             CHECK,
-            state,
-            &path,
-            "write one line to it, the same on every node",
-        )];
-    }
-    let beyond = |address: &&SocketAddr| !address.ip().is_loopback();
-    let open = client.listen.iter().chain(&client.cluster_listen).find(beyond);
-    vec![match open {
-        Some(address) => Finding::warn(
-            CHECK,
-            format!("anybody who reaches {address} may read and write everything"),
-            format!("set {} to a file with a password", keys::PASSWORD_FILE),
+            format!("{path} is open to other users (mode {mode:03o})"),
+            format!("chmod 600 {path}"),
         ),
-        None => not_known(facts, CHECK)
-            .unwrap_or_else(|| Finding::ok(CHECK, "none: clients are served on loopback only")),
+        _ if is_open && let Some(address) = open_address(client) => Finding::warn(
+            CHECK,
+            format!("anybody who reaches {address} is logged in as the user `default`"),
+            if client.acl_file.is_some() {
+                format!("give `default` a password in {}, or turn it off", keys::ACL_FILE)
+            } else {
+                format!("set {} to a file with a password", keys::PASSWORD_FILE)
+            },
+        ),
+        _ if files.is_empty()
+            && let Some(finding) = not_known(facts, CHECK) =>
+        {
+            finding
+        }
+        _ => Finding::ok(
+            CHECK,
+            match files.as_slice() {
+                [] if client.tls_client_ca_file.is_some() => {
+                    "none: clients on other hosts need a certificate".to_owned()
+                }
+                [] => "none: clients are served on loopback only".to_owned(),
+                [file] => format!("{file} is good"),
+                both => format!("{} are good", both.join(" and ")),
+            },
+        ),
     }]
+}
+
+/// Returns an address at which a client on another host needs no certificate.
+fn open_address(client: &ClientConfig) -> Option<SocketAddr> {
+    let tls = client.tls_listen.iter().chain(&client.cluster_tls_listen);
+    let tls = tls.filter(|_| client.tls_client_ca_file.is_none());
+    let all = client.listen.iter().chain(&client.cluster_listen).chain(tls);
+    all.copied().find(|address| !address.ip().is_loopback())
 }
 
 fn finding_of(check: &'static str, state: &SecretFileState, path: &str, make: &str) -> Finding {
@@ -72,11 +109,10 @@ mod tests {
     use crate::cli::doctor::facts::good;
 
     #[test]
-    fn a_secret_or_password_is_good_hidden_exposed_or_bad() {
+    fn a_secret_is_good_hidden_exposed_or_bad() {
         let mut facts = good();
         assert_eq!(secret(&facts)[0].level, Ok);
         facts.loaded.config.security.secret_file = Some("/etc/chickadee/secret".into());
-        facts.loaded.config.client.password_file = Some("/etc/chickadee/password".into());
         for (state, expected) in [
             (SecretFileState::Good, Ok),
             (SecretFileState::Denied, Warn),
@@ -84,8 +120,7 @@ mod tests {
             (SecretFileState::Bad("too short".to_owned()), Fail),
         ] {
             facts.secret = Some(state.clone());
-            facts.password = Some(state.clone());
-            for finding in [secret(&facts), password(&facts)].concat() {
+            for finding in secret(&facts) {
                 assert_eq!(finding.level, expected, "{state:?} {finding:?}");
                 assert_eq!(finding.fix.is_some(), expected != Ok, "{finding:?}");
             }
@@ -101,5 +136,19 @@ mod tests {
         let found = password(&facts);
         assert_eq!(found[0].level, Warn);
         assert!(found[0].found.contains("0.0.0.0:6379"), "{found:?}");
+        facts.loaded.config.client.acl_file = Some("/etc/chickadee/users.acl".into());
+        assert!(password(&facts)[0].fix.as_ref().unwrap().contains("client.acl_file"));
+        facts.allows_anonymous = Some(false);
+        assert_eq!(password(&facts)[0].found, "/etc/chickadee/users.acl is good");
+    }
+
+    #[test]
+    fn a_password_file_that_others_may_read_fails() {
+        let mut facts = good();
+        facts.loaded.config.client.password_file = Some("/etc/chickadee/password".into());
+        for (mode, expected) in [(0o640, Ok), (0o644, Fail)] {
+            facts.password_mode = Some(mode);
+            assert_eq!(password(&facts)[0].level, expected);
+        }
     }
 }

@@ -12,7 +12,7 @@ use toml::de::{DeTable, DeValue};
 
 use crate::config::setting::Setting;
 use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
-use crate::config::value::{Raw, Value};
+use crate::config::value::{Kind, Raw, Value};
 use crate::config::{Acks, AcksShortfall, ClusterCommands, MinorityPolicy, SentinelConfig};
 use crate::config::{
     AdminConfig, ClientConfig, ClusterConfig, Config, GossipConfig, GossipProfile, LogConfig,
@@ -146,7 +146,7 @@ pub struct Machine {
 pub struct Sources<'a> {
     /// The settings file, if there is one.
     pub file: Option<FileText<'a>>,
-    /// The environment. Variables that do not start with `CHICKADEE_` are ignored.
+    /// The environment. Only `HOME` and the variables that start with `CHICKADEE_` are read.
     pub environment: &'a BTreeMap<String, String>,
     /// The flags.
     pub flags: &'a [Flag],
@@ -172,6 +172,9 @@ impl Loaded {
     }
 }
 
+/// The variable with the folder that `~` stands for in a path.
+pub(crate) const HOME_VARIABLE: &str = "HOME";
+
 /// The prefix of Chickadee's environment variables.
 pub const VARIABLE_PREFIX: &str = "CHICKADEE_";
 
@@ -190,31 +193,30 @@ pub const SOURCE_PASSWORD_VARIABLE: &str = "CHICKADEE_SOURCE_PASSWORD";
 /// Loads the settings. Returns the first error found.
 pub fn load(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
     let machine = sources.machine;
-    let total = machine.total_memory;
     let mut loaded = Loaded { config: blank(machine, sources.form), origins: BTreeMap::new() };
     for row in SETTINGS.iter().filter(|row| !row.default.is_empty()) {
         let raw = Raw(vec![row.default.to_owned()]);
-        put(&mut loaded, row, &raw, total, Origin::Default)?;
+        put(&mut loaded, row, &raw, sources, Origin::Default)?;
     }
     for row in SETTINGS {
         let found = row.credential.and_then(|name| machine.credentials.get_key_value(name));
         if let Some((name, path)) = found {
             let raw = Raw(vec![path.display().to_string()]);
-            put(&mut loaded, row, &raw, total, Origin::Credential((*name).to_owned()))?;
+            put(&mut loaded, row, &raw, sources, Origin::Credential((*name).to_owned()))?;
         }
     }
     if let Some(file) = sources.file {
         for (row, raw, origin) in read_file(file)? {
-            put(&mut loaded, row, &raw, total, origin)?;
+            put(&mut loaded, row, &raw, sources, origin)?;
         }
     }
     for (row, raw, origin) in read_environment(sources.environment)? {
-        put(&mut loaded, row, &raw, total, origin)?;
+        put(&mut loaded, row, &raw, sources, origin)?;
     }
     for flag in sources.flags {
         let origin = Origin::Flag(flag.written.clone());
         let row = find(&flag.key).ok_or_else(|| unknown(&flag.key, &origin))?;
-        put(&mut loaded, row, &Raw(flag.values.clone()), total, origin)?;
+        put(&mut loaded, row, &Raw(flag.values.clone()), sources, origin)?;
     }
     if loaded.config.admin.socket.as_os_str().is_empty() {
         let folder = sources.machine.runtime_dir.as_ref();
@@ -317,11 +319,17 @@ fn put(
     loaded: &mut Loaded,
     row: &'static Setting,
     raw: &Raw,
-    total: ByteSize,
+    sources: &Sources<'_>,
     origin: Origin,
 ) -> Result<(), ConfigError> {
     let wrong = |message| ConfigError::Value { origin: origin.clone(), key: row.key, message };
-    let value = row.kind.parse(raw, total).map_err(wrong)?;
+    let value = match row.kind.parse(raw, sources.machine.total_memory).map_err(wrong)? {
+        Value::Texts(paths) if matches!(row.kind, Kind::Path) => {
+            let paths = paths.into_iter().map(|path| expand_home(path, sources.environment));
+            Value::Texts(paths.collect::<Result<_, _>>().map_err(wrong)?)
+        }
+        other => other,
+    };
     if value == Value::Nothing && !row.default.is_empty() && !row.kind.is_list() {
         return Err(wrong("must not be empty".to_owned()));
     }
@@ -330,6 +338,17 @@ fn put(
         loaded.origins.insert(row.key, origin);
     }
     Ok(())
+}
+
+/// Replaces a leading `~` of a path with the home folder, as a shell does.
+fn expand_home(path: String, environment: &BTreeMap<String, String>) -> Result<String, String> {
+    let rest = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
+    let Some(rest) = rest else { return Ok(path) };
+    match environment.get(HOME_VARIABLE).filter(|home| !home.is_empty()) {
+        Some(home) if rest.is_empty() => Ok(home.clone()),
+        Some(home) => Ok(format!("{}{rest}", home.trim_end_matches('/'))),
+        None => Err(format!("{path:?} begins with ~, but HOME is not set: write the whole path")),
+    }
 }
 
 type Assignment = (&'static Setting, Raw, Origin);

@@ -277,3 +277,16 @@ fn the_example_is_a_valid_file_even_with_its_defaults_put_in() {
     let loaded = file(&live).unwrap();
     assert!(loaded.origins.len() > 20, "{live}");
 }
+
+#[test]
+fn a_tilde_is_the_home_folder() {
+    let folder = |path: &str, variables: &[(&str, &str)]| {
+        let loaded = load_all(&format!("node.data_dir = {path:?}"), variables, &[])?;
+        Ok::<_, String>(loaded.config.node.data_dir.display().to_string())
+    };
+    for (typed, meant) in [("~/a", "/home/ada/a"), ("~", "/home/ada"), ("~a", "~a"), ("a/~", "a/~")]
+    {
+        assert_eq!(folder(typed, &[("HOME", "/home/ada")]).unwrap(), meant);
+    }
+    assert!(folder("~/a", &[]).unwrap_err().contains("a.toml:1:17: node.data_dir: \"~/a\" begins"));
+}

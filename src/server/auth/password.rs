@@ -110,7 +110,13 @@ pub(in crate::server) fn ambiguous_lines(
             None if !word.is_empty() && word != line => {
                 "the spaces around it are part of the password"
             }
-            _ => return None,
+            None if word.starts_with(['"', '\'']) && word.ends_with(['"', '\'']) => {
+                "the quotes are part of the password"
+            }
+            None if word.starts_with("requirepass ") => "`requirepass` is part of the password",
+            None if word.contains(" # ") => "the comment behind it is part of the password",
+            Some(_) if !word.contains('\r') => return None,
+            _ => text_file::hidden_character(line)?,
         };
         Some((number, reading))
     })
@@ -163,5 +169,9 @@ mod tests {
     fn lines_that_may_be_misread_are_reported() {
         let text = "# a comment\n#word\nplain\r\nspaced \n \n###\n";
         assert_eq!(ambiguous_lines(text).map(|(line, _)| line).collect::<Vec<_>>(), [2, 4]);
+        for line in ["'pw'", "requirepass pw", "pw # ours", "old\rnew", "# ours\rpw", "pw\u{200b}"]
+        {
+            assert_eq!(ambiguous_lines(line).count(), 1, "{line:?}");
+        }
     }
 }

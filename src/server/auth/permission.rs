@@ -38,6 +38,7 @@ impl Rejection {
             Self::Denied(row, AclDenial::Command) => reply.error(errors::no_permission(row.name)),
             Self::Denied(_, AclDenial::Key) => reply.error(errors::NOPERM_KEY),
             Self::Denied(_, AclDenial::Channel) => reply.error(errors::NOPERM_CHANNEL),
+            Self::Denied(_, AclDenial::Database) => reply.error(errors::NOPERM_DATABASE),
             Self::SentinelPort(row) => reply.error(format!(
                 "ERR unknown command '{}': this is the sentinel port, connect to the master \
                  that it names",
@@ -115,7 +116,7 @@ impl Session {
         if self.is_unrestricted {
             return Ok(());
         }
-        self.user.check(row, args).map_err(|denied| Rejection::Denied(row, denied))?;
+        self.user.check(row, args, self.db).map_err(|it| Rejection::Denied(row, it.reason))?;
         match restricted_script::row_for(row) {
             Some(script) if level() < script.level => Err(Rejection::LimitedScript),
             _ => Ok(()),
@@ -134,7 +135,7 @@ impl Session {
         }
         let row =
             restricted_script::row_for(row).expect("BUG: a script command without a limited row");
-        Some((row, self.user.encoded_rights()))
+        Some((row, self.user.encoded_rights(self.db)))
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, CommandSpec, Id, table};
 use crate::resp::{Encoder, errors};
-use crate::server::auth::acl::{CATEGORIES, User};
+use crate::server::auth::acl::{CATEGORIES, SelectorRules, User};
 use crate::server::auth::password::PasswordHash;
 use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::commands::help::help;
@@ -77,7 +77,8 @@ fn bulks(texts: &[impl AsRef<[u8]>], reply: &mut Encoder<'_>) {
 }
 
 fn show(user: &User, reply: &mut Encoder<'_>) {
-    reply.map(6);
+    let rules = rule_fields(user.root());
+    reply.map(rules.len() + 3);
     reply.bulk("flags");
     let flags: Vec<&str> = user.flags().collect();
     reply.set(flags.len());
@@ -87,16 +88,32 @@ fn show(user: &User, reply: &mut Encoder<'_>) {
     reply.bulk("passwords");
     let hashes: Vec<String> = user.passwords.iter().map(PasswordHash::to_hex).collect();
     bulks(&hashes, reply);
-    for (field, text) in [
-        ("commands", user.commands_text()),
-        ("keys", user.keys_text()),
-        ("channels", user.channels_text()),
-    ] {
+    write_fields(&rules, reply);
+    reply.bulk("selectors");
+    reply.array(user.selectors().len());
+    for rules in user.selectors().iter().map(rule_fields) {
+        reply.map(rules.len());
+        write_fields(&rules, reply);
+    }
+}
+
+/// Returns the fields that describe a selector. Only Valkey has `databases`, so it is omitted
+/// unless it restricts them.
+fn rule_fields(rules: &SelectorRules) -> Vec<(&'static str, String)> {
+    let mut fields = vec![
+        ("commands", rules.commands_text()),
+        ("keys", rules.keys_text()),
+        ("channels", rules.channels_text()),
+    ];
+    fields.extend(rules.databases_text().map(|text| ("databases", text)));
+    fields
+}
+
+fn write_fields(fields: &[(&str, String)], reply: &mut Encoder<'_>) {
+    for (field, text) in fields {
         reply.bulk(field);
         reply.bulk(text);
     }
-    reply.bulk("selectors");
-    reply.array(0);
 }
 
 fn in_category(category: &[u8]) -> Result<Vec<&'static str>, ErrorReply> {

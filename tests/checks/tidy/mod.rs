@@ -38,6 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("runtime/rng", &[]),
     ("audit", &["types"]),
     ("pending_connections", &["types"]),
+    ("runtime/input_file", &["types"]),
     ("runtime/net", &["types", "limits"]),
     ("metrics", &["types", "limits"]),
     ("runtime/clock", &["types", "limits"]),
@@ -78,7 +79,18 @@ const LAYERS: &[(&str, &[&str])] = &[
             "overview",
         ],
     ),
-    ("tls", &["types", "limits", "config", "runtime/clock", "metrics", "runtime/rng"]),
+    (
+        "tls",
+        &[
+            "types",
+            "limits",
+            "config",
+            "runtime/clock",
+            "metrics",
+            "runtime/rng",
+            "runtime/input_file",
+        ],
+    ),
     ("membership/socket", &[VOCABULARY, "membership/service"]),
     ("peer/quic", &[VOCABULARY, "peer/wire", "peer", "tls"]),
     (
@@ -94,7 +106,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "store",
         ],
     ),
-    ("server", &[VOCABULARY, "resp", "command", "pubsub", "cluster", "tls"]),
+    ("server", &[VOCABULARY, "runtime/input_file", "resp", "command", "pubsub", "cluster", "tls"]),
     (
         "admin",
         &[
@@ -144,6 +156,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "runtime/tasks",
             "runtime/net",
             "runtime/rng",
+            "runtime/input_file",
             "metrics",
             "tls",
             "ring",

@@ -1,19 +1,18 @@
 //! Reads users from the files named in the settings.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
+use zeroize::Zeroizing;
 
 use crate::config::ClientConfig;
 use crate::config::keys;
 use crate::limits::{ACL_FILE_MAX, USERS_MAX};
+use crate::runtime::input_file::{InputFile, ReadError};
 use crate::server::auth::acl::Users;
 use crate::server::auth::acl::user::{DEFAULT, User};
 use crate::server::auth::password::{Passwords, PasswordsError, ambiguous_lines};
-use crate::tls::mode_of;
 use crate::types::text_file::{self, EncodingError};
 
 /// An error in reading the users. A starting node must exit; a running node keeps its current
@@ -39,7 +38,7 @@ pub enum UsersError {
         /// The file.
         path: PathBuf,
     },
-    /// A file is not UTF-8.
+    /// A file is not text in a known encoding.
     #[error("{setting} {}: {source}", path.display())]
     Encoding {
         /// The setting that names it.
@@ -98,8 +97,16 @@ impl Users {
         let Some(path) = &config.acl_file else {
             return Ok(Self::with_passwords(passwords));
         };
-        let users = parse(&read(keys::ACL_FILE, path)?)
-            .map_err(|(line, message)| UsersError::Line { path: path.clone(), line, message })?;
+        let text = read(keys::ACL_FILE, path)?;
+        for (line, reading) in ambiguous_rules(&text) {
+            let file = path.display();
+            tracing::warn!(%file, line, reading, "ACL file has an ambiguous line");
+        }
+        let users = parse(&text).map_err(|(line, message)| UsersError::Line {
+            path: path.clone(),
+            line,
+            message,
+        })?;
         if passwords.is_some() && users.iter().any(|user| user.name() == DEFAULT) {
             tracing::warn!(
                 file = %path.display(),
@@ -107,7 +114,7 @@ impl Users {
             );
         }
         let users = Self::of(users, passwords);
-        if users.default_user().is_open()
+        if users.allows_anonymous()
             && config.lets_strangers_connect()
             && !config.danger_allow_anonymous
         {
@@ -117,23 +124,26 @@ impl Users {
     }
 }
 
-fn read(setting: &'static str, path: &Path) -> Result<String, UsersError> {
-    let failed = |source| UsersError::Read { setting, path: path.to_owned(), source };
-    let file = File::open(path).map_err(failed)?;
-    let mode = mode_of(&file).map_err(failed)?;
-    if mode & 0o007 != 0 {
+fn read(setting: &'static str, path: &Path) -> Result<Zeroizing<String>, UsersError> {
+    let file = InputFile::read(path, ACL_FILE_MAX).map_err(|error| match error {
+        ReadError::Io(source) => UsersError::Read { setting, path: path.to_owned(), source },
+        ReadError::TooLarge(_) => UsersError::TooLarge { setting, path: path.to_owned() },
+    })?;
+    if file.mode() & 0o007 != 0 {
+        let mode = format!("{:03o}", file.mode());
         let file = path.display();
-        let mode = format!("{mode:03o}");
         tracing::warn!(%file, mode, "a file of passwords is open to other users: run chmod 600");
     }
-    let mut bytes = Vec::new();
-    file.take(ACL_FILE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
-    let path = path.to_owned();
-    if bytes.len() as u64 > ACL_FILE_MAX {
-        return Err(UsersError::TooLarge { setting, path });
-    }
-    let text = text_file::decode(&bytes);
-    text.map(str::to_owned).map_err(|source| UsersError::Encoding { setting, path, source })
+    file.text().map_err(|source| UsersError::Encoding { setting, path: path.to_owned(), source })
+}
+
+/// Returns the lines of an ACL file that may not be read as they look: the number of each, and the
+/// cause. A comment can hide the rest of a file only behind a carriage return.
+pub(super) fn ambiguous_rules(text: &str) -> impl Iterator<Item = (usize, &'static str)> {
+    let lines = text_file::lines(text);
+    let lines =
+        lines.filter(|(_, line)| !line.trim_start().starts_with('#') || line.contains('\r'));
+    lines.filter_map(|(number, line)| Some((number, text_file::hidden_character(line)?)))
 }
 
 /// Parses an ACL file. The error is a line number and a message. The message quotes no word,
@@ -142,10 +152,13 @@ pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
     let mut users = Vec::new();
     let mut names = BTreeMap::new();
     for (number, line) in text_file::entries(text) {
-        let wrong = |message: String| (number, message);
+        let wrong = |message: String| match text_file::hidden_character(line) {
+            Some(cause) => (number, format!("{message}; {cause}")),
+            None => (number, message),
+        };
         let mut words = line.split_ascii_whitespace();
         if words.next() != Some("user") {
-            return Err(wrong("a line begins with `user`, or with # and is none".into()));
+            return Err(wrong("a line begins with `user`, or with # for a comment".into()));
         }
         let name = words.next().ok_or_else(|| wrong("`user` needs a name".to_owned()))?;
         if name.contains(char::is_control) {
@@ -155,9 +168,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
             return Err(wrong(format!("this user is already defined in line {first}")));
         }
         let mut user = User::nobody(name);
-        for (place, rule) in (1..).zip(words) {
-            user.apply(rule).map_err(|message| wrong(format!("rule {place} {message}")))?;
-        }
+        user.apply_all(words).map_err(wrong)?;
         users.push(user);
         if users.len() > USERS_MAX {
             return Err(wrong(format!("more than {USERS_MAX} users")));

@@ -1,7 +1,7 @@
 //! The users of the client ports and their rights, in the format of Redis ACL files.
 //!
 //! ```text
-//!   acl file ─► file: one user per line ─► user: rule by rule ─► command::rights
+//!   acl file ─► file: one user per line ─► user ─► selector: rule by rule ─► command::rights
 //!   password file ─► the user `default`, unless the acl file defines it
 //! ```
 //!
@@ -10,14 +10,17 @@
 //! all.
 
 mod file;
+mod foreign;
+mod selector;
 mod user;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use file::UsersError;
+pub(in crate::server) use selector::{CATEGORIES, SelectorRules};
+pub(in crate::server) use user::DEFAULT;
 pub(crate) use user::User;
-pub(in crate::server) use user::{CATEGORIES, DEFAULT};
 
 use crate::server::auth::password::{PasswordHash, Passwords};
 
@@ -46,6 +49,11 @@ impl Users {
     /// Returns the user of connections that have not logged in.
     pub(in crate::server) const fn default_user(&self) -> &Arc<User> {
         &self.default
+    }
+
+    /// Returns whether a connection needs no login.
+    pub(crate) fn allows_anonymous(&self) -> bool {
+        self.default.is_open()
     }
 
     /// Returns the user with this name.

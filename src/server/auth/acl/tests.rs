@@ -2,8 +2,9 @@
 
 use crate::command::rights::AclDenial;
 use crate::command::table::parse::resolve;
+use crate::types::Db;
 
-use super::file::parse;
+use super::file::{ambiguous_rules, parse};
 use super::*;
 
 fn users(text: &str) -> Users {
@@ -12,7 +13,7 @@ fn users(text: &str) -> Users {
 
 fn may(user: &User, request: &str) -> Result<(), AclDenial> {
     let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
-    user.check(resolve(&args).unwrap(), &args)
+    user.check(resolve(&args).unwrap(), &args, Db::default()).map_err(|it| it.reason)
 }
 
 fn user(rules: &str) -> Arc<User> {
@@ -125,11 +126,19 @@ fn an_error_in_a_file_is_reported_with_its_line_and_without_passwords() {
         ("on # the shop", "rule 2 begins a comment"),
         ("+@nope", "names a category that does not exist"),
         ("+client|nope", "names a subcommand that does not exist here"),
-        ("+select|0", "names an argument"),
+        ("-select|0", "names an argument"),
+        ("-config.set", "names a command that does not exist here"),
+        ("db=1,", "is not db= with numbers"),
+        ("on\u{a0}~*", "no-break space"),
+        ("on\ruser c", "carriage return"),
         ("~* ~a", "write resetkeys before it"),
         ("&* &a", "write resetchannels before it"),
         ("%X~a", "is not one of %R~pattern"),
-        ("(+get ~a)", "selectors"),
+        ("(+get ~a", "has no )"),
+        ("(+get (~a))", "inside another"),
+        ("(>secret)", "rule 1 is no rule here"),
+        ("(~a) resetchannels -@all +get +select|0)", "rule 5 has a ) outside a selector"),
+        (&"() ".repeat(129), "one selector too many"),
         ("secret", "rule 1 is no rule"),
         (">a secret", "rule 2 is no rule"),
         (">a -secret", "rule 2 names a command that does not exist here"),
@@ -156,6 +165,7 @@ fn a_line_of_the_list_makes_the_same_user() {
     for rules in [
         "on >x ~a* %R~b %W~c &news.* +@read +set -get",
         "off nopass ~* &* +@all -@dangerous +info",
+        "on db=1,0 +select|1 (~a resetdbs +get) () ( &c +@pubsub -json.get )",
         "on #2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b allkeys",
     ] {
         let line = user(rules).line();
@@ -169,4 +179,65 @@ fn a_file_that_was_written_for_redis_is_read() {
     let users = users("\u{feff}user u on >x ~* &* alldbs +@all -flushall -shutdown -replicaof\r\n");
     let user = users.log_in(b"u", b"x").unwrap();
     assert_eq!((may(user, "get a"), may(user, "flushall")), (Ok(()), Err(AclDenial::Command)));
+}
+
+#[test]
+fn one_selector_must_allow_all_of_a_request() {
+    let split = user("~a* +get +mget (~b* +set +mget) (&news +publish)");
+    for (request, verdict) in [
+        ("get a1", Ok(())),
+        ("set b1 x", Ok(())),
+        ("mget b1 b2", Ok(())),
+        ("publish news x", Ok(())),
+        ("get b1", Err(AclDenial::Key)),
+        ("set a1 x", Err(AclDenial::Key)),
+        ("mget a1 b1", Err(AclDenial::Key)),
+        ("subscribe news", Err(AclDenial::Command)),
+        ("publish other x", Err(AclDenial::Channel)),
+    ] {
+        assert_eq!(may(&split, request), verdict, "{request}");
+    }
+    assert!(!user("+@all (~* &*)").is_unrestricted() && user("(+@all ~* &*)").is_unrestricted());
+    for end in ["clearselectors", "reset"] {
+        assert_eq!(may(&user(&format!("(~* +get) {end}")), "get a"), Err(AclDenial::Command));
+    }
+}
+
+#[test]
+fn a_first_argument_is_allowed_until_a_rule_covers_its_command() {
+    assert_eq!(may(&user("+select|1"), "select 1"), Ok(()));
+    assert_eq!(may(&user("+select|1"), "select 2"), Err(AclDenial::Command));
+    for end in ["-select", "-@connection", "-@all"] {
+        assert_eq!(may(&user(&format!("+select|1 {end}")), "select 1"), Err(AclDenial::Command));
+    }
+}
+
+#[test]
+fn databases_are_checked_wherever_a_request_reaches_one() {
+    let (inside, outside) = (user("~* &* +@all db=0,1"), user("~* &* +@all db=1"));
+    assert!(!inside.is_unrestricted());
+    for allowed in ["get a", "select 1", "move a 1", "copy a 2 db 1", "flushdb"] {
+        assert_eq!(may(&inside, allowed), Ok(()), "{allowed}");
+    }
+    for denied in ["select 2", "select +02", "move a 2", "copy a b replace db 2", "flushall"] {
+        assert_eq!(may(&inside, denied), Err(AclDenial::Database), "{denied}");
+    }
+    for allowed in ["ping", "select 1", "publish a b"] {
+        assert_eq!(may(&outside, allowed), Ok(()), "{allowed}");
+    }
+    for denied in ["get a", "scan 0", "watch a", "eval x 0", "move a 1", "copy a b db 1"] {
+        assert_eq!(may(&outside, denied), Err(AclDenial::Database), "{denied}");
+    }
+}
+
+#[test]
+fn rules_for_modules_change_nothing() {
+    let plain = user("~* +@all -@json -FT.SEARCH -ft.config|set -get +json.get +@search");
+    assert_eq!((may(&plain, "set a b"), may(&plain, "get a")), (Ok(()), Err(AclDenial::Command)));
+}
+
+#[test]
+fn a_line_that_hides_something_is_reported() {
+    let text = "# a\u{a0}b\n# users\ruser default off\nuser a on >x\u{a0}~*\nuser b\ton\r\n";
+    assert_eq!(ambiguous_rules(text).map(|(line, _)| line).collect::<Vec<_>>(), [2, 3]);
 }

@@ -1,0 +1,50 @@
+//! Commands and categories of Redis, Valkey and their modules that may not exist here.
+//!
+//! A rule may name them, and then has no effect. Any other unknown name is refused, because a
+//! misspelt denial would leave the command allowed.
+
+use crate::command::table;
+
+/// Commands, with all their subcommands.
+const COMMANDS: &str = "\
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+    armset arnext arop arring arscan arseek arset bgrewriteaof bgsave clusterscan commandlog debug \
+    delex delifeq digest failover fcall fcall_ro function hgetdel hgetex hotkeys hsetex increx \
+    lolwut migrate msetex pfdebug pfselftest psync replconf replicaof restore-asking save sentinel \
+    sflush shutdown slaveof stralgo swapdb sync trimslots vadd vcard vdim vemb vgetattr vinfo \
+    vismember vlinks vrandmember vrange vrem vsetattr vsim waitaof xackdel xcfgset xdelex \
+    xidmprecord xnack";
+
+/// Subcommands of commands that exist here.
+const SUBCOMMANDS: &str = "\
+    acl|dryrun acl|log client|capa client|import-source cluster|bumpepoch \
+    cluster|cancelslotmigrations cluster|count-failure-reports cluster|countkeysinslot \
+    cluster|flushslot cluster|getkeysinslot cluster|getslotmigrations cluster|links \
+    cluster|migrateslots cluster|migration cluster|myshardid cluster|replicas cluster|saveconfig \
+    cluster|set-config-epoch cluster|slaves cluster|slot-stats cluster|syncslots config|rewrite \
+    function|delete function|dump function|flush function|help function|kill function|list \
+    function|load function|restore function|stats latency|graph memory|malloc-stats module|load \
+    module|loadex module|unload script|debug script|show";
+
+/// Categories that have no command here.
+const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
+
+/// Returns whether another server knows `command` or `command|subcommand`, given in lower case.
+pub(super) fn is_command(name: &str) -> bool {
+    let command = name.split('|').next().unwrap_or(name);
+    let exists = |command: &str| table::lookup(command.as_bytes()).is_some();
+    if exists(command) {
+        return has(SUBCOMMANDS, name);
+    }
+    // Modules name their commands `module.command`. `config.set` is a mistyped subcommand.
+    has(COMMANDS, command) || command.split_once('.').is_some_and(|(module, _)| !exists(module))
+}
+
+/// Returns whether another server knows the category, given in lower case.
+pub(super) fn is_category(name: &str) -> bool {
+    has(CATEGORIES, name)
+}
+
+fn has(list: &str, name: &str) -> bool {
+    list.split(' ').any(|known| known == name)
+}

@@ -1,0 +1,192 @@
+//! The files that settings name, as `serve`, `config check` and `doctor` read them.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use tempfile::TempDir;
+
+use crate::support::resp::ok;
+use crate::support::{Cluster, program};
+
+const SETTINGS: &str = r#"
+node.data_dir = "data"
+memory.limit = "64Mi"
+gossip.listen = "127.0.0.1:0"
+peer.listen = "127.0.0.1:0"
+admin.listen = "127.0.0.1:0"
+
+[cluster]
+name = "c"
+
+[security]
+secret_file = "secret"
+cert_file = "peer.pem"
+key_file = "peer.key"
+ca_file = "ca.pem"
+
+[client]
+listen = "127.0.0.1:0"
+tls_listen = "127.0.0.1:0"
+password_file = "password"
+acl_file = "users"
+tls_cert_file = "client.pem"
+tls_key_file = "client.key"
+tls_client_ca_file = "clients.pem"
+"#;
+
+/// The exit code of a verb, and all that it printed.
+struct Exit {
+    code: i32,
+    output: String,
+}
+
+/// A folder with settings, and a valid file for each setting that names one.
+struct Setup(TempDir);
+
+impl Setup {
+    fn new() -> Self {
+        let setup = Self(tempfile::tempdir().unwrap());
+        for verb in [
+            "keygen --out secret",
+            "cert ca --cluster c --out .",
+            "cert issue peer --cluster c --ca . --out .",
+            "cert issue client --cluster c --ca . --out .",
+        ] {
+            let Exit { code, output } = setup.run(verb);
+            assert_eq!(code, 0, "{output}");
+        }
+        fs::create_dir(setup.path("data")).unwrap();
+        setup.write("settings", SETTINGS);
+        setup.write("password", "secret\n");
+        setup.write("users", "user app on >a ~* +@all\n");
+        setup.write("clients.pem", setup.read("ca.pem"));
+        setup
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(name), content).unwrap();
+        fs::set_permissions(self.path(name), fs::Permissions::from_mode(0o600)).unwrap();
+    }
+
+    fn run(&self, verb: &str) -> Exit {
+        let mut command = program();
+        command.current_dir(self.0.path()).env("HOME", "/home/ada").args(verb.split(' '));
+        let done = command.output().unwrap();
+        let output = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+        Exit { code: done.status.code().unwrap(), output }
+    }
+
+    /// Asserts that all three verbs exit with 2 and print `cause`.
+    fn assert_refused(&self, cause: &str) {
+        for verb in
+            ["config check settings", "doctor --json --config settings", "serve --config settings"]
+        {
+            let Exit { code, output } = self.run(verb);
+            assert!(
+                code == 2 && output.contains(cause),
+                "{verb}: {code}, no {cause:?} in {output}"
+            );
+        }
+    }
+
+    /// Asserts that both checks pass and print `warning`.
+    fn assert_warned(&self, warning: &str) {
+        for verb in ["config check settings", "doctor --json --config settings"] {
+            let Exit { code, output } = self.run(verb);
+            assert!(code == 0 && output.contains(warning), "{verb}: no {warning:?} in {output}");
+        }
+    }
+}
+
+/// Encodes a text as `>` of Windows PowerShell does.
+fn utf16(text: &str) -> Vec<u8> {
+    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[test]
+fn every_verb_names_a_bad_file_and_exits_with_2() {
+    let setup = Setup::new();
+    for name in "secret password users peer.pem peer.key ca.pem client.pem client.key clients.pem"
+        .split(' ')
+    {
+        let good = setup.read(name);
+        setup.write(name, b"Gr\xf6\xdfe\n");
+        setup.assert_refused(&format!(" {name}: "));
+        assert_eq!(setup.run("config check settings --settings-only").code, 0);
+        setup.write(name, good);
+    }
+    assert_eq!(setup.run("config check settings").output, "settings are good\n");
+    setup.write("data/node", "this is not a node file");
+    setup.assert_refused("data/node is damaged");
+}
+
+#[test]
+fn files_in_utf16_are_read_and_a_secret_keeps_its_bytes() {
+    let setup = Setup::new();
+    for name in "settings password users peer.pem peer.key ca.pem ca.key clients.pem".split(' ') {
+        setup.write(name, utf16(&setup.read(name)));
+    }
+    assert_eq!(setup.run("config check settings").output, "settings are good\n");
+    assert_eq!(setup.run("cert issue other --cluster c --ca . --out .").code, 0);
+    setup.write("secret", utf16(&setup.read("secret")));
+    setup.assert_warned("it is in UTF-16, and that encoding is part of the secret");
+
+    let setting = format!("client.password_file={}", setup.path("password").display());
+    assert_eq!(Cluster::started(1, &[&setting]).client(0).run(&["AUTH", "secret"]), ok());
+}
+
+#[test]
+fn a_certificate_that_is_skipped_is_named() {
+    let setup = Setup::new();
+    let one = setup.read("ca.pem");
+    setup.write("clients.pem", one.replace("CERTIFICATE", "TRUSTED CERTIFICATE") + &one);
+    setup.assert_warned("clients.pem:1: a certificate is not used: a TRUSTED CERTIFICATE");
+}
+
+#[test]
+fn a_version_1_certificate_is_named_as_the_cause() {
+    let setup = Setup::new();
+    let body: String = setup.read("client.pem").lines().filter(|it| !it.starts_with('-')).collect();
+    let mut certificate = BASE64_STANDARD.decode(body).unwrap();
+    // The version is the first field: [0] INTEGER, with 2 for version 3.
+    let version = certificate.windows(5).position(|it| it == [0xa0, 3, 2, 1, 2]).unwrap();
+    certificate[version + 4] = 0;
+    let body = BASE64_STANDARD.encode(certificate);
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+    setup.write("client.pem", pem);
+    setup.assert_refused("client.tls_cert_file client.pem: is an X.509 version 1 certificate");
+}
+
+#[test]
+fn doctor_finds_the_password_of_default_in_the_acl_file() {
+    let setup = Setup::new();
+    let doctor = "doctor --format plain --config settings --set client.password_file= \
+                  --set client.listen=0.0.0.0:0";
+    let Exit { code, output } = setup.run(doctor);
+    assert!(code == 2 && output.contains("the user `default` needs no password"), "{output}");
+    setup.write("users", "user default on >d ~* +@all\n");
+    let Exit { code, output } = setup.run(doctor);
+    assert!(code == 0 && output.contains("ok\tpassword\tusers is good"), "{output}");
+}
+
+#[test]
+fn a_folder_named_tilde_keeps_its_files() {
+    let setup = Setup::new();
+    let shown = || setup.run("config show --set node.data_dir=~/cache").output;
+    assert!(shown().contains("data_dir = \"/home/ada/cache\""), "{}", shown());
+    fs::create_dir(setup.path("~")).unwrap();
+    assert!(shown().contains("data_dir = \"./~/cache\""), "{}", shown());
+}
