@@ -74,6 +74,7 @@ use crate::metrics::{ServerMetrics, level};
 use crate::pending_connections::PendingConnections;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
+use crate::server::auth::denial_log::DenialLog;
 use crate::server::auth::throttle::LoginThrottle;
 use crate::server::buffers::Buffers;
 use crate::server::clients::{Client, Clients};
@@ -142,6 +143,7 @@ pub struct Server {
     /// The log throttle for connections closed because client buffers exceeded their budget.
     closed_largest: Mutex<LogThrottle>,
     login_throttle: Mutex<LoginThrottle>,
+    denials: Mutex<DenialLog>,
     /// The log throttle for failures to accept a connection.
     refused_accepts: Mutex<LogThrottle>,
     /// The log throttle for HTTP requests at client ports.
@@ -186,6 +188,7 @@ impl Server {
             stalled: Notify::new(),
             closed_largest: Mutex::default(),
             login_throttle: Mutex::default(),
+            denials: Mutex::default(),
             refused_accepts: Mutex::default(),
             refused_browsers: Mutex::default(),
             refused_logins: Mutex::default(),

@@ -127,6 +127,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Writes the snapshot of every live node on the client port, and of one node on the cluster \
          port. Blocks no other client. `BGSAVE` reports a later failure only in the log and `INFO`.",
     ),
+    (
+        "acl|log",
+        "Covers only this node. Omits denials inside scripts, which run at other nodes, and the \
+         names of unknown users, which may be passwords.",
+    ),
     ("acl|load", "Reloads the ACL file of this node."),
 ];
 

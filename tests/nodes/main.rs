@@ -28,6 +28,7 @@ mod minority;
 mod oracle;
 mod parameters;
 mod peer_certificates;
+mod saved_users;
 mod scripts;
 mod sentinel;
 mod service;

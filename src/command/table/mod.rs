@@ -683,6 +683,10 @@ commands! {
             "6.0.0" "Refused: users are defined in their file";
         310 AclSave "acl|save" 2, Node, ADMIN | ANYTIME,
             "6.0.0" "Refused: users are defined in their file";
+        312 AclLog "acl|log" -2, Node, ADMIN | ANYTIME,
+            "6.0.0" "List the latest refused logins and commands, or forget them";
+        313 AclDryRun "acl|dryrun" -4, Node, ADMIN | ANYTIME,
+            "7.0.0" "Check whether a user may run a command, without running it";
         311 AclHelp "acl|help" 2, Node, LOADING | STALE,
             "6.0.0" "Show helpful text about the different subcommands";
     };

@@ -5,8 +5,10 @@
 //! - `permission` checks a request against those rights.
 //! - `throttle` counts failed logins by source.
 //! - `refusals` logs refused clients and delays those that guess passwords.
+//! - `denial_log` keeps the latest refusals for `ACL LOG`.
 
 pub(super) mod acl;
+pub(super) mod denial_log;
 pub(super) mod password;
 pub(super) mod permission;
 pub(super) mod refusals;

@@ -6,6 +6,7 @@ use crate::command::table::parse;
 use crate::command::{CommandError, CommandSpec, Flags, Id, Runs, restricted_script};
 use crate::resp::{Encoder, errors};
 use crate::server::Server;
+use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
 use crate::server::clients::Client;
 use crate::server::sentinel::is_sentinel_port_command;
 use crate::server::session::Session;
@@ -121,6 +122,19 @@ impl Session {
             Some(script) if level() < script.level => Err(Rejection::LimitedScript),
             _ => Ok(()),
         }
+    }
+
+    /// Returns the entry of `ACL LOG` for a refused request; `None` unless the user lacks a right.
+    #[cold]
+    pub(in crate::server) fn denial(&self, refused: &Rejection, args: &[&[u8]]) -> Option<Denial> {
+        let Rejection::Denied(row, _) = refused else { return None };
+        let violation = self.user.check(row, args, self.db).err()?;
+        Some(Denial {
+            reason: DenialReason::Rights(violation.reason),
+            is_in_transaction: self.queue.is_some(),
+            object: kept_part(violation.object),
+            user: self.user.name().to_owned(),
+        })
     }
 
     /// Returns the command under which a script of this user runs, and the encoded rights that

@@ -13,26 +13,52 @@ use crate::pending_connections::RemoteHost;
 use crate::runtime::clock::sleep_until;
 use crate::runtime::tasks::{BoxFuture, Stop, lock};
 use crate::server::Server;
+use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
 use crate::server::clients::Client;
 
 /// The interval of the check for clients that have not logged in and for unlogged refusals.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The arguments of `AUTH`, or of that option of `HELLO`.
+pub(in crate::server) struct LoginAttempt<'a> {
+    /// The command's name, as the client wrote it.
+    pub(in crate::server) command: &'a [u8],
+    pub(in crate::server) user: &'a [u8],
+    pub(in crate::server) password: &'a [u8],
+}
+
 impl Server {
     /// Records a failed login, and returns whether its source has failed repeatedly. An unknown
     /// user name is not logged, because it may be a misplaced password.
-    pub(in crate::server) fn refuse_login(&self, client: &Client, user: &[u8]) -> bool {
+    pub(in crate::server) fn refuse_login(
+        &self,
+        client: &Client,
+        attempt: &LoginAttempt<'_>,
+    ) -> bool {
         self.metrics.rejected_auth.increment(1);
         let from = client.from();
         let now = self.clock.now();
         let is_logged = lock(&self.refused_logins).try_log(now).is_some();
+        let live = self.live();
+        let known = str::from_utf8(attempt.user).ok().and_then(|name| live.users.get(name));
+        let user = known.map_or("(unknown)", |user| user.name());
+        let denial = Denial {
+            reason: DenialReason::Login,
+            is_in_transaction: false,
+            object: kept_part(attempt.command),
+            user: user.to_owned(),
+        };
+        self.log_denial(denial, client);
         if is_logged {
-            let live = self.live();
-            let known = str::from_utf8(user).ok().and_then(|name| live.users.get(name));
-            let user = known.map_or("(unknown)", |user| user.name());
             tracing::warn!(target: audit::TARGET, %from, user, "login refused");
         }
         lock(&self.login_throttle).record(RemoteHost::from(from), now, is_logged)
+    }
+
+    /// Adds a denial to `ACL LOG`.
+    pub(in crate::server) fn log_denial(&self, denial: Denial, client: &Client) {
+        let line = client.line(self.clock.now());
+        lock(&self.denials).add(denial, &line, self.clock.wall());
     }
 
     /// Returns the reply to a client that guesses passwords. It is delayed unless the connection

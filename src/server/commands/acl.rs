@@ -1,11 +1,16 @@
-//! `ACL`: inspects users and reloads their file. Users can be changed only in the file.
+//! `ACL`: inspects users and their denials, and reloads their file.
+//! Users can be changed only in the file.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use crate::command::number::parse_integer;
+use crate::command::rights::AclDenial;
 use crate::command::{CommandError, CommandSpec, Id, table};
 use crate::resp::{Encoder, errors};
+use crate::runtime::tasks::lock;
 use crate::server::auth::acl::{CATEGORIES, SelectorRules, User};
+use crate::server::auth::denial_log::{DenialEntry, kept_part};
 use crate::server::auth::password::PasswordHash;
 use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::commands::help::help;
@@ -22,6 +27,9 @@ const BAD_BITS: ErrorReply = ErrorReply::Fixed(
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number \
      up to 4096",
 );
+
+/// The number of entries that `ACL LOG` returns without an argument.
+const LOG_COUNT_DEFAULT: usize = 10;
 
 /// Runs a command about users and appends its reply.
 pub(in crate::server) fn run(
@@ -58,6 +66,19 @@ pub(in crate::server) fn run(
             loaded.map_err(|error| ErrorReply::Text(format!("ERR {error}").into_bytes()))?;
             reply.ok();
         }
+        (Id::AclLog, []) => write_log(LOG_COUNT_DEFAULT, context, reply),
+        (Id::AclLog, [word]) if word.eq_ignore_ascii_case(b"reset") => {
+            lock(&context.server.denials).clear();
+            reply.ok();
+        }
+        (Id::AclLog, [count]) => {
+            write_log(usize::try_from(parse_integer(count)?).unwrap_or(0), context, reply);
+        }
+        (Id::AclLog, _) => {
+            let sub = args.get(1).copied().unwrap_or_default();
+            return Err(ErrorReply::Text(errors::wrong_subcommand_arguments("acl", sub)));
+        }
+        (Id::AclDryRun, [name, request @ ..]) => dry_run(name, request, context, reply)?,
         (Id::AclSetUser | Id::AclDelUser | Id::AclSave, _) => return Err(IN_THE_FILE),
         (Id::AclHelp, _) => help("acl", reply),
         (Id::Acl, _) => {
@@ -66,6 +87,72 @@ pub(in crate::server) fn run(
         }
         _ => return Err(CommandError::WrongArity(row.name).into()),
     }
+    Ok(())
+}
+
+fn write_log(count: usize, context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
+    let entries = lock(&context.server.denials).newest(count);
+    let now = context.server.clock.wall();
+    reply.array(entries.len());
+    for DenialEntry { id, denial, count, client, created, updated } in entries {
+        let integer = |name: &str, number: u64, reply: &mut Encoder<'_>| {
+            reply.bulk(name);
+            reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
+        };
+        reply.map(10);
+        integer("count", count, reply);
+        let place = if denial.is_in_transaction { "multi" } else { "toplevel" };
+        for (name, text) in [
+            ("reason", denial.reason.name().as_bytes()),
+            ("context", place.as_bytes()),
+            ("object", denial.object.as_slice()),
+            ("username", denial.user.as_bytes()),
+        ] {
+            reply.bulk(name);
+            reply.bulk(text);
+        }
+        reply.bulk("age-seconds");
+        reply.double(Duration::from_millis(now.saturating_since(updated)).as_secs_f64());
+        reply.bulk("client-info");
+        reply.bulk(client);
+        integer("entry-id", id, reply);
+        integer("timestamp-created", created.0, reply);
+        integer("timestamp-last-updated", updated.0, reply);
+    }
+}
+
+/// Replies whether the user `name` may run `request` in the database of this connection.
+fn dry_run(
+    name: &[u8],
+    request: &[&[u8]],
+    context: &CommandContext<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), ErrorReply> {
+    let not_found = |kind: &str, name: &[u8]| {
+        ErrorReply::Text(
+            [b"ERR ", kind.as_bytes(), b" '", &kept_part(name), b"' not found"].concat(),
+        )
+    };
+    let live = context.server.live();
+    let user = str::from_utf8(name).ok().and_then(|name| live.users.get(name));
+    let user = user.ok_or_else(|| not_found("User", name))?;
+    let command = request.first().copied().unwrap_or_default();
+    let row = table::parse::find(request).map_err(|_| not_found("Command", command))?;
+    if !row.accepts(request.len()) {
+        return Err(CommandError::WrongArity(row.name).into());
+    }
+    let Err(violation) = user.check(row, request, context.session.db) else {
+        reply.ok();
+        return Ok(());
+    };
+    let (before, after) = match violation.reason {
+        AclDenial::Database => ("access database ", ""),
+        AclDenial::Command => ("run the '", "' command"),
+        AclDenial::Key => ("access the '", "' key"),
+        AclDenial::Channel => ("access the '", "' channel"),
+    };
+    let before = format!("User {} has no permissions to {before}", user.name());
+    reply.bulk([before.as_bytes(), violation.object, after.as_bytes()].concat());
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use crate::limits;
 use crate::resp::{Encoder, Proto, errors};
 use crate::server::CHICKADEE_VERSION;
 use crate::server::auth::acl::{DEFAULT, Users};
+use crate::server::auth::refusals::LoginAttempt;
 use crate::server::clients::{Client, Subscriptions, UnblockMode};
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size, mode, on_or_off,
@@ -70,7 +71,7 @@ fn execute(
             wait_aof([local, replicas, timeout], &mut reply)?;
         }
         (Id::Select, [_, number]) => select(number, context, &mut reply)?,
-        (Id::Auth, [_, credentials @ ..]) => auth(credentials, context, &mut reply)?,
+        (Id::Auth, _) => auth(args, context, &mut reply)?,
         (Id::Hello, _) => hello(args, context, out)?,
         (Id::Quit, _) => {
             reply.ok();
@@ -131,30 +132,28 @@ fn select(
 }
 
 fn auth(
-    credentials: &[&[u8]],
+    args: &[&[u8]],
     context: &mut CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), ErrorReply> {
-    match credentials {
-        [_password] if context.server.live().users.default_user().is_open() => {
+    match *args {
+        [_, _password] if context.server.live().users.default_user().is_open() => {
             return Err(ErrorReply::Fixed(errors::AUTH_WITHOUT_PASSWORD));
         }
-        [password] => log_in(DEFAULT.as_bytes(), password, context)?,
-        [user, password] => log_in(user, password, context)?,
+        [command, password] => {
+            log_in(&LoginAttempt { command, user: DEFAULT.as_bytes(), password }, context)?;
+        }
+        [command, user, password] => log_in(&LoginAttempt { command, user, password }, context)?,
         _ => return Err(SYNTAX),
     }
     reply.ok();
     Ok(())
 }
 
-fn log_in(
-    user: &[u8],
-    password: &[u8],
-    context: &mut CommandContext<'_>,
-) -> Result<(), ErrorReply> {
+fn log_in(attempt: &LoginAttempt<'_>, context: &mut CommandContext<'_>) -> Result<(), ErrorReply> {
     let live = context.server.live();
-    let Some(user) = live.users.log_in(user, password) else {
-        let is_guess = context.server.refuse_login(context.client, user);
+    let Some(user) = live.users.log_in(attempt.user, attempt.password) else {
+        let is_guess = context.server.refuse_login(context.client, attempt);
         return Err(if is_guess {
             ErrorReply::Guess
         } else {
@@ -203,7 +202,8 @@ fn hello(
         };
     }
     if let Some((user, password)) = credentials {
-        log_in(user, password, context)?;
+        let command = args.first().copied().unwrap_or_default();
+        log_in(&LoginAttempt { command, user, password }, context)?;
     }
     if !context.session.authenticated {
         return Err(ErrorReply::Fixed(errors::HELLO_NOAUTH));

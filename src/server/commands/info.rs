@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use crate::command::REDIS_VERSION;
 use crate::command::script_trace::Lookups;
 use crate::config::MemoryPolicy;
+use crate::runtime::tasks::lock;
 use crate::server::commands::context::{CommandContext, mode};
 use crate::server::commands::sentinel;
 use crate::server::stats::{CommandCounts, quantile_micros};
@@ -267,6 +268,14 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
         "tracking_total_prefixes": context.backend.channels().tracked_prefixes(),
         "pubsubshard_channels": context.backend.channels().count(ChannelKind::Shard),
         "total_error_replies": errors,
+    );
+    let denials = lock(&server.denials).counts();
+    lines!(text,
+        "acl_access_denied_auth": denials.logins,
+        "acl_access_denied_cmd": denials.commands,
+        "acl_access_denied_key": denials.keys,
+        "acl_access_denied_channel": denials.channels,
+        "acl_access_denied_db": denials.databases,
     );
     write_constants(STATS_CONSTANTS, text);
 }

@@ -3,6 +3,7 @@
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, CommandSpec, Id, REDIS_VERSION, glob};
 use crate::resp::{Encoder, errors};
+use crate::runtime::tasks::lock;
 use crate::server::CHICKADEE_VERSION;
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, check_reply_size,
@@ -55,6 +56,7 @@ fn execute(
         // These come here only from `EXEC`.
         (Id::ConfigSet | Id::BgSave, _) => cluster_wide::schedule(row, args, context, reply),
         (Id::ConfigResetStat, _) => {
+            lock(&context.server.denials).reset_counts();
             let facts = context.backend.facts();
             context.server.stats().reset(StatsBaseline {
                 hits: facts.hits,

@@ -659,6 +659,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
+                if let Some(denial) = self.session.denial(refused, &args) {
+                    self.server.log_denial(denial, &self.client);
+                }
                 self.session.refuse(refused, &mut self.replies.ready);
                 after = self.after_rejection(refused);
             }

@@ -12,6 +12,7 @@ use crate::command::annotation::Annotation;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
 use crate::runtime::tasks::lock;
+use crate::server::auth::denial_log::Denial;
 use crate::server::auth::permission::Rejection;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
@@ -107,7 +108,7 @@ impl<B: Backend> RequestContext<'_, B> {
             }
             let is_local = matches!(row.runs, Runs::Connection | Runs::Node);
             commands.push(match refused {
-                Some(refused) => Queued::Done(self.refusal(&refused)),
+                Some(refused) => Queued::Done(self.refusal(&refused, &borrowed)),
                 None if is_local => {
                     Queued::Done(self.run_now(row, &borrowed, reply_limit, &mut after))
                 }
@@ -148,7 +149,11 @@ impl<B: Backend> RequestContext<'_, B> {
         (Route::Proxied, after)
     }
 
-    fn refusal(&self, refused: &Rejection) -> Bytes {
+    /// Logs a queued command that is refused at `EXEC`, and returns its reply.
+    fn refusal(&self, refused: &Rejection, args: &[&[u8]]) -> Bytes {
+        if let Some(denial) = self.session.denial(refused, args) {
+            self.server.log_denial(Denial { is_in_transaction: true, ..denial }, self.client);
+        }
         let mut out = Vec::new();
         refused.encode(&mut Encoder::new(&mut out, self.session.proto));
         out.into()

@@ -17,7 +17,7 @@ const COMMANDS: &str = "\
 
 /// Subcommands of commands that exist here.
 const SUBCOMMANDS: &str = "\
-    acl|dryrun acl|log client|capa client|import-source cluster|bumpepoch \
+    client|capa client|import-source cluster|bumpepoch \
     cluster|cancelslotmigrations cluster|count-failure-reports cluster|countkeysinslot \
     cluster|flushslot cluster|getkeysinslot cluster|getslotmigrations cluster|links \
     cluster|migrateslots cluster|migration cluster|myshardid cluster|replicas cluster|saveconfig \
