@@ -254,13 +254,14 @@ impl Selector {
         db: Db,
     ) -> Option<&'a [u8]> {
         let allowed = self.databases.as_ref()?;
+        let command = args.first().copied().unwrap_or_default();
         let is_forbidden = |db: Db| !allowed.contains(&u32::from(db.get()));
         let uses_selected = row.runs == Runs::Script
             || row.id == Id::Watch
             || row.categories().any(|of| matches!(of, "keyspace" | "read" | "write"));
         // The other options of `COPY` are not numbers.
         let (numbers, uses_selected) = match row.name {
-            "flushall" => return Some(row.name.as_bytes()),
+            "flushall" => return Some(command),
             "select" | "swapdb" => (args.get(1..), false),
             "move" => (args.get(2..), true),
             "copy" => (args.get(3..), true),
@@ -268,7 +269,7 @@ impl Selector {
         };
         let mut numbers = numbers.unwrap_or_default().iter().copied();
         let named = numbers.find(|number| named_db(number).is_some_and(is_forbidden));
-        named.or_else(|| (uses_selected && is_forbidden(db)).then_some(row.name.as_bytes()))
+        named.or_else(|| (uses_selected && is_forbidden(db)).then_some(command))
     }
 
     fn check_keys<'a>(&self, row: &CommandSpec, args: &[&'a [u8]]) -> Result<(), Violation<'a>> {

@@ -109,6 +109,19 @@ fn shortest_request(row: &CommandSpec) -> String {
     name + &" 1".repeat(missing)
 }
 
+/// Returns whether a node refuses this request although some server allows it.
+fn may_be_stricter(user: &str, request: &str) -> bool {
+    match words(request)[0] {
+        // The servers disagree about the category.
+        "wait" | "waitaof" => user.ends_with("-blocking"),
+        // Redis 7.0 and Valkey do not check the target if there is no source.
+        "pfmerge" => user == "copier",
+        // Valkey does not check the selected database.
+        "copy" => user == "nowhere",
+        _ => false,
+    }
+}
+
 fn assert_same_rights(server: Server) {
     let Some(migration) = Migration::start(server) else { return };
     let mut clients = migration.clients();
@@ -132,8 +145,11 @@ fn assert_same_rights(server: Server) {
             // Redis 7.0 has an older text.
             let subject = format!("User {user}");
             let renewed = theirs.text().unwrap().replace("This user", &subject);
-            if ours.text().unwrap() != renewed || ours.is_error() != theirs.is_error() {
-                differences.push(format!("{user}: {request}: {ours:?}, not {theirs:?}"));
+            let text = ours.text().unwrap();
+            let is_equal = text == renewed && ours.is_error() == theirs.is_error();
+            let is_excused = text.starts_with(&subject) && may_be_stricter(user, request);
+            if !is_equal && !is_excused {
+                differences.push(format!("{user}: {request}: {text:?}, not {renewed:?}"));
             }
         }
     }

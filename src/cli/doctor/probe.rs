@@ -13,13 +13,13 @@ use rustix::fs::{Access, access};
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use rustix::process::{Resource, geteuid, getrlimit};
 
-use crate::cli::file_report::file_reports;
+use crate::cli::file_report::{describe, file_reports};
 use crate::cli::sources;
 use crate::config::keys;
 use crate::config::load::Loaded;
 use crate::config::{Config, seed_address};
 use crate::limits::UDP_BUFFER;
-use crate::node::allows_anonymous;
+use crate::node::{Error, allows_anonymous};
 use crate::persist::{aside, available_in, snapshot_file};
 use crate::runtime::clock::{Clock, SystemClock, within};
 use crate::runtime::net::Net;
@@ -134,7 +134,7 @@ fn secret(path: &Path) -> SecretFileState {
             SecretFileState::Denied
         }
         Err(error @ SecretError::Exposed { .. }) => SecretFileState::Exposed(error.to_string()),
-        Err(error) => SecretFileState::Bad(error.to_string()),
+        Err(error) => SecretFileState::Bad(describe(&Error::Secret(error), Some(path))),
     }
 }
 

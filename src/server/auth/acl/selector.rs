@@ -30,6 +30,10 @@ pub(in crate::server) const CATEGORIES: [&str; 21] = [
     "scripting",
 ];
 
+/// Commands that are `@blocking` in Redis 8 and Valkey, but not in Redis 7.0. A file does not say
+/// which server wrote it, so `-@blocking` denies them and `+@blocking` does not allow them.
+const BLOCKING_ON_SOME_SERVERS: [&str; 2] = ["wait", "waitaof"];
+
 /// A selector, and the rules that describe it.
 #[derive(Clone, Debug, Default)]
 pub(in crate::server) struct SelectorRules {
@@ -197,8 +201,13 @@ impl SelectorRules {
             return Err("names a category that does not exist".to_owned());
         }
         let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-        for row in rows.filter(|row| row.categories().any(|of| of == category)) {
-            self.permissions.put_command(row, allowed);
+        let denies_waiting = !allowed && category == "blocking";
+        for row in rows {
+            if row.categories().any(|of| of == category)
+                || denies_waiting && BLOCKING_ON_SOME_SERVERS.contains(&row.name)
+            {
+                self.permissions.put_command(row, allowed);
+            }
         }
         Ok(())
     }
