@@ -157,6 +157,15 @@ fn a_certificate_that_is_skipped_is_named() {
 }
 
 #[test]
+fn an_empty_acl_file_and_a_no_break_space_are_named() {
+    let setup = Setup::new();
+    setup.write("users", "");
+    setup.assert_warned("users: the ACL file defines no user");
+    setup.write("settings", SETTINGS.replace("name = ", "name =\u{a0}"));
+    setup.assert_refused("no-break space");
+}
+
+#[test]
 fn a_version_1_certificate_is_named_as_the_cause() {
     let setup = Setup::new();
     let body: String = setup.read("client.pem").lines().filter(|it| !it.starts_with('-')).collect();

@@ -22,7 +22,7 @@ const USERS: &str = "split on >pw ~a* +get +mget +multi +exec (~b* +set +mget) (
 
 /// Users that only Valkey accepts.
 const DATABASE_USERS: &str = "low on >pw ~* &* +@all db=0,1
-    mixed on >pw ~* +select db=0,3 (db=0 ~a* +get) (db=3 ~* +set)
+    mixed on >pw ~* +select +multi +exec db=0,3 (db=0 ~a* +get) (db=3 ~* +set)
     nowhere on >pw ~* &* +@all resetdbs";
 
 /// Requests whose arguments matter.
@@ -169,6 +169,26 @@ fn users_of_redis_8_have_the_same_rights() {
 #[test]
 fn users_of_valkey_have_the_same_rights() {
     assert_same_rights(Server::Valkey);
+}
+
+#[test]
+fn a_queued_select_decides_the_database_of_later_commands() {
+    let Some(migration) = Migration::start(Server::Valkey) else { return };
+    let mut user = migration.clients();
+    assert_eq!(ask(&mut user, "auth mixed pw"), [ok(), ok()]);
+    for (request, is_allowed) in [
+        ("multi", true),
+        ("select 3", true),
+        ("set k v", true),
+        ("exec", true),
+        ("multi", true),
+        ("select 0", true),
+        ("set k v", false),
+        ("exec", false),
+    ] {
+        let refusals = ask(&mut user, request).map(|reply| reply.is_error());
+        assert_eq!(refusals, [!is_allowed; 2], "{request}");
+    }
 }
 
 /// Replaces the values of an entry of `ACL LOG` that depend on the time or the connection.

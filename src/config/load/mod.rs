@@ -19,7 +19,7 @@ use crate::config::{
     LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ScriptConfig, SecurityConfig,
     SnapshotConfig, relations,
 };
-use crate::types::{ByteSize, Notices, Weight};
+use crate::types::{ByteSize, Notices, Weight, text_file};
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -355,9 +355,15 @@ type Assignment = (&'static Setting, Raw, Origin);
 
 fn read_file(file: FileText<'_>) -> Result<Vec<Assignment>, ConfigError> {
     let at = |offset: usize| origin_at(file, offset);
-    let document = DeTable::parse(file.text).map_err(|error| ConfigError::Syntax {
-        origin: at(error.span().map_or(0, |span| span.start)),
-        message: error.message().trim().replace('\n', ", "),
+    let document = DeTable::parse(file.text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let mut message = error.message().trim().replace('\n', ", ");
+        let index = file.text.get(..offset).unwrap_or_default().matches('\n').count();
+        if let Some(cause) = file.text.lines().nth(index).and_then(text_file::hidden_character) {
+            message.push_str("; ");
+            message.push_str(cause);
+        }
+        ConfigError::Syntax { origin: at(offset), message }
     })?;
     let mut assignments = Vec::new();
     for (section, value) in document.get_ref() {

@@ -10,6 +10,8 @@ use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
 use crate::server::clients::Client;
 use crate::server::sentinel::is_sentinel_port_command;
 use crate::server::session::Session;
+use crate::server::session::queue::TransactionQueue;
+use crate::types::Db;
 
 /// The reason why a request was not started.
 pub(in crate::server) enum Rejection {
@@ -117,18 +119,25 @@ impl Session {
         if self.is_unrestricted {
             return Ok(());
         }
-        self.user.check(row, args, self.db).map_err(|it| Rejection::Denied(row, it.reason))?;
+        let checked = self.user.check(row, args, self.request_db());
+        checked.map_err(|it| Rejection::Denied(row, it.reason))?;
         match restricted_script::row_for(row) {
             Some(script) if level() < script.level => Err(Rejection::LimitedScript),
             _ => Ok(()),
         }
     }
 
+    /// Returns the database in which the next request would run. `EXEC` checks each queued command
+    /// again, in the database in which it does run.
+    fn request_db(&self) -> Db {
+        self.queue.as_ref().and_then(TransactionQueue::selected_db).unwrap_or(self.db)
+    }
+
     /// Returns the entry of `ACL LOG` for a refused request; `None` unless the user lacks a right.
     #[cold]
     pub(in crate::server) fn denial(&self, refused: &Rejection, args: &[&[u8]]) -> Option<Denial> {
         let Rejection::Denied(row, _) = refused else { return None };
-        let violation = self.user.check(row, args, self.db).err()?;
+        let violation = self.user.check(row, args, self.request_db()).err()?;
         Some(Denial {
             reason: DenialReason::Rights(violation.reason),
             is_in_transaction: self.queue.is_some(),

@@ -4,8 +4,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use crate::command::CommandSpec;
+use crate::command::number::parse_integer;
+use crate::command::{CommandSpec, Id};
 use crate::server::WatchedKey;
+use crate::types::Db;
 
 /// The memory overhead of a queued argument, in bytes.
 const ARGUMENT_OVERHEAD: usize = 32;
@@ -21,6 +23,8 @@ pub(in crate::server) struct TransactionQueue {
     pub(in crate::server) is_aborted: bool,
     /// The memory used by the commands, in bytes.
     pub(in crate::server) bytes: usize,
+    /// The database of the last valid `SELECT` among the commands.
+    selected_db: Option<Db>,
 }
 
 impl TransactionQueue {
@@ -29,7 +33,16 @@ impl TransactionQueue {
         self.is_aborted = true;
     }
 
+    /// Returns the database in which the next command would run, if the transaction changes it.
+    pub(in crate::server) const fn selected_db(&self) -> Option<Db> {
+        self.selected_db
+    }
+
     pub(in crate::server) fn push(&mut self, row: &'static CommandSpec, args: &[&[u8]]) {
+        if let (Id::Select, [_, number]) = (row.id, args) {
+            let number = parse_integer(number).ok().and_then(|number| u8::try_from(number).ok());
+            self.selected_db = number.and_then(Db::new).or(self.selected_db);
+        }
         let joined = Bytes::from(args.concat());
         let mut at = 0;
         let args: Vec<Bytes> = args

@@ -107,6 +107,10 @@ impl Users {
             line,
             message,
         })?;
+        if users.is_empty() {
+            let file = path.display();
+            tracing::warn!(%file, "the ACL file defines no user, so `default` may do everything");
+        }
         if passwords.is_some() && users.iter().any(|user| user.name() == DEFAULT) {
             tracing::warn!(
                 file = %path.display(),
