@@ -256,7 +256,7 @@ impl Selector {
         let allowed = self.databases.as_ref()?;
         let command = args.first().copied().unwrap_or_default();
         let is_forbidden = |db: Db| !allowed.contains(&u32::from(db.get()));
-        let uses_selected = row.runs == Runs::Script
+        let uses_selected = matches!(row.runs, Runs::Script | Runs::Keyspace)
             || row.id == Id::Watch
             || row.categories().any(|of| matches!(of, "keyspace" | "read" | "write"));
         // The other options of `COPY` are not numbers.

@@ -118,6 +118,7 @@ fn may_be_stricter(user: &str, request: &str) -> bool {
         "pfmerge" => user == "copier",
         // Valkey does not check the selected database.
         "copy" => user == "nowhere",
+        "cluster" => user == "nowhere" && request.contains("keysinslot"),
         _ => false,
     }
 }
