@@ -44,7 +44,7 @@ pub(crate) fn config(files: Files<'_>) -> Result<Arc<ClientConfig>, PemError> {
     let Some((certificate, key)) = files.certificate.zip(files.key) else {
         return Ok(Arc::new(builder.with_no_client_auth()));
     };
-    let config = builder.with_client_auth_cert(certificate.certificates()?, key.private_key()?);
+    let config = builder.with_client_auth_cert(certificate.chain()?, key.private_key()?);
     config.map(Arc::new).map_err(|error| key.unusable_key(&error))
 }
 
