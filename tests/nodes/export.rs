@@ -83,9 +83,14 @@ impl Backup {
 }
 
 fn start(node: &Node, path: &Path, options: &[&str]) -> Child {
+    export_command(node, path, options).spawn().unwrap()
+}
+
+fn export_command(node: &Node, path: &Path, options: &[&str]) -> Command {
     let mut command = program();
     command.arg("export").arg(path).args(options).args(["--json", "--socket"]).arg(node.socket());
-    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
 }
 
 fn finish(export: Child) -> Summary {
@@ -331,4 +336,37 @@ fn an_export_that_cannot_finish_leaves_the_earlier_file() {
     let export = start_held_up(&cluster.nodes[0], &backup);
     cluster.nodes[0].kill();
     assert_failed(export, 3, "was lost");
+}
+
+#[test]
+fn an_export_fails_if_its_user_may_not_read_everything() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("users.acl");
+    let commands = "+@read +@connection +@transaction +time +function|list";
+    let users = format!(
+        "user default on nopass ~* &* +@all
+         user whole on >pw ~* {commands}
+         user split on >pw ~a* {commands} (~b* +@read)
+         user keys on >pw ~a* {commands}
+         user databases on >pw ~* db=0 {commands}
+         user libraries on >pw ~* {commands} -function"
+    );
+    fs::write(&file, users).unwrap();
+    let cluster = Cluster::started(1, &[&format!("client.acl_file={}", file.display())]);
+    run(&mut cluster.client(0), "SET a 1; SET b 2; SELECT 1; SET a 3");
+    let export_as = |user: &str| {
+        let backup = Backup::new();
+        let mut command = export_command(&cluster.nodes[0], &backup.path(), &[]);
+        command.env("CHICKADEE_USER", user).env("CHICKADEE_PASSWORD", "pw");
+        (finish(command.spawn().unwrap()), backup.files())
+    };
+    for user in ["whole", "split"] {
+        let (summary, files) = export_as(user);
+        assert!(summary.counts["keys"] == 3 && files == 1, "{user}: {summary:?}");
+    }
+    for user in ["keys", "databases", "libraries"] {
+        let (summary, files) = export_as(user);
+        assert!(summary.code == Some(1) && summary.notes.contains("NOPERM"), "{user}: {summary:?}");
+        assert_eq!(files, 0, "{user}");
+    }
 }

@@ -289,3 +289,93 @@ fn a_script_is_bound_to_the_selectors_and_databases_of_its_user() {
     assert!(app.run(&["EVAL", "return redis.call('get', 'a')", "0"]).is_error());
     assert_eq!(error(&app.run(&["SELECT", "2"])), "NOPERM No permissions to access database");
 }
+
+/// Starts two nodes with the user `app`, and returns a connection of it.
+fn cluster_with_app(folder: &Path, rules: &str) -> (Cluster, Client) {
+    let file = folder.join("users.acl");
+    fs::write(&file, format!("user default on nopass ~* &* +@all\nuser app on >a {rules}\n"))
+        .unwrap();
+    let cluster = Cluster::started(2, &[&setting("acl_file", &file)]);
+    let mut app = cluster.client(0);
+    assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
+    (cluster, app)
+}
+
+#[test]
+fn a_function_is_bound_to_the_selectors_and_databases_of_its_user() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules =
+        "db=0,1 ~* +fcall +fcall_ro +select +multi +exec (db=0 ~*a +get) (db=1 ~*b +set +get)";
+    let (cluster, mut app) = cluster_with_app(folder.path(), rules);
+    let library = "#!lua name=relay
+        local function relay(_, args)
+            redis.call('select', args[1])
+            return redis.call(unpack(args, 2))
+        end
+        redis.register_function('write', relay)
+        redis.register_function{function_name = 'read', flags = {'no-writes'}, callback = relay}";
+    assert!(error(&app.run(&["FUNCTION", "LOAD", library])).starts_with("NOPERM"));
+    assert_eq!(cluster.client(1).run(&["FUNCTION", "LOAD", library]), bulk("relay"));
+    // Both nodes are the primary of some of these keys.
+    for number in 0..8 {
+        let [a, b] = ["a", "b"].map(|end| format!("{number}{end}"));
+        assert_eq!(app.run(&["FCALL", "write", "1", &b, "1", "SET", &b, "v"]), ok());
+        assert_eq!(app.run(&["FCALL_RO", "read", "1", &b, "1", "GET", &b]), bulk("v"));
+        assert_eq!(app.run(&["FCALL_RO", "read", "1", &a, "0", "GET", &a]), Reply::Bulk(None));
+        for denied in [
+            &["FCALL", "write", "1", &b, "0", "SET", &b, "v"][..],
+            &["FCALL", "write", "1", &a, "1", "SET", &a, "v"],
+            &["FCALL_RO", "read", "1", &b, "0", "GET", &b],
+            &["FCALL_RO", "read", "1", &a, "2", "GET", &a],
+        ] {
+            assert!(error(&app.run(denied)).contains("The user executing"), "{denied:?}");
+            assert_eq!(app.run(&["MULTI"]), ok());
+            assert!(!app.run(denied).is_error());
+            let replies = app.run(&["EXEC"]);
+            assert!(format!("{replies:?}").contains("The user executing"), "{replies:?}");
+        }
+    }
+}
+
+#[test]
+fn commands_of_later_servers_need_the_rights_for_their_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules =
+        "%R~r* %W~w* +@all -@admin -sentinel (~s* +msetex +sentinel|masters -sentinel|primaries)";
+    let (_cluster, mut app) = cluster_with_app(folder.path(), rules);
+    for (request, is_allowed) in [
+        ("msetex 2 w1 r w2 r ex 100", true),
+        ("msetex 2 s1 v s2 v", true),
+        ("msetex 2 w1 v r1 v", false),
+        ("msetex 2 w1 v s1 v", false),
+        ("digest r", true),
+        ("digest w", false),
+        ("dump w", false),
+        ("delex w", true),
+        ("delex r", false),
+        ("delifeq r v", false),
+        ("set r v ifeq v", false),
+        ("set w v ifeq v get", false),
+        ("hsetex wh fields 1 f v", true),
+        ("hsetex r fields 1 f v", false),
+        ("hgetex wh fields 1 f", false),
+        ("hgetex r fields 1 f", false),
+        ("hgetdel wh fields 1 f", false),
+        ("hgetdel r fields 1 f", false),
+        ("xdelex r ids 1 1-1", false),
+        ("xackdel r g ids 1 1-1", false),
+        ("sentinel masters", true),
+        ("sentinel myid", false),
+        ("save", false),
+        ("bgsave", false),
+        ("config set timeout 1", false),
+    ] {
+        let reply = app.run(&request.split(' ').collect::<Vec<_>>());
+        let is_denied = reply.is_error() && error(&reply).starts_with("NOPERM");
+        assert_eq!(
+            (reply.is_error(), is_denied),
+            (!is_allowed, !is_allowed),
+            "{request}: {reply:?}"
+        );
+    }
+}

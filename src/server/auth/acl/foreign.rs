@@ -1,4 +1,4 @@
-//! Commands and categories of Redis, Valkey and their modules that may not exist here.
+//! Commands and categories of Redis, Valkey and their modules that do not exist here.
 //!
 //! A rule may name them, and then has no effect. Any other unknown name is refused, because a
 //! misspelt denial would leave the command allowed.
@@ -8,23 +8,22 @@ use crate::command::table;
 /// Commands, with all their subcommands.
 const COMMANDS: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
-    armset arnext arop arring arscan arseek arset bgrewriteaof bgsave clusterscan commandlog debug \
-    delex delifeq digest failover fcall fcall_ro function hgetdel hgetex hotkeys hsetex increx \
-    lolwut migrate msetex pfdebug pfselftest psync replconf replicaof restore-asking save sentinel \
-    sflush shutdown slaveof stralgo swapdb sync trimslots vadd vcard vdim vemb vgetattr vinfo \
-    vismember vlinks vrandmember vrange vrem vsetattr vsim waitaof xackdel xcfgset xdelex \
-    xidmprecord xnack";
+    armset arnext arop arring arscan arseek arset bgrewriteaof clusterscan commandlog debug \
+    failover hotkeys increx migrate pfdebug pfselftest psync replconf replicaof sflush shutdown \
+    slaveof stralgo sync trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks \
+    vrandmember vrange vrem vsetattr vsim xcfgset xidmprecord xnack";
 
 /// Subcommands of commands that exist here.
 const SUBCOMMANDS: &str = "\
-    client|capa client|import-source cluster|bumpepoch \
-    cluster|cancelslotmigrations cluster|count-failure-reports cluster|countkeysinslot \
-    cluster|flushslot cluster|getkeysinslot cluster|getslotmigrations cluster|links \
+    client|capa client|import-source cluster|bumpepoch cluster|cancelslotmigrations \
+    cluster|count-failure-reports cluster|flushslot cluster|getslotmigrations cluster|links \
     cluster|migrateslots cluster|migration cluster|myshardid cluster|replicas cluster|saveconfig \
     cluster|set-config-epoch cluster|slaves cluster|slot-stats cluster|syncslots config|rewrite \
-    function|delete function|dump function|flush function|help function|kill function|list \
-    function|load function|restore function|stats latency|graph memory|malloc-stats module|load \
-    module|loadex module|unload script|debug script|show";
+    latency|graph memory|malloc-stats module|load module|loadex module|unload script|debug \
+    script|show sentinel|config sentinel|debug sentinel|flushconfig \
+    sentinel|get-primary-addr-by-name sentinel|info-cache sentinel|is-master-down-by-addr \
+    sentinel|is-primary-down-by-addr sentinel|pending-scripts sentinel|primaries sentinel|primary \
+    sentinel|simulate-failure";
 
 /// Categories that have no command here.
 const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
