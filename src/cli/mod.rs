@@ -55,7 +55,7 @@ use std::process::ExitCode;
 use clap::FromArgMatches;
 
 use crate::cli::admin_client::AdminClient;
-use crate::cli::args::{Args, ClusterVerb, Verb};
+use crate::cli::args::{Args, ClusterVerb, Common, Verb};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 
@@ -95,58 +95,51 @@ fn dispatch(args: Args) -> Result<(), Failure> {
         _ => {}
     }
     let runtime = serve::runtime()?;
-    let done = runtime.block_on(async {
-        match verb {
-            Verb::Dev(dev) => dev::dev(dev, output).await,
-            Verb::Status { wait, timeout, watch } => match wait {
-                Some(goal) => {
-                    wait::wait(&AdminClient::for_query(&common)?, goal, timeout, output).await
-                }
-                None => inspect::status(&AdminClient::for_query(&common)?, watch, output).await,
-            },
-            Verb::Top => top::top(&AdminClient::for_query(&common)?, output).await,
-            Verb::Inspect(verb) => {
-                inspect::run(&AdminClient::for_query(&common)?, &verb, output).await
-            }
-            Verb::Data(data) => data::data(&AdminClient::for_query(&common)?, &data, output).await,
-            Verb::Export(args) => {
-                export::export(&AdminClient::for_query(&common)?, &args, output).await
-            }
-            Verb::Import(args) => {
-                import::import(&AdminClient::for_query(&common)?, &args, output).await
-            }
-            Verb::Leave { timeout, force } => {
-                actions::leave(&AdminClient::for_action(&common).await?, timeout, force, output)
-                    .await
-            }
-            Verb::Doctor(args) => doctor::doctor(&args, &common, output).await,
-            Verb::Form => actions::form(&AdminClient::for_action(&common).await?, output).await,
-            Verb::Forget { member } => {
-                actions::forget(&AdminClient::for_action(&common).await?, &member, output).await
-            }
-            Verb::Keys { verb } => {
-                keys::keys(&AdminClient::for_action(&common).await?, &verb, output).await
-            }
-            Verb::Cluster { verb: ClusterVerb::Show } => {
-                inspect::cluster(&AdminClient::for_query(&common)?, output).await
-            }
-            Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
-                actions::set_fact(&AdminClient::for_action(&common).await?, &key, &value, output)
-                    .await
-            }
-            Verb::Cluster { verb: ClusterVerb::Upgrade } => {
-                actions::upgrade(&AdminClient::for_action(&common).await?, output).await
-            }
-            Verb::Serve(_)
-            | Verb::Keygen { .. }
-            | Verb::Cert { .. }
-            | Verb::Config { .. }
-            | Verb::Completions { .. }
-            | Verb::Man { .. }
-            | Verb::Version => Ok(()),
-        }
-    });
+    let done = runtime.block_on(dispatch_async(verb, &common, output));
     // A thread that is still blocked, such as in a read of stdin, must not delay the exit.
     runtime.shutdown_background();
     done
+}
+
+/// Runs a verb that needs a runtime.
+async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(), Failure> {
+    match verb {
+        Verb::Dev(dev) => dev::dev(dev, output).await,
+        Verb::Status { wait, timeout, watch } => match wait {
+            Some(goal) => wait::wait(&AdminClient::for_query(common)?, goal, timeout, output).await,
+            None => inspect::status(&AdminClient::for_query(common)?, watch, output).await,
+        },
+        Verb::Top => top::top(&AdminClient::for_query(common)?, output).await,
+        Verb::Inspect(verb) => inspect::run(&AdminClient::for_query(common)?, &verb, output).await,
+        Verb::Data(data) => data::data(&AdminClient::for_query(common)?, &data, output).await,
+        Verb::Export(args) => export::export(&AdminClient::for_query(common)?, &args, output).await,
+        Verb::Import(args) => import::import(&AdminClient::for_query(common)?, &args, output).await,
+        Verb::Leave { timeout, force } => {
+            actions::leave(&AdminClient::for_action(common).await?, timeout, force, output).await
+        }
+        Verb::Doctor(args) => doctor::doctor(&args, common, output).await,
+        Verb::Form => actions::form(&AdminClient::for_action(common).await?, output).await,
+        Verb::Forget { member } => {
+            actions::forget(&AdminClient::for_action(common).await?, &member, output).await
+        }
+        Verb::Keys { verb } => {
+            keys::keys(&AdminClient::for_action(common).await?, &verb, output).await
+        }
+        Verb::Cluster { verb: ClusterVerb::Show } => {
+            inspect::cluster(&AdminClient::for_query(common)?, output).await
+        }
+        Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
+            actions::set_fact(&AdminClient::for_action(common).await?, &key, &value, output).await
+        }
+        Verb::Cluster { verb: ClusterVerb::Upgrade } => {
+            actions::upgrade(&AdminClient::for_action(common).await?, output).await
+        }
+        Verb::Serve(_)
+        | Verb::Keygen { .. }
+        | Verb::Cert { .. }
+        | Verb::Config { .. }
+        | Verb::Completions { .. }
+        | Verb::Man { .. }
+        | Verb::Version => Ok(()),
+    }
 }

@@ -1,7 +1,5 @@
 //! Commands for operators that Redis 7.0 lacks, or has only in cluster mode.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where something is amiss")]
-
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 

@@ -85,7 +85,7 @@ impl Export {
                 match item {
                     [member] => put_string(self.file.buffer(), member),
                     [member, score] => {
-                        put_scored(self.file.buffer(), member, source::parsed(score)?)
+                        put_scored(self.file.buffer(), member, source::parsed(score)?);
                     }
                     _ => return Err(source::unexpected()),
                 }

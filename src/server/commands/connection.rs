@@ -67,9 +67,7 @@ fn execute(
             check_reply_size(&mut reply)?;
         }
         (Id::Wait, [_, count, timeout]) => reply.count(wait(count, timeout, context)?),
-        (Id::WaitAof, [_, local, replicas, timeout]) => {
-            wait_aof([local, replicas, timeout], &mut reply)?;
-        }
+        (Id::WaitAof, [_, local, count, timeout]) => wait_aof([local, count, timeout], &mut reply)?,
         (Id::Select, [_, number]) => select(number, context, &mut reply)?,
         (Id::Auth, _) => auth(args, context, &mut reply)?,
         (Id::Hello, _) => hello(args, context, out)?,

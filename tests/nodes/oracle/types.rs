@@ -419,14 +419,6 @@ fn whole_values() {
          sort_ro l alpha
          sort_ro l store d
          sort l foo
-         restore r 0 x
-         restore r -1 x
-         restore r 0 x idletime -1
-         restore r 0 x freq 256
-         restore r 0 x freq 1 idletime 1
-         restore r 0 x idletime 1 freq 1
-         restore-asking r 0 x
-         dump none
          del l z
          type g
          expire g 100
@@ -434,6 +426,22 @@ fn whole_values() {
          ttl g
          hdel g f f2
          exists g",
+    );
+}
+
+#[test]
+fn options_of_restore() {
+    let Some(mut pair) = Pair::start() else { return };
+    script(
+        &mut pair,
+        "restore r 0 x
+         restore r -1 x
+         restore r 0 x idletime -1
+         restore r 0 x freq 256
+         restore r 0 x freq 1 idletime 1
+         restore r 0 x idletime 1 freq 1
+         restore-asking r 0 x
+         dump none",
     );
 }
 
