@@ -102,20 +102,25 @@ impl Lane {
             replies.iter().filter_map(Reply::as_error).any(|error| error.starts_with(CUT_OFF));
         self.moves += usize::from(is_cut_off);
         self.connection = (lost.is_none() && !is_cut_off).then_some(connection);
-
-        let mut replies = replies.into_iter();
-        let mut selected = None;
-        let mut select_error = None;
-        let outcome = |write: &Write<'_>| {
-            if selected.replace(write.db) != Some(write.db) {
-                select_error = replies.next().as_ref().and_then(error_text);
-            }
-            let own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
-            let lost = lost.as_deref().filter(|_| own.len() < write.commands);
-            select_error.clone().map_or_else(|| Outcome::of(own, lost), Outcome::Refused)
-        };
-        writes.iter().map(outcome).collect()
+        outcomes(writes, replies, lost.as_deref())
     }
+}
+
+/// Judges the replies to pipelined writes, which had a `SELECT` before each change of the database.
+/// `lost` is the reason why some replies did not arrive.
+fn outcomes(writes: &[Write<'_>], replies: Vec<Reply>, lost: Option<&str>) -> Vec<Outcome> {
+    let mut replies = replies.into_iter();
+    let mut selected = None;
+    let mut select_error = None;
+    let outcome = |write: &Write<'_>| {
+        if selected.replace(write.db) != Some(write.db) {
+            select_error = replies.next().filter(|reply| reply.as_error().is_some());
+        }
+        let own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
+        let lost = lost.filter(|_| own.len() < write.commands);
+        Outcome::of(select_error.iter().cloned().chain(own).collect(), lost)
+    };
+    writes.iter().map(outcome).collect()
 }
 
 /// The cluster, as the copy of one source sees it.
@@ -269,4 +274,34 @@ type Settled = Result<SmallVec<[Reply; 1]>, String>;
 /// Returns whether adding the same items twice leaves a value of this type as adding them once.
 const fn is_idempotent(kind: ValueKind) -> bool {
     matches!(kind, ValueKind::Hash | ValueKind::Set | ValueKind::Sorted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::errors::{NODE_STALLED, OOM};
+
+    fn outcomes_of_two(replies: Vec<Reply>) -> Vec<Outcome> {
+        let mut batch = Batch::default();
+        for name in [b"a", b"b"] {
+            batch.push_one(Db::default(), name, Purpose::Command, &[b"INCR", name]);
+        }
+        outcomes(&batch.writes(), replies, Some("the connection was closed"))
+    }
+
+    /// A stalled node says so before it closes an idle connection, which reads as the next reply.
+    #[test]
+    fn a_stall_interrupts_writes_and_does_not_refuse_them() {
+        let outcomes = outcomes_of_two(vec![Reply::error(NODE_STALLED)]);
+        assert!(matches!(outcomes[..], [Outcome::Interrupted { .. }, Outcome::Interrupted { .. }]));
+    }
+
+    #[test]
+    fn a_refusal_concerns_only_its_own_write() {
+        let outcomes = outcomes_of_two(vec![Reply::ok(), Reply::error(OOM)]);
+        assert!(matches!(
+            outcomes[..],
+            [Outcome::Refused(_), Outcome::Interrupted { may_have_run: true, .. }]
+        ));
+    }
 }
