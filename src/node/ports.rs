@@ -125,12 +125,7 @@ impl Ports {
                 "no address to advertise was found on the way to a seed: a guess is used, set these settings"
             );
         }
-        if admin.is_some_and(|admin| !is_reachable(admin, peer)) {
-            tracing::warn!(
-                setting = keys::ADMIN_LISTEN,
-                "admin HTTP is reachable from this host only: the other members leave it out of /v1/sd"
-            );
-        }
+        warn_of_hidden_admin(admin, peer);
         // An optional port is advertised with the host of the client or cluster port.
         let beside = |plain: Option<SocketAddr>, optional: Option<SocketAddr>| {
             let at = plain.map(|plain| SocketAddr::new(plain.ip(), 0));
@@ -235,6 +230,16 @@ impl HostAddresses {
 
     fn lacks(self, wanted: SocketAddr) -> bool {
         wanted.ip().is_unspecified() && self.instead_of(wanted.ip()).is_none()
+    }
+}
+
+/// Logs a warning if the other hosts cannot reach a node's admin HTTP.
+fn warn_of_hidden_admin(admin: Option<SocketAddr>, peer: SocketAddr) {
+    if admin.is_some_and(|admin| !is_reachable(admin, peer)) {
+        tracing::warn!(
+            setting = keys::ADMIN_LISTEN,
+            "admin HTTP is reachable from this host only: the other members leave it out of /v1/sd"
+        );
     }
 }
 

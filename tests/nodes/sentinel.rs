@@ -1,7 +1,5 @@
 //! The node as a Redis Sentinel, and as a standalone Redis for clients that detect a cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

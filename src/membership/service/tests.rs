@@ -221,7 +221,7 @@ impl World {
             probe_interval: None,
             keys: VersionedKeys::first(key_ring),
             facts: facts(setup.cluster),
-            ports: crate::types::OptionalPorts::NONE,
+            ports: OptionalPorts::NONE,
             level: setup.level,
             levels: setup.levels,
             upgrade_grace: UPGRADE_GRACE,

@@ -609,6 +609,16 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if closes { AfterCommand::Close } else { AfterCommand::Continue }
     }
 
+    /// Counts a request as failed if its reply, at the offset `from`, is an error.
+    #[inline]
+    fn count_failure(&self, request: &ParsedRequest, from: usize, was_rejected: bool) {
+        let reply = self.replies.ready.get(from..).unwrap_or_default();
+        if reply.first() == Some(&b'-') {
+            self.server.stats.count_error(reply);
+            self.server.stats.command_failed(request.row, was_rejected);
+        }
+    }
+
     /// Starts the request at index `at` of the group, and adds its reply to `replies`, either
     /// complete or pending.
     fn start_request(
@@ -669,11 +679,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if let (Some(tracking), None) = (&mut self.session.tracking, &self.session.queue) {
             tracking.end_exception(admitted.as_ref().ok().copied());
         }
-        let reply = self.replies.ready.get(from..).unwrap_or_default();
-        if reply.first() == Some(&b'-') {
-            self.server.stats.count_error(reply);
-            self.server.stats.command_failed(request.row, admitted.is_err());
-        }
+        self.count_failure(request, from, admitted.is_err());
         // Subscription confirmations count as messages, so `CLIENT REPLY` does not suppress them.
         let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));
         if !wanted && !is_message || after == AfterCommand::Silent {

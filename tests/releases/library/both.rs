@@ -97,6 +97,7 @@ fn configure_clients(config: &mut Config, any: SocketAddr) {
     }
 }
 
+#[expect(clippy::large_types_passed_by_value, reason = "programs may copy `Addresses`")]
 fn check_status(status: &Status, addresses: Addresses) {
     assert_eq!((status.node.name.as_str(), status.node.zone.as_deref()), ("ada", Some("north")));
     assert!(status.node.id.len() == 32 && !status.node.version.is_empty());
