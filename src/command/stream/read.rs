@@ -304,10 +304,15 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
         deliveries.extend(stream_read.answer(call, reads.count)?);
     }
     call.ensure_reply_fits()?;
-    if let Some(member) = reads.member {
-        joined.into_iter().try_for_each(|key| member.create(call, key))?;
+    for delivery in &deliveries {
+        // A delivery creates its consumer in the same write.
+        delivery.record(call, reads.no_ack)?;
+        if joined.remove(delivery.key) {
+            call.also_notify(Id::XGroupCreateConsumer, delivery.key);
+        }
     }
-    deliveries.iter().try_for_each(|delivery| delivery.record(call, reads.no_ack))
+    let Some(member) = reads.member else { return Ok(()) };
+    joined.into_iter().try_for_each(|key| member.create(call, key))
 }
 
 /// The entries of one stream that are delivered to a consumer.
