@@ -15,7 +15,6 @@
 //! between nodes with different histories.
 
 use std::fmt;
-use std::sync::{LazyLock, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -93,8 +92,8 @@ pub struct Placement {
     stride: usize,
     sharing_zone: usize,
     id: PlacementId,
-    /// The slots of each member, built on first use.
-    slots: OnceLock<Vec<SlotSet>>,
+    /// The slots of each member, followed by the empty set of all other nodes.
+    slots: Vec<SlotSet>,
 }
 
 /// Returns the members in the order of their ids, each once.
@@ -122,7 +121,7 @@ impl Placement {
                 sharing_zone += usize::from(walk.place(slot, &mut table));
             }
         }
-        Self { members, table, width, stride: width, sharing_zone, id, slots: OnceLock::new() }
+        Self { members, table, width, stride: width, sharing_zone, id, slots: Vec::new() }.indexed()
     }
 
     /// Returns whether [`Placement::compute`] gives this placement for these inputs.
@@ -156,7 +155,18 @@ impl Placement {
             table.push(custodian);
             inputs.extend(custodian.to_le_bytes());
         }
-        Self { table, stride, id: PlacementId(xxh3_64(&inputs)), slots: OnceLock::new(), ..self }
+        Self { table, stride, id: PlacementId(xxh3_64(&inputs)), ..self }.indexed()
+    }
+
+    /// Derives the slots of each member from the table.
+    fn indexed(self) -> Self {
+        let mut slots = vec![SlotSet::new(); self.members.len() + 1];
+        for slot in Slot::all() {
+            for index in self.replicas(slot) {
+                slots[usize::from(*index)].insert(slot);
+            }
+        }
+        Self { slots, ..self }
     }
 
     /// Returns whether any slot has a custodian.
@@ -211,18 +221,7 @@ impl Placement {
 
     /// Returns the slots whose replica sets have the node.
     pub(crate) fn slots_of(&self, node: NodeId) -> &SlotSet {
-        static NONE: LazyLock<SlotSet> = LazyLock::new(SlotSet::new);
-        let Some(index) = self.index_of(node) else { return &NONE };
-        let by_member = self.slots.get_or_init(|| {
-            let mut by_member = vec![SlotSet::new(); self.members.len()];
-            for slot in Slot::all() {
-                for index in self.replicas(slot) {
-                    by_member[usize::from(*index)].insert(slot);
-                }
-            }
-            by_member
-        });
-        &by_member[usize::from(index)]
+        &self.slots[self.index_of(node).map_or(self.members.len(), usize::from)]
     }
 
     /// Returns the hash of the inputs.

@@ -87,8 +87,8 @@ fn a_large_set_and_waiting_clients_follow_their_slots() {
     run_story_with(&crashes_and_join(), 1..2);
 }
 
-/// Calls time out everywhere, so nodes suspect each other, fail over and fence themselves. The world
-/// must settle afterwards without a restart.
+/// Calls time out everywhere, so nodes suspect each other, fail over and fence themselves. The
+/// world must settle afterwards without a restart.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_cluster_that_was_slow_for_a_minute_recovers_by_itself() {
