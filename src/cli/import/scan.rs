@@ -92,7 +92,7 @@ impl<'a> Scanner<'a> {
             Some(classes) if classes.contains('A') && classes.contains(['E', 'K']) => {}
             Some(_) => return Err(self.source.failure(&needed)),
             None => {
-                self.job.report.warn(self.endpoint, &format!("{needed}; CONFIG cannot confirm it"))
+                self.job.report.warn(self.endpoint, &format!("{needed}; CONFIG cannot confirm it"));
             }
         }
         Changes::subscribe(self.endpoint).await.map_err(|error| self.source.failure(&error))

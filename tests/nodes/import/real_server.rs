@@ -35,9 +35,8 @@ impl RealServer {
             .unwrap();
         let mut server = Self { process, address, folder };
         wait_for("the server has started", || {
-            if server.process.try_wait().unwrap().is_some() {
-                panic!("{:?}", fs::read_to_string(server.folder.path().join("log")));
-            }
+            let is_running = server.process.try_wait().unwrap().is_none();
+            assert!(is_running, "{:?}", fs::read_to_string(server.folder.path().join("log")));
             let reply = Client::try_connect(address).ok()?.try_run(&["PING"]).ok()?;
             (!reply.text()?.starts_with("LOADING")).then_some(())
         });
