@@ -59,6 +59,10 @@ const REDIS_8_WRITES: &str = "INCREX limited; XADD trimmed #-1 a 1; XDELEX trimm
     XGROUP CREATE nacked g# $ MKSTREAM; XADD nacked #-1 a 1; XREADGROUP GROUP g# c STREAMS nacked >;
     XNACK nacked g# FAIL IDS 1 #-1; XCLAIM nacked g# c 0 #-1; XGROUP DESTROY nacked g#";
 
+/// After this many writes, a writer rests one pause longer between its rounds. An import on a loaded
+/// machine could not catch up with a constant rate.
+const WRITES_PER_PAUSE: usize = 1500;
+
 pub(crate) fn library(name: &str) -> String {
     format!("#!lua name={name}\nredis.register_function('{name}', function() return 1 end)")
 }
@@ -99,10 +103,14 @@ impl Writer {
             let is_stopped = Arc::clone(&is_stopped);
             move || {
                 let mut client = Client::connect(address);
+                let mut written = 0;
                 while !is_stopped.load(Ordering::Relaxed) {
                     let round = rounds.fetch_add(1, Ordering::Relaxed) + 1;
                     run(&mut client, &commands.replace('#', &round.to_string()));
-                    pause();
+                    written += commands.split(';').count();
+                    for _ in 0..=written / WRITES_PER_PAUSE {
+                        pause();
+                    }
                 }
             }
         });
