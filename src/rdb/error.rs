@@ -36,6 +36,9 @@ pub enum Fault {
         /// The limit.
         max: usize,
     },
+    /// The compressed strings of a value together exceed the reader's limit.
+    #[error("the value is too large when it is decompressed")]
+    TooLarge,
     /// The named structure breaks the rules of the format.
     #[error("malformed {0}")]
     Malformed(&'static str),

@@ -14,6 +14,8 @@ const DIGITS_MAX: usize = 20;
 pub(super) struct Input<'a> {
     rest: &'a [u8],
     string_max: usize,
+    /// The bytes to which further compressed strings may expand.
+    expansion_left: usize,
 }
 
 /// A string as it is stored. It is decoded only when the whole step has arrived, so that a step
@@ -68,7 +70,12 @@ impl Deref for Text<'_> {
 
 impl<'a> Input<'a> {
     pub(super) fn new(bytes: &'a [u8], string_max: usize) -> Self {
-        Self { rest: bytes, string_max }
+        Self { rest: bytes, string_max, expansion_left: usize::MAX }
+    }
+
+    /// Limits the total length of the compressed strings, when decompressed.
+    pub(super) fn limit_expansion(&mut self, max: usize) {
+        self.expansion_left = max;
     }
 
     pub(super) fn rest(&self) -> &'a [u8] {
@@ -123,6 +130,8 @@ impl<'a> Input<'a> {
                 let compressed = self.length()?;
                 let length = self.length()?;
                 let length = self.bounded(length)?;
+                self.expansion_left =
+                    self.expansion_left.checked_sub(length).ok_or(Fault::TooLarge)?;
                 Stored::Compressed { bytes: self.bytes(self.bounded(compressed)?)?, length }
             }
             first => {

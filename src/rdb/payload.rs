@@ -71,22 +71,25 @@ impl<'a> Payload<'a> {
     ///
     /// Duplicate members, fields and names are not detected, and a collection may be empty.
     pub fn read(&self, string_max: usize, visit: &mut dyn FnMut(Item<'_>)) -> Result<(), Error> {
-        self.try_read(string_max, &mut |item| {
+        self.try_read(string_max, usize::MAX, &mut |item| {
             visit(item);
             Ok(())
         })
     }
 
-    /// Like [`read`](Self::read), but stops at the first error of `visit`.
+    /// Like [`read`](Self::read), but stops at the first error of `visit`, and decompresses at most
+    /// `expansion_max` bytes. That includes what yields no item, such as deleted stream entries.
     ///
     /// The items can be far larger than the payload, because of compression and because stream
     /// entries share their field names. A caller that keeps them must limit their total.
     pub fn try_read<E: From<Error>>(
         &self,
         string_max: usize,
+        expansion_max: usize,
         visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut input = Input::new(self.body, string_max);
+        input.limit_expansion(expansion_max);
         let opened = self.open_value(&mut input);
         let (_, mut value) = opened.map_err(|fault| Error { offset: 0, fault })?;
         while !value.is_finished() {

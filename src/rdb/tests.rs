@@ -249,6 +249,17 @@ fn a_payload_is_checked_and_bounded() {
 }
 
 #[test]
+fn a_stream_node_without_live_entries_counts_as_decompressed() {
+    let node = b"\x14\0\0\0\x05\0\x00\x01\x00\x01\x01\x01\x83abc\x04\x00\x01\xff";
+    let compressed = [&b"\x10"[..], &[0; 16], b"\xc3\x15\x14\x13", node].concat();
+    let mut payload = [&b"\x0f\x02"[..], &compressed, &compressed, &[0; 4]].concat();
+    seal_payload(&mut payload, 9);
+    let payload = Payload::open(&payload).unwrap();
+    let read = |max| payload.try_read::<Error>(100, max, &mut |_| Ok(())).map_err(|it| it.fault);
+    assert_eq!([read(40), read(39)], [Ok(()), Err(Fault::TooLarge)]);
+}
+
+#[test]
 fn decompression_stays_within_its_output() {
     assert_eq!(lzf::decompress(b"\x01ab\x60\x01", 7).unwrap(), b"abababa");
     assert_eq!(lzf::decompress(b"\x01ab\x60\x01", 6), None);

@@ -38,8 +38,11 @@ struct Refusal(CommandError);
 
 impl From<rdb::Error> for Refusal {
     fn from(error: rdb::Error) -> Self {
-        let is_too_long = matches!(error.fault, Fault::TooLong { .. });
-        Self(if is_too_long { CommandError::TooLong } else { MALFORMED })
+        Self(match error.fault {
+            Fault::TooLong { .. } => CommandError::TooLong,
+            Fault::TooLarge => TOO_LARGE,
+            _ => MALFORMED,
+        })
     }
 }
 
@@ -63,16 +66,18 @@ pub(super) fn decode(
             return Err(CommandError::Quoting(text.into_bytes()));
         }
     };
+    let capacity = max_value_size.saturating_mul(RESTORE_SIZE_FACTOR);
     let mut builder = ValueBuilder {
         blocks: OwnBlocks::default(),
         seed,
         now,
-        capacity: max_value_size.saturating_mul(RESTORE_SIZE_FACTOR),
+        capacity,
         has_items: false,
         group: None,
         consumer: 0,
     };
-    let read = payload.try_read(max_value_size, &mut |item| builder.add(item).map_err(Refusal));
+    let read =
+        payload.try_read(max_value_size, capacity, &mut |item| builder.add(item).map_err(Refusal));
     read.map_err(|Refusal(error)| error)?;
     if !builder.has_items {
         return Err(MALFORMED);
