@@ -79,6 +79,7 @@ struct Incoming {
     reader: Box<dyn AsyncRead + Unpin>,
     buffer: BytesMut,
     framer: Framer,
+    silence_max: Duration,
 }
 
 /// Finds the end of a reply that arrives in parts, without reading any part twice.
@@ -136,10 +137,13 @@ impl Incoming {
             return Err(io::Error::other("a reply is too large"));
         }
         self.buffer.reserve(READ_BYTES);
-        match within(SILENCE_MAX, self.reader.read_buf(&mut self.buffer)).await {
+        match within(self.silence_max, self.reader.read_buf(&mut self.buffer)).await {
             Some(Ok(0)) => Err(io::Error::other("the connection was closed")),
             Some(read) => read.map(drop),
-            None => Err(io::Error::other("no answer for a minute")),
+            None => {
+                let text = format!("no answer for {} seconds", self.silence_max.as_secs());
+                Err(io::Error::new(io::ErrorKind::TimedOut, text))
+            }
         }
     }
 
@@ -187,6 +191,7 @@ impl Connection {
             reader: Box::new(reader),
             buffer: BytesMut::new(),
             framer: Framer::default(),
+            silence_max: SILENCE_MAX,
         };
         Self { incoming, writer: Box::new(writer) }
     }
@@ -199,6 +204,11 @@ impl Connection {
         // A server without `AUTH` quotes the arguments of the unknown command.
         let error = error.split(", with args").next().unwrap_or_default();
         Err(io::Error::new(io::ErrorKind::PermissionDenied, error))
+    }
+
+    /// Sets how long a read waits for the next byte.
+    pub(super) fn set_silence_max(&mut self, silence_max: Duration) {
+        self.incoming.silence_max = silence_max;
     }
 
     /// Sends a command without waiting for a reply.

@@ -14,6 +14,7 @@
 //! | `actions`, `keys`, `data` | verbs that change a node, or use its keys |
 //! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `import/` | copies a Redis or its file into the cluster |
+//! | `copies` | notices that the cluster has lost data during either |
 //! | `file_report` | reading the files of a node without starting it |
 //! | `generate`, `cert`, `pages` | verbs that need no node |
 
@@ -23,6 +24,7 @@ mod answer;
 mod args;
 mod cert;
 mod connection;
+mod copies;
 mod data;
 mod dev;
 mod dev_nodes;

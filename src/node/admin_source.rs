@@ -70,7 +70,7 @@ impl NodeSource {
         view.table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
     }
 
-    /// Describes the problem of a member. `cli/export/copies` recognizes some of these sentences.
+    /// Describes the problem of a member. `cli/copies` recognizes some of these sentences.
     fn describe_lack(&self, node: NodeId, lack: MemberProblem) -> String {
         let name = self.name(node);
         match lack {

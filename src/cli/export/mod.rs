@@ -11,10 +11,8 @@
 //! | `pages` | sizes and fetches those pieces |
 //! | `source` | sends commands, and retries them during a failover |
 //! | `recent` | removes the duplicates of a scan |
-//! | `copies` | notices that the cluster has lost data meanwhile |
 //! | `file` | the output, which appears only when it is complete |
 
-mod copies;
 mod file;
 mod keys;
 mod large;
@@ -31,6 +29,7 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 
 use crate::cli::admin_client::AdminClient;
+use crate::cli::copies::RingMembers;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
 use crate::cli::serve::one_signal;
@@ -39,7 +38,6 @@ use crate::rdb::format::OP_FUNCTION;
 use crate::rdb::write::{Dialect, put_string};
 use crate::types::{ByteSize, Db};
 
-use copies::RingMembers;
 use file::ExportFile;
 use source::{ReadError, Source};
 
@@ -125,7 +123,7 @@ async fn write_file(
     for db in Db::all() {
         export.write_database(db).await?;
     }
-    members.check_copies(admin_client, args.timeout).await?;
+    members.check_copies(admin_client, args.timeout, "Export").await?;
     let Export { file, counts, progress, .. } = export;
     let dialect = if counts.expiring_hashes > 0 { dialect } else { Dialect::Common };
     let bytes = file.commit(dialect)?;

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::cli::connection::put_command;
 use crate::cli::output::printable;
-use crate::rdb::ValueKind;
+use crate::rdb::{ValueKind, crc64};
 use crate::resp::{Encoder, Proto};
 use crate::types::Db;
 
@@ -24,11 +24,20 @@ pub(super) struct SourceKey {
     pub(super) name: Vec<u8>,
 }
 
+/// Different keys have different texts, because the report counts each text once.
 impl fmt::Display for SourceKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shown, rest) = self.name.split_at(self.name.len().min(NAME_SHOWN));
-        let ellipsis = if rest.is_empty() { "" } else { "..." };
-        write!(f, "key \"{}{ellipsis}\" of database {}", printable(shown), self.db)
+        f.write_str("key \"")?;
+        for chunk in shown.utf8_chunks() {
+            let text = chunk.valid().replace('\\', r"\\");
+            write!(f, "{}{}", printable(text.as_bytes()), chunk.invalid().escape_ascii())?;
+        }
+        f.write_str("\"")?;
+        if !rest.is_empty() {
+            write!(f, "... ({} bytes, CRC {:016x})", self.name.len(), crc64(0, &self.name))?;
+        }
+        write!(f, " of database {}", self.db)
     }
 }
 
@@ -183,5 +192,22 @@ impl Batch {
             commands: entry.commands,
         });
         writes.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::import::report::Report;
+
+    #[test]
+    fn keys_that_look_alike_fail_apart_and_once() {
+        let long = |last: u8| [&[b'k'; NAME_SHOWN][..], &[last]].concat();
+        let names = [vec![0xFE], vec![0xFF], br"\xff".to_vec(), long(b'a'), long(b'b')];
+        let report = Report::new();
+        for name in names.iter().chain(&names) {
+            report.fail(&SourceKey { db: 0, name: name.clone() }, "refused");
+        }
+        assert_eq!(report.failed(), 5);
     }
 }

@@ -19,6 +19,13 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// the pending entries that have left the stream.
 const WHOLE_STREAM_BYTES: usize = 4 * 1024 * 1024;
 
+/// The bytes of field names that one step of a stream may yield. The entries of a node share their
+/// names, so a small node can expand without bound.
+const STEP_NAME_BYTES: usize = 64 * 1024 * 1024;
+
+/// The further bytes of field names for each byte of a `DUMP`, which is converted in one step.
+const DUMP_NAME_FACTOR: usize = 100;
+
 /// The bytes that `seal_payload` adds.
 const SEAL_BYTES: usize = 10;
 
@@ -45,6 +52,8 @@ pub(super) struct Converter<'a> {
     /// The current group and consumer of a stream.
     group: Vec<u8>,
     consumer: Vec<u8>,
+    /// The bytes of field names that the current step may still yield.
+    name_budget: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -73,6 +82,7 @@ impl<'a> Converter<'a> {
             trailing: Commands::default(),
             group: Vec::new(),
             consumer: Vec::new(),
+            name_budget: STEP_NAME_BYTES,
         }
     }
 
@@ -105,6 +115,7 @@ impl<'a> Converter<'a> {
     /// Takes the bytes that the latest step consumed at `offset`, in a file of this `version`.
     pub(super) fn handle_bytes(&mut self, offset: u64, bytes: &[u8], version: u16) {
         self.version = version;
+        self.name_budget = STEP_NAME_BYTES;
         let Some(value) = &mut self.value else { return };
         let Some(from) = value.dump_from else { return };
         let skipped = usize::try_from(from.saturating_sub(offset)).unwrap_or(usize::MAX);
@@ -137,6 +148,8 @@ impl<'a> Converter<'a> {
         }
         self.open(head);
         self.handle_bytes(0, payload.body(), payload.version());
+        self.name_budget =
+            STEP_NAME_BYTES.saturating_add(dump.len().saturating_mul(DUMP_NAME_FACTOR));
         payload.read(rdb::STRING_MAX, &mut |item| self.add(item))?;
         self.close();
         Ok(())
@@ -157,7 +170,7 @@ impl<'a> Converter<'a> {
         self.batch.push_one(Db::default(), name, Purpose::Library, &load);
     }
 
-    /// Gives up the current key because the input has ended, and deletes its pieces.
+    /// Gives up the current key, and deletes its pieces.
     pub(super) fn abandon(&mut self) {
         if self.value.take().is_some_and(|value| value.has_pieces) {
             let key = std::mem::take(&mut self.key);
@@ -194,6 +207,14 @@ impl<'a> Converter<'a> {
 
     fn add(&mut self, item: Item<'_>) {
         let Some(value) = self.value else { return };
+        if let Item::Entry { fields, .. } = item {
+            let names: usize = fields.iter().step_by(2).map(|name| name.len()).sum();
+            let Some(left) = self.name_budget.checked_sub(names) else {
+                self.report.fail(&self.key, "its entries repeat more than 64 MiB of field names");
+                return self.abandon();
+            };
+            self.name_budget = left;
+        }
         let name = self.key.name.as_slice();
         match item {
             Item::String(bytes) => {
@@ -328,5 +349,37 @@ impl<'a> Converter<'a> {
             commands.add(&[b"PEXPIREAT", name, at.0.to_string().as_bytes()]);
         }
         self.batch.push(db, name, Purpose::Piece { kind, is_first, is_last }, &mut commands);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rdb::StreamId;
+
+    #[test]
+    fn a_stream_node_that_expands_without_bound_fails_its_key() {
+        let report = Report::new();
+        let mut converter = Converter::new(&report, usize::MAX);
+        converter.handle_record(Record::Key(KeyHead {
+            db: 0,
+            name: b"stream",
+            expires_at: None,
+            kind: ValueKind::Stream,
+            type_byte: rdb::format::TYPE_STREAM,
+            value_offset: 0,
+            has_metadata: false,
+        }));
+        let name = vec![b'n'; 1 << 20];
+        for millis in 1..200 {
+            let id = StreamId { millis, number: 0 };
+            converter.handle_record(Record::Item(Item::Entry { id, fields: &[&name, b"v"] }));
+        }
+        converter.handle_record(Record::KeyEnd);
+        let batch = converter.take_batch();
+        let writes = batch.writes();
+        assert!(writes.iter().map(|it| it.encoded.len()).sum::<usize>() < STEP_NAME_BYTES + 65_536);
+        assert_eq!(writes.last().unwrap().purpose, Purpose::Deletion);
+        assert_eq!(report.failed(), 1);
     }
 }

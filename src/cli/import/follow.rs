@@ -3,7 +3,7 @@
 //! Commands go to the cluster in order, and each at most once. If one fails, is unknown, or has an
 //! unknown outcome, its keys are fetched from the source instead (see `stale`).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::time::Duration;
 
@@ -19,8 +19,9 @@ use crate::cli::import::report::Count;
 use crate::cli::import::source::{Master, Source};
 use crate::cli::import::stale::StaleKeys;
 use crate::cli::import::target::{Outcome, RETRY_INTERVAL, RETRY_TIMEOUT, Target};
-use crate::cli::import::translate::{Action, Check, translate};
+use crate::cli::import::translate::{Action, Check, overwrites, translate};
 use crate::cli::output::printable;
+use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::runtime::clock::sleep_until;
 use crate::types::{Db, Instant};
@@ -33,6 +34,9 @@ const COMMANDS_PER_ROUND: usize = 8192;
 
 /// The most measurements of the lag that are kept.
 const SAMPLES_MAX: usize = 3600;
+
+/// The reply to `PTTL` for a key without an expiry.
+const NO_EXPIRY: Reply = Reply::Integer(-1);
 
 /// The state of following one master.
 pub(super) struct Follower<'a> {
@@ -47,6 +51,12 @@ pub(super) struct Follower<'a> {
     /// The commands that are not sent yet, and what is known of each.
     batch: Batch,
     queued: Vec<QueuedCommand>,
+    /// The keys that a queued command creates again if they have expired in the cluster.
+    modified: BTreeSet<SourceKey>,
+    /// Those of them that had no expiry after the command. The source must confirm that.
+    persistent: Vec<SourceKey>,
+    /// Whether a sample has been reached. The age of the writes before the first is unknown.
+    is_lag_known: bool,
     /// Offsets of the source that have not been reached, oldest first.
     samples: VecDeque<Sample>,
     /// Whether the cluster is more than a tick behind the source.
@@ -80,6 +90,9 @@ impl<'a> Follower<'a> {
             stale: StaleKeys::default(),
             batch: Batch::default(),
             queued: Vec::new(),
+            modified: BTreeSet::new(),
+            persistent: Vec::new(),
+            is_lag_known: false,
             samples: VecDeque::new(),
             is_behind: true,
             end: None,
@@ -152,6 +165,7 @@ impl<'a> Follower<'a> {
         };
         let now = self.job.clock.now();
         let applied = self.link.offset();
+        self.is_lag_known |= self.samples.front().map_or(offset, |it| it.offset) <= applied;
         self.samples.retain(|sample| sample.offset > applied);
         let age = self.samples.front().map(|oldest| now.saturating_since(oldest.taken_at));
         self.is_behind |= age.is_some();
@@ -159,7 +173,11 @@ impl<'a> Follower<'a> {
             self.samples.push_back(Sample { taken_at: now, offset });
         }
         let bytes = HumanBytes(offset.saturating_sub(applied));
-        display.show(&format_args!("{}s ({bytes})", age.unwrap_or_default().as_secs()));
+        if self.is_lag_known {
+            display.show(&format_args!("{}s ({bytes})", age.unwrap_or_default().as_secs()));
+        } else {
+            display.show(&format_args!("unknown, catching up ({bytes})"));
+        }
         Ok(())
     }
 
@@ -196,6 +214,7 @@ impl<'a> Follower<'a> {
             self.handle(action, &command).await?;
         }
         self.send_queued().await;
+        self.confirm_persistent().await?;
         self.fetch_stale().await?;
         let offset = self.link.offset();
         self.stale.advance(offset);
@@ -222,6 +241,9 @@ impl<'a> Follower<'a> {
             Action::Apply { keys, check, .. } => match database(self.db) {
                 Some(db) => {
                     self.batch.push_one(db, b"", Purpose::Command, &args);
+                    if !overwrites(command) {
+                        self.modified.extend(keys.iter().cloned());
+                    }
                     self.queued.push(QueuedCommand { keys, check });
                 }
                 None => self.stale.mark(&keys),
@@ -233,6 +255,8 @@ impl<'a> Follower<'a> {
                 if let Err(why) = databases::swap(&mut self.target, dbs).await? {
                     return Err(self.source.failure(&format_args!("cannot follow SWAPDB: {why}")));
                 }
+                // The source can no longer confirm them under these numbers.
+                self.stale.mark(&std::mem::take(&mut self.persistent));
                 self.stale.handle_swap(dbs);
             }
             Action::Functions => match self.target.run(Db::default(), &args).await? {
@@ -264,8 +288,20 @@ impl<'a> Follower<'a> {
 
     /// Sends the queued commands, and marks the keys of those that went wrong.
     async fn send_queued(&mut self) {
-        let batch = std::mem::take(&mut self.batch);
-        let outcomes = self.target.send_in_order(&batch.writes()).await;
+        let mut batch = std::mem::take(&mut self.batch);
+        let mut probed = Vec::new();
+        for key in std::mem::take(&mut self.modified) {
+            if let Some(db) = database(key.db) {
+                batch.push_one(db, b"", Purpose::Command, &[b"PTTL", &key.name]);
+                probed.push(key);
+            }
+        }
+        let mut outcomes = self.target.send_in_order(&batch.writes()).await;
+        for (key, outcome) in probed.into_iter().zip(outcomes.split_off(self.queued.len())) {
+            if !matches!(&outcome, Outcome::Done(replies) if !replies.contains(&NO_EXPIRY)) {
+                self.persistent.push(key);
+            }
+        }
         // A command also went wrong if an earlier one of this batch left one of its keys wrong.
         // Keys that became stale after it was queued do not matter here.
         let mut wrong = StaleKeys::default();
@@ -278,13 +314,29 @@ impl<'a> Follower<'a> {
         self.stale.mark(&wrong.due());
     }
 
+    /// Marks the keys that have no expiry in the cluster, but have one or are gone at the source.
+    /// The source's own `DEL` of an expired key may come much later.
+    async fn confirm_persistent(&mut self) -> Result<(), Failure> {
+        let keys = std::mem::take(&mut self.persistent);
+        let replies = match self.source.call_each(&[b"PTTL"], &keys).await {
+            Ok(replies) => replies,
+            Err(failure) => {
+                self.reconnect(&io::Error::other(failure.message().unwrap_or(""))).await?;
+                self.source.call_each(&[b"PTTL"], &keys).await?
+            }
+        };
+        let differing = keys.into_iter().zip(replies).filter(|(_, reply)| *reply != NO_EXPIRY);
+        self.stale.mark(&differing.map(|(key, _)| key).collect::<Vec<_>>());
+        Ok(())
+    }
+
     async fn fetch_stale(&mut self) -> Result<(), Failure> {
         let mut due = self.stale.due();
         // A transaction in a Redis Cluster must keep to one slot.
         let is_cluster = self.master.slots.is_some();
         let slot = |key: &SourceKey| is_cluster.then(|| slot_of(&key.name));
         due.sort_by_key(slot);
-        for keys in due.chunks(FETCH_KEYS) {
+        for keys in self.source.portions(&due, FETCH_KEYS).await? {
             let groups: Vec<&[SourceKey]> = keys.chunk_by(|a, b| slot(a) == slot(b)).collect();
             let fetched = self.source.fetch(&groups, true, self.job.clock.wall()).await?;
             for (group, fetched) in groups.iter().zip(&fetched) {

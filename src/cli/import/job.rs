@@ -15,8 +15,8 @@ use crate::runtime::clock::Clock;
 use crate::runtime::tasks::Latch;
 use crate::types::Instant;
 
-/// The number of keys that are fetched at once. It limits both the memory and the time for which a
-/// transaction blocks the source.
+/// The number of keys that are fetched at once. It limits the time for which a transaction blocks
+/// the source.
 pub(super) const FETCH_KEYS: usize = 64;
 
 /// How often the lag is printed if stderr is not a terminal.

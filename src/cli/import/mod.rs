@@ -79,8 +79,8 @@ pub(super) async fn import(
             Origin::File(file) => file.import(job).await,
             Origin::Server(endpoint) => live::import(job, endpoint, args.follow).await,
         };
-        nodes.report_evictions(&report).await;
-        copied
+        let kept = nodes.audit(admin_client, &report).await;
+        copied.and(kept)
     };
     let copied = tokio::select! {
         biased;

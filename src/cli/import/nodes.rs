@@ -1,10 +1,11 @@
-//! The nodes that an import writes to, and the count of their evictions.
+//! The nodes that an import writes to, and what they lose meanwhile.
 //!
 //! Any node takes any key on its client port. Sending each key straight to its primary saves a hop,
 //! so the slot map is only a hint: a wrong or missing one costs time, not data.
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -12,13 +13,20 @@ use serde_json::Value;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::connection::{Connection, Endpoint, error_text};
+use crate::cli::copies::RingMembers;
 use crate::cli::data::client_endpoint;
 use crate::cli::failure::Failure;
-use crate::cli::import::replies::{info_field, is_chickadee, map_entry, slot_ranges};
+use crate::cli::import::replies::{info_field, info_text, is_chickadee, map_entry, slot_ranges};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::resp_client::connect_failure;
 use crate::ring::slot_of;
+use crate::runtime::clock::within;
 use crate::types::SLOTS;
+
+/// How long a node may stay silent before the import turns to another.
+pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+const EVICTIONS_UNKNOWN: &str = "evictions are unknown, because INFO could not be read";
 
 /// The default of `client.max_value_size`, for a user who may not read the setting.
 const ARGUMENT_MAX_DEFAULT: usize = 64 << 20;
@@ -32,14 +40,30 @@ pub(super) struct Nodes {
     /// For each slot, the index of the node that gets its keys.
     node_of_slot: Vec<usize>,
     argument_max: usize,
+    ring: RingMembers,
 }
 
 struct Node {
     name: String,
     endpoint: Endpoint,
     cluster_address: Option<SocketAddr>,
-    /// Its evictions before the import, if the user may read them.
-    evicted: Option<u64>,
+    /// Its state before the import, if the user may read it.
+    stats: Option<Stats>,
+}
+
+/// The evictions of one process of a node.
+struct Stats {
+    run_id: String,
+    evicted: u64,
+}
+
+impl Stats {
+    async fn read(connection: &mut Connection) -> Option<Self> {
+        let server = connection.call(&[b"INFO", b"server"]).await.ok()?;
+        let stats = connection.call(&[b"INFO", b"stats"]).await.ok()?;
+        let run_id = info_text(&server, "run_id")?;
+        Some(Self { run_id, evicted: info_field(&stats, "evicted_keys")? })
+    }
 }
 
 impl Nodes {
@@ -60,17 +84,17 @@ impl Nodes {
             name: status.at("node").at("name").to_string(),
             endpoint,
             cluster_address: address(status.at("addresses").at("cluster")),
-            evicted: evictions(&mut connection).await,
+            stats: Stats::read(&mut connection).await,
         };
-        let others = Field(&members).items().filter(|member| {
-            !member.at("self").is_true() && member.at("state").text() == Some("alive")
-        });
+        let others =
+            Field(&members).items().filter(|member| !member.at("self").is_true() && runs(*member));
         let probed = join_all(others.map(|member| probe(&own.endpoint, member))).await;
         let mut nodes = Self {
             reachable: vec![own],
             unreachable: Vec::new(),
             node_of_slot: vec![0; SLOTS.into()],
             argument_max: limit.and_then(|text| text.parse().ok()).unwrap_or(ARGUMENT_MAX_DEFAULT),
+            ring: RingMembers::fetch(admin).await?,
         };
         for node in probed {
             match node {
@@ -126,30 +150,75 @@ impl Nodes {
         Err(failure)
     }
 
-    /// Reports the keys that each node has evicted since the import began.
-    pub(super) async fn report_evictions(&self, report: &Report) {
-        let count = async |node: &Node| {
-            let before = node.evicted?;
-            let after = evictions(&mut connect(&node.endpoint).await.ok()?).await?;
-            // A restart resets the counter.
-            Some(after.checked_sub(before).unwrap_or(after))
+    /// Reports the evictions since the import began, and fails if all copies of a slot may be lost.
+    pub(super) async fn audit(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
+        let steady = self.report_evictions(report).await;
+        let Ok(members) = admin.get::<Value>("/v1/members").await else {
+            report.warn(&"nodes that joined meanwhile, if any", EVICTIONS_UNKNOWN);
+            return self.ring.check_steady(&steady, "Import");
         };
-        let counts = join_all(self.reachable.iter().map(count)).await;
-        let names = self.reachable.iter().map(|node| &node.name).chain(&self.unreachable);
-        for (index, name) in names.enumerate() {
-            match counts.get(index).copied().flatten() {
-                Some(0) => {}
-                Some(count) => {
-                    report.add(Count::Evicted, count);
-                    report.note(&format!("node {name} evicted {count} keys for lack of memory"));
-                }
-                None => report.warn(
-                    &format_args!("node {name}"),
-                    "its evictions are unknown, because INFO could not be read",
-                ),
+        self.report_newcomers(&members, report).await;
+        self.ring.check_copies(admin, NODE_SILENCE_MAX, "Import").await
+    }
+
+    /// Reports the evictions of the nodes that ran at the start. Returns the names of those that
+    /// are still the same process.
+    async fn report_evictions(&self, report: &Report) -> Vec<String> {
+        let read = async |node: &Node| Stats::read(&mut connect(&node.endpoint).await.ok()?).await;
+        let later = join_all(self.reachable.iter().map(read)).await;
+        let mut steady = Vec::new();
+        for (Node { name, stats, .. }, after) in self.reachable.iter().zip(later) {
+            let (Some(before), Some(after)) = (stats, after) else {
+                report_evicted(report, name, None);
+                continue;
+            };
+            let is_steady = before.run_id == after.run_id;
+            if is_steady {
+                steady.push(name.clone());
+            }
+            let growth = after.evicted.checked_sub(before.evicted).filter(|_| is_steady);
+            if growth.is_none() {
+                let cause = "its evictions before a restart or a reset of its counters are unknown";
+                report.warn(&format_args!("node {name}"), cause);
+            }
+            report_evicted(report, name, Some(growth.unwrap_or(after.evicted)));
+        }
+        for name in &self.unreachable {
+            report_evicted(report, name, None);
+        }
+        steady
+    }
+
+    /// Reports all evictions of the members that did not run at the start.
+    async fn report_newcomers(&self, members: &Value, report: &Report) {
+        let is_new = |member: &Field<'_>| {
+            let name = member.cell("name");
+            !self.unreachable.contains(&name) && self.reachable.iter().all(|it| it.name != name)
+        };
+        let own = &self.reachable[0].endpoint;
+        let newcomers = Field(members).items().filter(|member| runs(*member)).filter(is_new);
+        for node in join_all(newcomers.map(|member| probe(own, member))).await {
+            match node {
+                Ok(node) => report_evicted(report, &node.name, node.stats.map(|it| it.evicted)),
+                Err(name) => report_evicted(report, &name, None),
             }
         }
     }
+}
+
+fn report_evicted(report: &Report, name: &str, count: Option<u64>) {
+    match count {
+        Some(0) => {}
+        Some(count) => {
+            report.add(Count::Evicted, count);
+            report.note(&format!("node {name} evicted {count} keys for lack of memory"));
+        }
+        None => report.warn(&format_args!("node {name}"), EVICTIONS_UNKNOWN),
+    }
+}
+
+fn runs(member: Field<'_>) -> bool {
+    matches!(member.at("state").text(), Some("alive" | "suspect"))
 }
 
 fn address(field: Field<'_>) -> Option<SocketAddr> {
@@ -167,14 +236,16 @@ async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
         return Err(name);
     }
     let Ok(mut connection) = connect(&endpoint).await else { return Err(name) };
-    let evicted = evictions(&mut connection).await;
-    Ok(Node { name, endpoint, cluster_address: address(member.at("cluster")), evicted })
+    let stats = Stats::read(&mut connection).await;
+    Ok(Node { name, endpoint, cluster_address: address(member.at("cluster")), stats })
 }
 
 /// Connects to a node, and verifies that it is one. During a move, the same address on another
 /// machine is often the source itself.
 async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
-    let mut connection = Connection::open(endpoint).await?;
+    let opened = within(NODE_SILENCE_MAX, Connection::open(endpoint)).await;
+    let mut connection = opened.unwrap_or_else(|| Err(io::Error::other("no answer")))?;
+    connection.set_silence_max(NODE_SILENCE_MAX);
     // A refused `SELECT` in a pipeline would send the following keys to the wrong database.
     if let Some(error) = error_text(&connection.call(&[b"SELECT", b"0"]).await?) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, error));
@@ -184,8 +255,4 @@ async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
     } else {
         Err(io::Error::other("the server there is not Chickadee"))
     }
-}
-
-async fn evictions(connection: &mut Connection) -> Option<u64> {
-    info_field(&connection.call(&[b"INFO", b"stats"]).await.ok()?, "evicted_keys")
 }

@@ -6,9 +6,14 @@ use crate::types::Slot;
 
 /// Returns a number from the reply to `INFO`.
 pub(super) fn info_field(reply: &Reply, name: &str) -> Option<u64> {
+    info_text(reply, name)?.parse().ok()
+}
+
+/// Returns a text from the reply to `INFO`.
+pub(super) fn info_text(reply: &Reply, name: &str) -> Option<String> {
     let Reply::Bulk(text) = reply else { return None };
     let text = String::from_utf8_lossy(text);
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::to_owned)
 }
 
 /// Returns a text from a reply that lists names and values in turn.

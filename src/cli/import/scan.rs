@@ -25,6 +25,9 @@ use crate::runtime::clock::within;
 /// The number of databases after which a source is taken to accept any number.
 const DATABASES_MAX: u64 = 65_536;
 
+/// How often the scan of one database may begin again.
+const RESTARTS_MAX: u32 = 5;
+
 /// The most changed keys that wait for their fetch. Further notifications wait at the source.
 const CHANGED_MAX: usize = 100_000;
 
@@ -52,9 +55,23 @@ impl<'a> Scanner<'a> {
         let progress = self.job.report.progress(format!("scanning {}", self.endpoint), None);
         'databases: for db in 0..DATABASES_MAX {
             let mut cursor = b"0".to_vec();
+            let mut connection = self.source.connections();
+            let mut restarts = 0;
             loop {
                 let scan = [b"SCAN".as_slice(), &cursor, b"COUNT", b"1000"];
                 let reply = self.job.unless_stopped(self.source.call_in(db, &scan)).await??;
+                // A cursor is valid only in the process that returned it.
+                let previous = std::mem::replace(&mut connection, self.source.connections());
+                if previous != connection && cursor != b"0" {
+                    restarts += 1;
+                    if restarts > RESTARTS_MAX {
+                        return Err(self.source.failure(&"its connection breaks again and again"));
+                    }
+                    let note = format!("reconnected, so database {db} is scanned again");
+                    self.job.report.note(&format!("{}: {note}", self.endpoint));
+                    cursor = b"0".to_vec();
+                    continue;
+                }
                 let (next, names) = match scan_page(reply) {
                     Ok(page) => page,
                     Err(why) if db == 0 || cursor != b"0" => return Err(self.source.failure(&why)),
@@ -113,7 +130,7 @@ impl<'a> Scanner<'a> {
     }
 
     async fn copy_keys(&mut self, keys: &[SourceKey]) -> Result<(), Failure> {
-        for keys in keys.chunks(4 * FETCH_KEYS) {
+        for keys in self.source.portions(keys, 4 * FETCH_KEYS).await? {
             let fetched = self.source.fetch(&[keys], false, self.job.clock.wall()).await?;
             let values = fetched.into_iter().flat_map(|group| group.values);
             self.job.store_fetched(&mut self.target, keys.iter().zip(values)).await?;

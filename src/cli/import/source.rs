@@ -11,6 +11,12 @@ use crate::config::load::SOURCE_PASSWORD_VARIABLE;
 use crate::resp::Reply;
 use crate::types::{SlotSet, WallMillis};
 
+/// The memory at the source of the values that are fetched at once, unless one alone is larger.
+const FETCH_BYTES: u64 = 64 << 20;
+
+/// The size that is assumed for a value if the source refuses `MEMORY USAGE`.
+const UNKNOWN_BYTES: u64 = FETCH_BYTES / 16;
+
 /// Returns the failure of the source at `endpoint`.
 pub(super) fn source_failure(endpoint: &Endpoint, why: &dyn Display) -> Failure {
     let why = why.to_string();
@@ -63,13 +69,20 @@ pub(super) struct FetchedGroup {
 pub(super) struct Source<'a> {
     endpoint: &'a Endpoint,
     connection: Option<Connection>,
+    /// The number of connections that were opened.
+    connections: u64,
     /// Whether the server has `PEXPIRETIME`, once that is known. `PTTL` is less exact.
     has_expire_time: Option<bool>,
 }
 
 impl<'a> Source<'a> {
     pub(super) const fn new(endpoint: &'a Endpoint) -> Self {
-        Self { endpoint, connection: None, has_expire_time: None }
+        Self { endpoint, connection: None, connections: 0, has_expire_time: None }
+    }
+
+    /// Returns a number that changes with each new connection, which may reach another process.
+    pub(super) const fn connections(&self) -> u64 {
+        self.connections
     }
 
     pub(super) fn failure(&self, why: &dyn Display) -> Failure {
@@ -88,6 +101,7 @@ impl<'a> Source<'a> {
     }
 
     async fn exchange_once(&mut self, pipeline: &Pipeline) -> io::Result<Vec<Reply>> {
+        self.connections += u64::from(self.connection.is_none());
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => Connection::open(self.endpoint).await?,
@@ -167,6 +181,38 @@ impl<'a> Source<'a> {
         Ok(if let Reply::Array(keys) = reply { strings(keys) } else { Vec::new() })
     }
 
+    /// Runs a command on each key, and returns the replies.
+    pub(super) async fn call_each(
+        &mut self,
+        command: &[&[u8]],
+        keys: &[SourceKey],
+    ) -> Result<Vec<Reply>, Failure> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut pipeline = Pipeline::default();
+        let mut places = Vec::new();
+        for key in keys {
+            pipeline.select(key.db);
+            places.push(pipeline.count);
+            pipeline.add(&[command, &[key.name.as_slice()]].concat());
+        }
+        pipeline.select(0);
+        let mut replies = self.exchange(&pipeline).await?;
+        let take = |place: usize| std::mem::replace(&mut replies[place], Reply::Null);
+        Ok(places.into_iter().map(take).collect())
+    }
+
+    /// Splits keys into runs of at most `count_max`, whose values can be held at once.
+    pub(super) async fn portions<'k>(
+        &mut self,
+        keys: &'k [SourceKey],
+        count_max: usize,
+    ) -> Result<Vec<&'k [SourceKey]>, Failure> {
+        let sizes = self.call_each(&[b"MEMORY", b"USAGE"], keys).await?;
+        Ok(split_by_size(keys, &sizes, count_max))
+    }
+
     /// Fetches groups of keys. With `is_atomic`, each group is read in one transaction, together
     /// with the replication offset.
     pub(super) async fn fetch(
@@ -230,6 +276,28 @@ impl<'a> Source<'a> {
 
 const OFFSET_FIELD: &str = "master_repl_offset";
 
+/// Splits keys by their replies to `MEMORY USAGE`.
+fn split_by_size<'k, K>(keys: &'k [K], sizes: &[Reply], count_max: usize) -> Vec<&'k [K]> {
+    let mut portions = Vec::new();
+    let mut start = 0;
+    let mut total = 0_u64;
+    for (index, size) in sizes.iter().enumerate() {
+        let size = match size {
+            Reply::Integer(size) => size.unsigned_abs(),
+            Reply::Null => 0,
+            _ => UNKNOWN_BYTES,
+        };
+        total = total.saturating_add(size);
+        if index > start && (total > FETCH_BYTES || index - start == count_max) {
+            portions.push(&keys[start..index]);
+            start = index;
+            total = size;
+        }
+    }
+    portions.extend(keys.get(start..).filter(|rest| !rest.is_empty()));
+    portions
+}
+
 /// Reads the replies for a group of keys. Expiries count from `origin`.
 fn read_group(keys: &[SourceKey], replies: Vec<Reply>, origin: WallMillis) -> FetchedGroup {
     let mut replies = replies.into_iter();
@@ -275,5 +343,16 @@ impl Pipeline {
         if std::mem::replace(&mut self.db, db) != db {
             self.add(&[b"SELECT", db.to_string().as_bytes()]);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_values_are_fetched_apart() {
+        let sizes = [100, 1, 40, 40, 1, 1, 1].map(|mebibytes| Reply::Integer(mebibytes << 20));
+        assert_eq!(split_by_size(b"abcdefg", &sizes, 3).join(&b' '), b"a bc def g");
     }
 }

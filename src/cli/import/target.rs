@@ -1,14 +1,15 @@
 //! Sends writes to the cluster, repeats those that may be repeated, and reports the rest.
 
+use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use smallvec::SmallVec;
 
-use crate::cli::connection::{Connection, error_text, put_command};
+use crate::cli::connection::{Connection, SILENCE_MAX, error_text, put_command};
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::{Batch, Purpose, SourceKey, Write};
-use crate::cli::import::nodes::Nodes;
+use crate::cli::import::nodes::{NODE_SILENCE_MAX, Nodes};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::output::printable;
 use crate::rdb::ValueKind;
@@ -19,6 +20,9 @@ use crate::types::Db;
 /// How long an import waits for a server that makes no progress, and how often it tries.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The slowest transfer to a node that does not count as silence.
+const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
 /// The error of a node that sees only a minority of its cluster.
 const CUT_OFF: &str = "CLUSTERDOWN";
@@ -63,21 +67,44 @@ impl Outcome {
 #[derive(Default)]
 struct Lane {
     connection: Option<Connection>,
-    /// How often it has moved on to the next node, because its own was cut off.
+    /// The database that the connection has selected.
+    db: Db,
+    /// How often it has moved on to the next node, because its own was cut off or silent.
     moves: usize,
 }
 
 impl Lane {
-    /// Pipelines the writes in order, and returns one outcome for each.
-    async fn send(&mut self, nodes: &Nodes, index: usize, writes: &[Write<'_>]) -> Vec<Outcome> {
-        if writes.is_empty() {
-            return Vec::new();
-        }
-        let connection = match self.connection.take() {
-            Some(connection) => Ok(connection),
-            None => nodes.connect_near((index + self.moves) % nodes.count()).await,
+    /// Returns a connection that has selected `db`. The `SELECT` is not pipelined: if a node that
+    /// is not ready refuses it, the next command may succeed in the wrong database.
+    async fn open(&mut self, nodes: &Nodes, index: usize, db: Db) -> Result<Connection, String> {
+        let mut connection = if let Some(connection) = self.connection.take() {
+            connection
+        } else {
+            self.db = Db::default();
+            nodes.connect_near((index + self.moves) % nodes.count()).await?
         };
-        let mut connection = match connection {
+        if self.db != db {
+            let reply = connection.call(&[b"SELECT", db.get().to_string().as_bytes()]).await;
+            let error = reply.map_or_else(|error| Some(error.to_string()), |it| error_text(&it));
+            if let Some(error) = error {
+                self.moves += 1;
+                return Err(error);
+            }
+            self.db = db;
+        }
+        Ok(connection)
+    }
+
+    /// Pipelines the writes in order, and returns one outcome for each.
+    async fn send(
+        &mut self,
+        nodes: &Nodes,
+        report: &Report,
+        index: usize,
+        writes: &[Write<'_>],
+    ) -> Vec<Outcome> {
+        let Some(first) = writes.first() else { return Vec::new() };
+        let mut connection = match self.open(nodes, index, first.db).await {
             Ok(connection) => connection,
             Err(why) => {
                 let unsent = |_| Outcome::Interrupted { why: why.clone(), may_have_run: false };
@@ -86,41 +113,65 @@ impl Lane {
         };
         let mut requests = Vec::new();
         let mut count = 0;
-        let mut selected = None;
+        let mut selected = first.db;
         for write in writes {
-            if selected.replace(write.db) != Some(write.db) {
+            if std::mem::replace(&mut selected, write.db) != write.db {
                 put_command(&mut requests, &[b"SELECT", write.db.get().to_string().as_bytes()]);
                 count += 1;
             }
             requests.extend_from_slice(write.encoded);
             count += write.commands;
         }
+        // A node is also silent while it receives a large value.
+        let transfer = Duration::from_secs((requests.len() / BYTES_PER_SECOND_MIN) as u64);
+        connection.set_silence_max((NODE_SILENCE_MAX + transfer).min(SILENCE_MAX));
         let mut replies = Vec::with_capacity(count);
         let lost = connection.exchange(&requests, count, &mut replies).await.err();
+        let is_silent = lost.as_ref().is_some_and(|it| it.kind() == io::ErrorKind::TimedOut);
+        if is_silent {
+            report
+                .warn(&"a silent node", "if it resumes, it may apply old writes after newer ones");
+        }
         let lost = lost.map(|error| error.to_string());
         let is_cut_off =
             replies.iter().filter_map(Reply::as_error).any(|error| error.starts_with(CUT_OFF));
-        self.moves += usize::from(is_cut_off);
+        self.moves += usize::from(is_cut_off || is_silent);
         self.connection = (lost.is_none() && !is_cut_off).then_some(connection);
-        outcomes(writes, replies, lost.as_deref())
+        self.judge(writes, replies, lost.as_deref(), report)
     }
-}
 
-/// Judges the replies to pipelined writes, which had a `SELECT` before each change of the database.
-/// `lost` is the reason why some replies did not arrive.
-fn outcomes(writes: &[Write<'_>], replies: Vec<Reply>, lost: Option<&str>) -> Vec<Outcome> {
-    let mut replies = replies.into_iter();
-    let mut selected = None;
-    let mut select_error = None;
-    let outcome = |write: &Write<'_>| {
-        if selected.replace(write.db) != Some(write.db) {
-            select_error = replies.next().filter(|reply| reply.as_error().is_some());
-        }
-        let own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
-        let lost = lost.filter(|_| own.len() < write.commands);
-        Outcome::of(select_error.iter().cloned().chain(own).collect(), lost)
-    };
-    writes.iter().map(outcome).collect()
+    /// Divides the replies among the writes, and follows the changes of the database.
+    fn judge(
+        &mut self,
+        writes: &[Write<'_>],
+        replies: Vec<Reply>,
+        lost: Option<&str>,
+        report: &Report,
+    ) -> Vec<Outcome> {
+        let mut replies = replies.into_iter();
+        let mut requested = self.db;
+        let mut select_error = None;
+        let outcome = |write: &Write<'_>| {
+            if std::mem::replace(&mut requested, write.db) != write.db {
+                select_error = replies.next().as_ref().and_then(error_text);
+                if select_error.is_none() {
+                    self.db = write.db;
+                }
+            }
+            let own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
+            let lost = lost.filter(|_| own.len() < write.commands);
+            let Some(why) = select_error.clone().filter(|_| self.db != write.db) else {
+                return Outcome::of(own, lost);
+            };
+            if own.iter().any(|reply| reply.as_error().is_none()) {
+                let subject = format!("a write to database {}", write.db.get());
+                let cause = format!("it may have changed database {}: {why}", self.db.get());
+                report.fail(&subject, &cause);
+            }
+            Outcome::Interrupted { why, may_have_run: lost.is_some() }
+        };
+        writes.iter().map(outcome).collect()
+    }
 }
 
 /// The cluster, as the copy of one source sees it.
@@ -147,7 +198,7 @@ impl<'a> Target<'a> {
 
     /// Sends writes once, on one connection, so that they take effect in order.
     pub(super) async fn send_in_order(&mut self, writes: &[Write<'_>]) -> Vec<Outcome> {
-        self.lanes[0].send(self.nodes, 0, writes).await
+        self.lanes[0].send(self.nodes, self.report, 0, writes).await
     }
 
     /// Runs a command that can be repeated, and retries while the cluster is unavailable. The inner
@@ -229,7 +280,7 @@ impl<'a> Target<'a> {
         is_repeatable: bool,
         settled: &mut dyn FnMut(Write<'_>, Settled),
     ) -> Result<(), Failure> {
-        let nodes = self.nodes;
+        let Self { nodes, report, .. } = *self;
         let mut progressed_at = self.clock.now();
         loop {
             let before = pending.len();
@@ -238,7 +289,9 @@ impl<'a> Target<'a> {
                 shares[nodes.index_for(write.name)].push(write);
             }
             let lanes = self.lanes.iter_mut().zip(&shares).enumerate();
-            let sent = join_all(lanes.map(|(index, (lane, share))| lane.send(nodes, index, share)));
+            let sent = join_all(
+                lanes.map(|(index, (lane, share))| lane.send(nodes, report, index, share)),
+            );
             let outcomes = sent.await.into_iter().flatten();
             let mut reason = String::new();
             for (write, outcome) in shares.into_iter().flatten().zip(outcomes) {
@@ -279,6 +332,7 @@ const fn is_idempotent(kind: ValueKind) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::import::batch::database;
     use crate::resp::errors::{NODE_STALLED, OOM};
 
     fn outcomes_of_two(replies: Vec<Reply>) -> Vec<Outcome> {
@@ -286,7 +340,8 @@ mod tests {
         for name in [b"a", b"b"] {
             batch.push_one(Db::default(), name, Purpose::Command, &[b"INCR", name]);
         }
-        outcomes(&batch.writes(), replies, Some("the connection was closed"))
+        let lost = Some("the connection was closed");
+        Lane::default().judge(&batch.writes(), replies, lost, &Report::new())
     }
 
     /// A stalled node says so before it closes an idle connection, which reads as the next reply.
@@ -298,10 +353,26 @@ mod tests {
 
     #[test]
     fn a_refusal_concerns_only_its_own_write() {
-        let outcomes = outcomes_of_two(vec![Reply::ok(), Reply::error(OOM)]);
+        let outcomes = outcomes_of_two(vec![Reply::error(OOM)]);
         assert!(matches!(
             outcomes[..],
             [Outcome::Refused(_), Outcome::Interrupted { may_have_run: true, .. }]
         ));
+    }
+
+    #[test]
+    fn a_write_after_a_refused_select_is_retried_and_reported_if_it_ran() {
+        let mut batch = Batch::default();
+        for db in [0, 1] {
+            batch.push_one(database(db).unwrap(), b"k", Purpose::Deletion, &[b"DEL", b"k"]);
+        }
+        let reply = |text: &str| Reply::decode(text.as_bytes()).unwrap().unwrap().0;
+        for (last, failed) in [("-TRYAGAIN later\r\n", 0), (":1\r\n", 1)] {
+            let report = Report::new();
+            let replies = [":1\r\n", "-TRYAGAIN later\r\n", last].map(reply).into();
+            let outcomes = Lane::default().judge(&batch.writes(), replies, None, &report);
+            assert!(matches!(outcomes[..], [Outcome::Done(_), Outcome::Interrupted { .. }]));
+            assert_eq!(report.failed(), failed);
+        }
     }
 }

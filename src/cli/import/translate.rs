@@ -3,7 +3,8 @@
 //! A replica never expires a key by itself, but the cluster does. So a command that the source ran
 //! just before a key's expiry can arrive after it. Such a key outlives its old expiry only through
 //! a command that changes the expiry. Those commands are sent in a form whose reply shows whether
-//! the key still had one.
+//! the key still had one. The same holds for the fields of a hash. Any other late command may create
+//! the key again, without an expiry, so `follow` compares the expiry afterwards.
 
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::link::Command;
@@ -41,18 +42,20 @@ pub(super) enum Check {
     Any,
     /// The command's condition held, as it did at the source.
     TookEffect,
-    /// Each field existed.
-    FieldsExist,
+    /// The condition held for each field.
+    FieldsChanged,
+    /// No reply shows it.
+    Never,
 }
 
 impl Check {
     pub(super) fn accepts(self, reply: &Reply) -> bool {
         match (self, reply) {
             (Self::Any, _) | (Self::TookEffect, Reply::Integer(1) | Reply::Simple(_)) => true,
-            (Self::FieldsExist, Reply::Array(fields)) => {
-                fields.iter().all(|field| matches!(field, Reply::Integer(0..)))
+            (Self::FieldsChanged, Reply::Array(fields)) => {
+                fields.iter().all(|field| matches!(field, Reply::Integer(1..)))
             }
-            (Self::TookEffect | Self::FieldsExist, _) => false,
+            (Self::TookEffect | Self::FieldsChanged | Self::Never, _) => false,
         }
     }
 }
@@ -98,7 +101,16 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
             check = Check::TookEffect;
             reads_other_keys = false;
         }
-        (b"HPEXPIREAT" | b"HPERSIST", _) => check = Check::FieldsExist,
+        (b"HPEXPIREAT", [_, _, word, ..]) if is(word, "FIELDS") => {
+            command.insert(3, b"XX".to_vec());
+            check = Check::FieldsChanged;
+        }
+        // The source may send fields for which its condition failed, so that must stay.
+        (b"HPEXPIREAT", [_, _, word, ..]) if is(word, "XX") || is(word, "GT") => {
+            check = Check::FieldsChanged;
+        }
+        (b"HPEXPIREAT", _) => check = Check::Never,
+        (b"HPERSIST", _) => check = Check::FieldsChanged,
         (b"DEL" | b"UNLINK" | b"MSET", _) => reads_other_keys = false,
         (b"MOVE", [key, to]) => foreign = number(to).map(|db| SourceKey { db, name: key.clone() }),
         (b"COPY", [_, key, options @ ..]) => {
@@ -117,6 +129,15 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
         return Action::Unknown;
     }
     Action::Apply { reads_other_keys: reads_other_keys && keys.len() > 1, keys, check }
+}
+
+/// Returns whether a translated command leaves its keys the same, whatever they were before.
+pub(super) fn overwrites(command: &Command) -> bool {
+    match command.first().map(Vec::as_slice) {
+        Some(b"SET") => !command.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"KEEPTTL")),
+        Some(b"DEL" | b"UNLINK" | b"MSET" | b"RESTORE") => true,
+        _ => false,
+    }
 }
 
 /// Rewrites a `FUNCTION` command so that it succeeds although another master has sent it before.
@@ -168,8 +189,12 @@ mod tests {
         assert!(!Check::TookEffect.accepts(&Reply::Integer(0)));
         assert!(!Check::TookEffect.accepts(&Reply::Null));
         let fields = |codes: [i64; 2]| Reply::Array(codes.map(Reply::Integer).into());
-        assert!(Check::FieldsExist.accepts(&fields([1, 2])));
-        assert!(!Check::FieldsExist.accepts(&fields([1, -2])));
+        assert!(Check::FieldsChanged.accepts(&fields([1, 2])));
+        assert!(!Check::FieldsChanged.accepts(&fields([1, 0])));
+        assert_eq!(translated("hpexpireat k 5 FIELDS 1 a").1, "HPEXPIREAT k 5 XX FIELDS 1 a");
+        let (action, _) = translated("hpexpireat k 5 NX FIELDS 1 a");
+        assert!(matches!(action, Action::Apply { check: Check::Never, .. }));
+        assert!(!Check::FieldsChanged.accepts(&fields([1, -2])));
     }
 
     #[test]

@@ -347,6 +347,47 @@ fn a_key_whose_expiry_was_extended_survives_a_lag() {
 }
 
 #[test]
+fn a_late_write_does_not_revive_what_has_expired() {
+    let options = ["--enable-debug-command", "yes"];
+    let Some(source) = RealServer::start(Server::Redis8, &options, None) else { return };
+    let cluster = Cluster::started(1, &[]);
+    let mut client = source.client();
+    run(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0");
+    let mut import = Import::start(&cluster, &[&source.url(), "--follow"]);
+    import.wait_following(1);
+    import.signal("STOP");
+    run(
+        &mut client,
+        "MULTI; SET counter 5 PX 50; INCR counter; SET kept a PX 50; SET kept b KEEPTTL;
+         HSETEX hash PX 50 FIELDS 1 a 5; HINCRBY hash a 1; HEXPIRE hash 3600 FIELDS 1 a;
+         SET gone a PX 60; EXEC",
+    );
+    wait_for("the first expiries have passed", || {
+        (client.run(&["EXISTS", "gone"]) == Reply::Int(0)).then_some(())
+    });
+    import.signal("CONT");
+    import.interrupt();
+    assert_eq!(cluster.client(0).run(&["EXISTS", "counter", "kept"]), Reply::Int(0));
+    assert_eq!(cluster.client(0).run(&["HGET", "hash", "a"]), bulk("6"));
+}
+
+#[test]
+fn a_restart_of_the_only_copy_fails_the_import() {
+    let Some(source) = RealServer::start(Server::Redis7, &[], None) else { return };
+    run(&mut source.client(), "SET key value");
+    let mut cluster = Cluster::started(1, &[]);
+    let mut import = Import::start(&cluster, &[&source.url(), "--follow"]);
+    import.wait_following(1);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_settled(1);
+    import.signal("INT");
+    let summary = import.finish();
+    summary.assert_failed(1, "keys may be missing");
+    summary.assert_failed(1, "warning: node n0");
+}
+
+#[test]
 fn each_write_counts_once_although_a_node_dies_and_the_link_breaks() {
     let Some(source) = RealServer::start(Server::Redis7, &[], None) else { return };
     let mut cluster = Cluster::started(3, &[]);

@@ -1,8 +1,8 @@
-//! Notices that the cluster may have lost keys during an export.
+//! Notices that the cluster may have lost keys during an export or an import.
 //!
 //! A slot whose copies are all gone starts empty: after `cluster.ring_grace`, or when its nodes
-//! return without their data. No reply shows that, and a file without those keys would replace a
-//! good backup.
+//! return without their data. No reply shows that. A file without those keys would replace a good
+//! backup, and an import would count them as copied.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// admitted yet.
 const DOUBTS: [&str; 2] = ["does not answer", "has another placement"];
 
-/// The members and the ring at the start of an export.
+/// The members and the ring at the start of an export or an import.
 #[derive(Debug)]
 pub(super) struct RingMembers {
     members: Value,
@@ -36,33 +36,40 @@ impl RingMembers {
     /// Fails if as many nodes of the ring have stopped or restarted as a slot has copies.
     ///
     /// Gossip learns of either only after seconds. So a node that does not confirm its membership
-    /// counts too, unless it does so within `timeout`.
+    /// counts too, unless it does so within `timeout`. The error advises to repeat `verb`.
     pub(super) async fn check_copies(
         &self,
         admin_client: &AdminClient,
         timeout: Duration,
+        verb: &str,
     ) -> Result<(), Failure> {
-        let copies = self.ring["replicas"].as_u64().unwrap_or(1);
-        let are_few = |names: &[String]| (names.len() as u64) < copies;
         let clock = SystemClock::new();
         let deadline = clock.now() + timeout;
         loop {
             let convergence = admin_client.get_if_offered("/v1/converged").await?;
             let members = admin_client.get("/v1/members").await?;
             let names = self.interrupted(&members, &convergence.unwrap_or_default());
-            if are_few(&names) {
+            if self.are_few(&names) {
                 return Ok(());
             }
-            if !are_few(&self.interrupted(&members, &Value::Null)) || clock.now() >= deadline {
-                return Err(Failure::Failed(format!(
-                    "keys may be missing, because all copies of a slot may have been on nodes that \
-                     stopped or restarted: {}. Export again after `chickadee status --wait \
-                     replicated`.",
-                    names.join(", ")
-                )));
+            if !self.are_few(&self.interrupted(&members, &Value::Null)) || clock.now() >= deadline {
+                return Err(possible_loss(&names, verb));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like `check_copies` without an admin API. Only the nodes named in `steady` are known to have
+    /// run throughout.
+    pub(super) fn check_steady(&self, steady: &[String], verb: &str) -> Result<(), Failure> {
+        let names = Field(&self.ring).at("nodes").items().map(|node| node.cell("name"));
+        let names: Vec<String> = names.filter(|name| !steady.contains(name)).collect();
+        if self.are_few(&names) { Ok(()) } else { Err(possible_loss(&names, verb)) }
+    }
+
+    /// Returns whether each slot has a copy outside these nodes.
+    fn are_few(&self, names: &[String]) -> bool {
+        (names.len() as u64) < self.ring["replicas"].as_u64().unwrap_or(1)
     }
 
     /// Returns a warning if members were dead from the start. They may be running behind a network
@@ -95,6 +102,14 @@ impl RingMembers {
         let nodes = nodes.filter(|it| !has_served(&it.0["id"]) || is_in_doubt(&it.cell("name")));
         nodes.map(|node| node.cell("name")).collect()
     }
+}
+
+fn possible_loss(names: &[String], verb: &str) -> Failure {
+    Failure::Failed(format!(
+        "keys may be missing, because all copies of a slot may have been on nodes that stopped or \
+         restarted: {}. {verb} again after `chickadee status --wait replicated`.",
+        names.join(", ")
+    ))
 }
 
 #[cfg(test)]
