@@ -29,7 +29,7 @@ use super::script::Scripts;
 use super::snapshot_requests::SnapshotRequests;
 use super::state::{ClusterOptions, ClusterState};
 use super::transaction::Transactions;
-use super::transient_memory::Workspace;
+use super::transient_memory::TransientMemory;
 use super::view::View;
 
 /// The services that the cluster layer depends on.
@@ -65,7 +65,7 @@ impl ClusterState {
         parts.metrics.cluster.queue_limit.set(level(queue));
         let origin = parts.rng.next_u64() ^ u64::from(options.me.tag());
         Arc::new(Self {
-            workspace: Workspace::new(parts.store.limit(), &parts.metrics.cluster),
+            transient_memory: TransientMemory::new(parts.store.limit(), &parts.metrics.cluster),
             scripts: Scripts::new(parts.scripts, parts.spare_scripts, options.script_time, origin),
             transactions: Transactions::new(origin, parts.store.shards()),
             registry: Registry::default(),

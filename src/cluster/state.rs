@@ -37,7 +37,7 @@ use super::replication::link::ToDrive;
 use super::script::Scripts;
 use super::snapshot_requests::SnapshotRequests;
 use super::transaction::Transactions;
-use super::transient_memory::Workspace;
+use super::transient_memory::TransientMemory;
 use super::view::{Liveness, View};
 
 /// The settings of the cluster layer, fixed at startup.
@@ -107,7 +107,7 @@ pub struct ClusterState {
     pub(super) metrics: Metrics,
     /// The members and the placement.
     pub(super) view: ArcSwap<View>,
-    pub(super) workspace: Arc<Workspace>,
+    pub(super) transient_memory: Arc<TransientMemory>,
     /// The pub/sub subscriptions of this node's clients.
     pub(super) channels: Arc<Channels>,
 

@@ -1,7 +1,7 @@
 //! Bounds the memory of commands in flight, outside the store and the client buffers: a value that
 //! is being built, its record for the replicas, and a request or reply between two nodes.
 //!
-//! All of these share one budget, the *workspace*, and reserve their bytes before they allocate
+//! All of these share one budget, and reserve their bytes before they allocate
 //! them. Payloads that fit a lane are not counted, because lanes and replication queues have their
 //! own bounds. A command that gets no reservation is not executed. It waits where it can, and
 //! finally fails with `TRYAGAIN`.
@@ -38,16 +38,16 @@ pub(super) struct MemoryBusy;
 
 /// The memory budget of commands in flight.
 #[derive(Debug)]
-pub(super) struct Workspace {
+pub(super) struct TransientMemory {
     reserved: AtomicUsize,
     limit: usize,
     gauge: Gauge,
 }
 
-/// A reservation of workspace bytes, which is released on drop.
+/// A reservation of transient memory, which is released on drop.
 #[derive(Debug)]
 pub(super) struct MemoryPermit {
-    workspace: Arc<Workspace>,
+    transient_memory: Arc<TransientMemory>,
     bytes: usize,
 }
 
@@ -57,18 +57,19 @@ struct PermittedBuffer {
     _permit: MemoryPermit,
 }
 
-impl Workspace {
-    /// Creates the workspace of a node whose store is limited to `memory_limit` bytes.
+impl TransientMemory {
+    /// Creates the budget of a node whose store is limited to `memory_limit` bytes.
     pub(super) fn new(memory_limit: u64, metrics: &ClusterMetrics) -> Arc<Self> {
         let limit = usize::try_from(memory_limit / TRANSIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX);
         let limit = limit.max(TRANSIENT_MEMORY_MIN);
         metrics.workspace_limit.set(level(limit));
-        Self { reserved: AtomicUsize::new(0), limit, gauge: metrics.workspace.clone() }.into()
+        Self { reserved: AtomicUsize::new(0), limit, gauge: metrics.transient_memory.clone() }
+            .into()
     }
 
     /// Returns a permit for zero bytes, which can grow.
     pub(super) fn empty_permit(self: &Arc<Self>) -> MemoryPermit {
-        MemoryPermit { workspace: Arc::clone(self), bytes: 0 }
+        MemoryPermit { transient_memory: Arc::clone(self), bytes: 0 }
     }
 
     /// Reserves `bytes` bytes. Returns `None` if they are not available.
@@ -77,7 +78,7 @@ impl Workspace {
         permit.grow(bytes).then_some(permit)
     }
 
-    /// Like [`Workspace::try_reserve`], but reserves nothing for a payload that fits a lane.
+    /// Like [`TransientMemory::try_reserve`], but reserves nothing for a payload that fits a lane.
     pub(super) fn reserve_if_large(
         self: &Arc<Self>,
         bytes: usize,
@@ -94,7 +95,7 @@ impl Workspace {
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         (bytes > LANE_PAYLOAD_MAX).then(|| {
             self.gauge.set(level(self.reserved.fetch_add(bytes, Ordering::Relaxed) + bytes));
-            MemoryPermit { workspace: Arc::clone(self), bytes }
+            MemoryPermit { transient_memory: Arc::clone(self), bytes }
         })
     }
 
@@ -126,14 +127,14 @@ impl MemoryPermit {
         let fits = |taken: usize| {
             let bytes = self.bytes.saturating_add(more);
             let others = taken.saturating_sub(self.bytes);
-            self.workspace.fits(bytes, others).then(|| taken.saturating_add(more))
+            self.transient_memory.fits(bytes, others).then(|| taken.saturating_add(more))
         };
-        let taken = &self.workspace.reserved;
+        let taken = &self.transient_memory.reserved;
         let Ok(before) = taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits) else {
             return false;
         };
         self.bytes = self.bytes.saturating_add(more);
-        self.workspace.gauge.set(level(before.saturating_add(more)));
+        self.transient_memory.gauge.set(level(before.saturating_add(more)));
         true
     }
 
@@ -141,8 +142,8 @@ impl MemoryPermit {
     pub(super) fn release(&mut self, bytes: usize) {
         let spare = bytes.min(self.bytes);
         self.bytes -= spare;
-        let before = self.workspace.reserved.fetch_sub(spare, Ordering::Relaxed);
-        self.workspace.gauge.set(level(before.saturating_sub(spare)));
+        let before = self.transient_memory.reserved.fetch_sub(spare, Ordering::Relaxed);
+        self.transient_memory.gauge.set(level(before.saturating_sub(spare)));
     }
 
     /// Merges two permits into one.
@@ -162,20 +163,20 @@ impl MemoryPermit {
 impl ClusterHandle {
     /// Returns whether any command holds transient memory.
     pub fn is_busy(&self) -> bool {
-        !self.shared.workspace.is_empty()
+        !self.shared.transient_memory.is_empty()
     }
 
     /// Returns a future that waits until there is memory for a command, or until its timeout.
     /// Returns `None` if the memory is available now.
     pub fn wait_for_memory(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
         let bytes = args_len(args);
-        if self.shared.workspace.has_capacity(bytes) {
+        if self.shared.transient_memory.has_capacity(bytes) {
             return None;
         }
         let shared = Arc::clone(&self.shared);
         let deadline = shared.clock.now() + shared.op_timeout_for(bytes);
         Some(Box::pin(async move {
-            while !shared.workspace.has_capacity(bytes) && shared.clock.now() < deadline {
+            while !shared.transient_memory.has_capacity(bytes) && shared.clock.now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }))
@@ -248,10 +249,12 @@ mod tests {
             shared.read_or_write(operation, reply, &mut ToDrive::new())
         };
         assert!(matches!(execute(&[b"SET", b"k", &[b'v'; 100]]), ExecutionResult::Waiting(_)));
-        assert!(shared.workspace.is_empty(), "small ones are not counted");
+        assert!(shared.transient_memory.is_empty(), "small ones are not counted");
 
-        let others =
-            shared.workspace.try_reserve(TRANSIENT_MEMORY_MIN).expect("nobody else is there");
+        let others = shared
+            .transient_memory
+            .try_reserve(TRANSIENT_MEMORY_MIN)
+            .expect("nobody else is there");
         assert!(matches!(
             execute(&[b"SETRANGE", b"k", b"100000", b"x"]),
             ExecutionResult::MemoryBusy
@@ -264,13 +267,13 @@ mod tests {
             execute(&[b"SETRANGE", b"k", b"100000", b"x"]),
             ExecutionResult::Waiting(_)
         ));
-        let taken = shared.workspace.reserved.load(Ordering::Relaxed);
+        let taken = shared.transient_memory.reserved.load(Ordering::Relaxed);
         assert!(
             (100_000..101_000).contains(&taken),
             "one record for all, the value is gone: {taken}"
         );
         shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
-        assert!(shared.workspace.is_empty());
+        assert!(shared.transient_memory.is_empty());
     }
 
     /// Otherwise a pipeline of reads of one large value would make its primary hold one copy per
@@ -301,35 +304,39 @@ mod tests {
         };
         assert!(reply.starts_with(b"$200000\r\nvvv") && reply.len() == 200_011);
         drop(sending);
-        assert!(shared.workspace.is_empty());
+        assert!(shared.transient_memory.is_empty());
         assert!(matches!(cache.execute_for_peer(row, &get).0, ExecutionResult::Done));
     }
 
     #[test]
     fn commands_share_one_limit_and_the_largest_makes_progress() {
-        let workspace = Workspace::new(0, &ClusterMetrics::unregistered());
-        assert_eq!(workspace.limit, TRANSIENT_MEMORY_MIN);
-        let half = workspace.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("nobody else is there");
-        let mut rest = workspace.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("it fits");
-        assert!(workspace.try_reserve(1).is_none() && !rest.grow(1));
+        let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
+        assert_eq!(transient_memory.limit, TRANSIENT_MEMORY_MIN);
+        let half =
+            transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("nobody else is there");
+        let mut rest = transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("it fits");
+        assert!(transient_memory.try_reserve(1).is_none() && !rest.grow(1));
         drop(half);
-        assert!(workspace.try_reserve(TRANSIENT_MEMORY_MIN).is_none(), "the rest is there yet");
+        assert!(
+            transient_memory.try_reserve(TRANSIENT_MEMORY_MIN).is_none(),
+            "the rest is there yet"
+        );
         assert!(rest.grow(TRANSIENT_MEMORY_MIN), "it is alone now");
         drop(rest);
-        assert!(workspace.try_reserve(10 * TRANSIENT_MEMORY_MIN).is_some());
-        assert_eq!(workspace.reserved.load(Ordering::Relaxed), 0);
+        assert!(transient_memory.try_reserve(10 * TRANSIENT_MEMORY_MIN).is_some());
+        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 0);
     }
 
     #[test]
     fn a_permit_lives_as_long_as_its_buffer() {
-        let workspace = Workspace::new(0, &ClusterMetrics::unregistered());
-        let permit = workspace.try_reserve(2 * MIB).expect("nobody else is there");
+        let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
+        let permit = transient_memory.try_reserve(2 * MIB).expect("nobody else is there");
         let bytes = permit.hold(vec![7; MIB]);
-        assert_eq!(workspace.reserved.load(Ordering::Relaxed), MIB);
+        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), MIB);
         let part = bytes.slice(..10);
         drop(bytes);
-        assert_eq!(workspace.reserved.load(Ordering::Relaxed), MIB);
+        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), MIB);
         drop(part);
-        assert_eq!(workspace.reserved.load(Ordering::Relaxed), 0);
+        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 0);
     }
 }

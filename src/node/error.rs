@@ -54,7 +54,8 @@ pub enum Error {
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// The command returned an error reply with this text. [`Error::outcome`] classifies it.
+    /// The command was refused, or its reply was an error or unexpected. [`Error::outcome`]
+    /// classifies the text.
     #[error("{0}")]
     Command(String),
     /// A value could not be encoded or decoded.

@@ -1,5 +1,5 @@
-//! The allocator for pages and large values. It hands out extents of slabs, which are large enough
-//! for the system allocator to map them individually.
+//! The allocator for large values and for pages, the buffers that hold a shard's entries. It hands
+//! out extents of slabs, which are large enough for the system allocator to map them individually.
 //!
 //! ```text
 //!   slab 0   ▓▓▓▓░░▓▓▓░▓▓▓▓▓▓▓▓░░░▓▓      ▓ extents in use   ░ blocks of free bytes
@@ -156,7 +156,7 @@ impl Slabs {
 
     fn deallocate(&mut self, extent: Extent) {
         let Extent { mut bytes, slab: index, mut at } = extent;
-        let Self { all, blocks, evacuating: leaving } = self;
+        let Self { all, blocks, evacuating } = self;
         let slab = &mut all[index as usize];
         slab.extents -= 1;
         slab.taken -= bytes.len();
@@ -174,7 +174,7 @@ impl Slabs {
             blocks.remove(&(block.len(), index, end));
             bytes.unsplit(block);
         }
-        if *leaving != Some(index) {
+        if *evacuating != Some(index) {
             blocks.insert((bytes.len(), index, at));
         }
         slab.free.insert(at, bytes);
@@ -220,12 +220,12 @@ impl Slabs {
 
     /// Removes and returns the slabs that have no extent in use.
     fn take_empty(&mut self) -> Vec<Slab> {
-        let Self { all, blocks, evacuating: leaving } = self;
+        let Self { all, blocks, evacuating } = self;
         let mut empty = Vec::new();
         for (index, slab) in (0..).zip(all) {
             if slab.extents == 0 && slab.has_memory() {
                 blocks.remove(&(STORE_SLAB, index, 0));
-                *leaving = leaving.filter(|of| *of != index);
+                *evacuating = evacuating.filter(|of| *of != index);
                 empty.push(std::mem::take(slab));
             }
         }
@@ -330,7 +330,7 @@ mod tests {
 
         /// Evacuates slabs as shards do, for as long as that is worthwhile. Returns how many.
         fn evacuate(&self, extents: &mut [Extent]) -> usize {
-            let mut left = 0;
+            let mut evacuated = 0;
             while let Some(slab) = self.slab_to_evacuate() {
                 for extent in extents.iter_mut().filter(|extent| extent.is_of(slab)) {
                     let mut place = self.allocate(extent.len());
@@ -340,10 +340,10 @@ mod tests {
                 }
                 self.check();
                 self.release();
-                left += 1;
-                assert!(left < 1_000, "the same bytes are moved for ever");
+                evacuated += 1;
+                assert!(evacuated < 1_000, "the same bytes are moved for ever");
             }
-            left
+            evacuated
         }
     }
 
@@ -351,7 +351,7 @@ mod tests {
     enum Step {
         Take(usize),
         GiveBack(usize),
-        Leave,
+        Evacuate,
     }
 
     fn a_step() -> impl Strategy<Value = Step> {
@@ -360,7 +360,7 @@ mod tests {
         prop_oneof![
             20 => length.prop_map(Step::Take),
             16 => any::<usize>().prop_map(Step::GiveBack),
-            1 => Just(Step::Leave),
+            1 => Just(Step::Evacuate),
         ]
     }
 
@@ -389,7 +389,7 @@ mod tests {
                         pool.deallocate(extents.swap_remove(index));
                     }
                     Step::GiveBack(_) => {}
-                    Step::Leave => drop(pool.evacuate(&mut extents)),
+                    Step::Evacuate => drop(pool.evacuate(&mut extents)),
                 }
                 prop_assert_eq!(pool.check(), extents.iter().map(|extent| extent.len()).sum::<usize>());
             }

@@ -1,7 +1,7 @@
 //! Compares `chickadee import` with `redis-cli --pipe`: `cargo bench --bench import [-- KEYS…]`.
 //!
-//! Both load the same keys into a new cluster of three nodes, one from an RDB file and the other from
-//! a file of commands. Their runs alternate, and the median of the rounds is printed. Needs
+//! Both load the same keys into a new cluster of three nodes, one from an RDB file and the other
+//! from a file of commands. Their runs alternate, and the median of the rounds is printed. Needs
 //! `redis-server` and `redis-cli`, and for ten million keys about 3 GB each of memory and disk.
 
 #![expect(clippy::missing_docs_in_private_items, clippy::print_stdout, reason = "a benchmark")]

@@ -3,8 +3,8 @@
 //! A replica never expires a key by itself, but the cluster does. So a command that the source ran
 //! just before a key's expiry can arrive after it. Such a key outlives its old expiry only through
 //! a command that changes the expiry. Those commands are sent in a form whose reply shows whether
-//! the key still had one. The same holds for the fields of a hash. Any other late command may create
-//! the key again, without an expiry, so `follow` compares the expiry afterwards.
+//! the key still had one. The same holds for the fields of a hash. Any other late command may
+//! create the key again, without an expiry, so `follow` compares the expiry afterwards.
 
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::link::Command;

@@ -48,7 +48,8 @@ pub struct CommandCall<'a> {
     pub order: &'a Arc<CommandOrder>,
     /// The store location of its first key, if that was already computed.
     pub place: Option<&'a KeyPlace>,
-    /// The connection's bundles for other nodes, if the caller sends them before it waits.
+    /// The connection's bundles for other nodes; `None` disables bundling. The caller must send
+    /// them before it awaits a reply.
     pub bundles: Option<&'a Bundles>,
     /// Whether a cluster client may be redirected to another node.
     pub may_redirect: bool,
@@ -118,7 +119,10 @@ pub enum StartResult {
 
 /// Builds the operation for a command whose keys are all in `slot`.
 #[inline]
-pub(in crate::cluster) fn run_of<'a>(call: &CommandCall<'a>, slot: Slot) -> SlotOperation<'a> {
+pub(in crate::cluster) fn operation_of<'a>(
+    call: &CommandCall<'a>,
+    slot: Slot,
+) -> SlotOperation<'a> {
     SlotOperation {
         command: call.row.id.wire(),
         db: call.db,

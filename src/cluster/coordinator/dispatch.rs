@@ -17,7 +17,7 @@ impl ClusterHandle {
         if let Err(error) = call.row.check_level(|| self.shared.level()) {
             return call.refuse(&error, out);
         }
-        if !self.shared.workspace.has_capacity(args_len(call.args)) {
+        if !self.shared.transient_memory.has_capacity(args_len(call.args)) {
             return call.refuse(&errors::try_again(MEMORY_BUSY), out);
         }
         if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {

@@ -18,7 +18,7 @@ use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::runtime::tasks::BoxFuture;
 use crate::types::Instant;
 
-use super::call::run_of;
+use super::call::operation_of;
 use super::merge::ReplyMerger;
 use super::ordering::OrderGuard;
 use super::outcome::not_sent;
@@ -71,7 +71,7 @@ impl ClusterHandle {
             && let Some(part) = parts.next(arg)
         {
             if part.positions.len() == total {
-                return self.route_operation(call, run_of(call, part.slot), out);
+                return self.route_operation(call, operation_of(call, part.slot), out);
             }
             let call = CommandCall {
                 row,
@@ -81,7 +81,7 @@ impl ClusterHandle {
                 ..*call
             };
             let mut reply = Vec::new();
-            match self.route_operation(&call, run_of(&call, part.slot), &mut reply) {
+            match self.route_operation(&call, operation_of(&call, part.slot), &mut reply) {
                 StartResult::Done => merged.add(&part.positions, reply.into()),
                 StartResult::Written(awaited) => {
                     merged.add(&part.positions, reply.into());
@@ -120,7 +120,7 @@ impl ClusterHandle {
         let connection = Arc::clone(call.order);
         // Each part's arguments stay charged until the part starts.
         let mut permit =
-            later.as_ref().and_then(|_| self.shared.workspace.charge(args_len(call.args)));
+            later.as_ref().and_then(|_| self.shared.transient_memory.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {
             let mut guards = guards.into_iter();
             let mut looked_at = 0;

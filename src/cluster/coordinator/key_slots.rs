@@ -7,7 +7,7 @@ use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::store::KeyPlace;
 
-use super::call::run_of;
+use super::call::operation_of;
 
 impl ClusterHandle {
     /// Starts a command that is not split. It is a single operation if its keys share a slot, and
@@ -20,7 +20,7 @@ impl ClusterHandle {
         if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
             let place = call.place.filter(|place| place.is_of(call.db, name));
             let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
-            return self.route_operation(call, run_of(call, slot), out);
+            return self.route_operation(call, operation_of(call, slot), out);
         }
         let mut slots = keys(call.row, call.args).map(slot_of);
         // Without keys any slot will do: the command's handler reports the bad arguments.
@@ -36,6 +36,6 @@ impl ClusterHandle {
                 .start_gathered(call)
                 .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));
         }
-        self.route_operation(call, run_of(call, slot), out)
+        self.route_operation(call, operation_of(call, slot), out)
     }
 }

@@ -58,7 +58,7 @@ impl ClusterHandle {
         let row = call.row;
         let room = call.reply_limit;
         // The request occupies this memory until it is answered.
-        let permit = shared.workspace.charge(args_len(call.args));
+        let permit = shared.transient_memory.charge(args_len(call.args));
         let args: Vec<Bytes> = match command {
             // The reply needs only the number of receivers, not the arguments.
             ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],

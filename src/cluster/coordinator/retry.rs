@@ -119,7 +119,7 @@ impl ClusterHandle {
         } else {
             edited_len(&self.shared.store, &self.shared.options, row, &run)
         };
-        let permit = self.shared.workspace.charge(args_len(&run.args));
+        let permit = self.shared.transient_memory.charge(args_len(&run.args));
         let request = Request::Run(run).encode();
         let bytes = request.len() + stored;
         let timeout = self.shared.op_timeout_for(bytes);

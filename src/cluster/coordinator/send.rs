@@ -15,7 +15,7 @@ use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
-use super::call::{ReplyOptions, run_of};
+use super::call::{ReplyOptions, operation_of};
 use super::ordering::{OrderGuard, Predecessors, Route};
 use super::route::Target;
 
@@ -113,7 +113,7 @@ impl ClusterHandle {
         slot: Slot,
         turn: OrderGuard,
     ) -> BoxFuture<'static, Bytes> {
-        Box::pin(self.proxied_command(call.row, run_of(call, slot), |_| turn).retry(None))
+        Box::pin(self.proxied_command(call.row, operation_of(call, slot), |_| turn).retry(None))
     }
 
     /// Runs an operation at the primary of `slot`. The steps of an `EXEC` name their own databases.
@@ -126,10 +126,10 @@ impl ClusterHandle {
         options: ReplyOptions,
     ) -> Bytes {
         let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
-            if !cache.shared.workspace.has_capacity(args_len(call.args)) {
+            if !cache.shared.transient_memory.has_capacity(args_len(call.args)) {
                 return call.refuse(&errors::try_again(MEMORY_BUSY), out);
             }
-            cache.route_operation(call, run_of(call, slot), out)
+            cache.route_operation(call, operation_of(call, slot), out)
         };
         self.run_standalone(id.row(), db, args, options, start).await
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{error_reply, run_of};
+use crate::cluster::coordinator::call::{error_reply, operation_of};
 use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
@@ -41,7 +41,7 @@ impl ClusterHandle {
             self.send_open(bundles);
         }
         // All values may arrive before the first is read, so they share the memory limit.
-        let room = self.shared.workspace.limit() / names.len().max(1);
+        let room = self.shared.transient_memory.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
             let key = Bytes::copy_from_slice(name);
             let mut args = transaction::begin();
@@ -52,7 +52,7 @@ impl ClusterHandle {
             let one = CommandCall::standalone(Id::Exec.row(), &args, call.order, call.now);
             let one = CommandCall { reply_limit: room, ..one };
             let mut out = Vec::new();
-            let started = self.route_operation(&one, run_of(&one, slot_of(name)), &mut out);
+            let started = self.route_operation(&one, operation_of(&one, slot_of(name)), &mut out);
             PendingFetch { key, started, out }
         };
         let fetches: Vec<PendingFetch> = names.into_iter().map(ask).collect();
@@ -69,7 +69,7 @@ impl ClusterHandle {
         let proto = owned.proto;
         let mut dumps = Vec::new();
         let mut bytes = 0;
-        let mut room = shared.workspace.empty_permit();
+        let mut room = shared.transient_memory.empty_permit();
         for PendingFetch { key, started, out } in fetches {
             let reply = self.finish(started, out, Proto::Resp2).await;
             let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {

@@ -131,7 +131,7 @@ impl ClusterHandle {
         let _runs = CounterGuard::on(&shared.scripts.running);
         let limits = shared.script_limits();
         let seed = shared.scripts.next_seed();
-        let mut left = shared.workspace.limit();
+        let mut left = shared.transient_memory.limit();
         let mut looked = ReadSet::default();
         let mut tries = 0;
         loop {
@@ -175,7 +175,7 @@ impl ClusterHandle {
                 }
                 (Some(_), None) => {
                     (tries, looked, left) =
-                        (tries + 1, ReadSet::default(), shared.workspace.limit());
+                        (tries + 1, ReadSet::default(), shared.transient_memory.limit());
                     Vec::new()
                 }
             };
@@ -325,7 +325,7 @@ impl ClusterState {
             return Some(error_reply(script.proto, errors::SYNTAX));
         };
         let is_read_only = is_read_only(script.row);
-        let memory = self.workspace.limit();
+        let memory = self.transient_memory.limit();
         let rights = restricted_script::rights(script.row, &args);
         let call = Call {
             text,

@@ -24,13 +24,14 @@ use crate::types::{Slot, WallMillis};
 struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
     out: Vec<u8>,
-    /// The transient memory of long replies. Each has its own permit, because a single permit may
-    /// be of any size while the others are small.
+    /// The transient memory of long replies. Each has its own permit. A shared one could grow
+    /// without bound, because a permit may exceed the limit while all others hold little.
     permits: Vec<MemoryPermit>,
     /// Writes that await acknowledgements, and the numbers of their parts.
     written: Vec<PendingWrite>,
     numbers: Vec<(usize, Proto)>,
-    /// Slots in which a command could not be parked for a lock. Later ones must not overtake it.
+    /// Slots in which a command found its keys locked and could not be queued. Later commands must
+    /// not overtake it.
     refused: Vec<Slot>,
 }
 
@@ -79,7 +80,7 @@ impl ClusterHandle {
         place: Option<&KeyPlace>,
         answering: &mut BundleAnswer,
     ) {
-        let BundleAnswer { out, permits: rooms, written, numbers, refused } = answering;
+        let BundleAnswer { out, permits, written, numbers, refused } = answering;
         let mut permit = None;
         put(out, |out| {
             let Some((row, run)) =
@@ -115,7 +116,7 @@ impl ClusterHandle {
             out.push(RESPONSE);
             out.extend_from_slice(&response.encode());
         });
-        rooms.extend(permit);
+        permits.extend(permit);
     }
 }
 
@@ -156,12 +157,12 @@ impl BundleAnswer {
     }
 
     fn finish(self, cache: &ClusterHandle) -> Bytes {
-        let Self { mut out, permits: rooms, .. } = self;
+        let Self { mut out, permits, .. } = self;
         let start = Response::all_in_place(&mut out);
-        let rooms = rooms.into_iter().reduce(MemoryPermit::join);
-        let room = rooms.or_else(|| cache.shared.workspace.charge(out.len()));
-        let bytes = match room {
-            Some(room) => room.hold(out),
+        let permits = permits.into_iter().reduce(MemoryPermit::join);
+        let permit = permits.or_else(|| cache.shared.transient_memory.charge(out.len()));
+        let bytes = match permit {
+            Some(permit) => permit.hold(out),
             None => out.into(),
         };
         bytes.slice(start..)

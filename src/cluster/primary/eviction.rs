@@ -467,7 +467,7 @@ mod tests {
         make_primary(&shared, b"k");
         let value = vec![b'v'; 1 << 16];
         assert_eq!(run(&shared, &[b"SET", b"k", &value]), "+OK");
-        let count = shared.workspace.limit() / value.len() + 10;
+        let count = shared.transient_memory.limit() / value.len() + 10;
         let append: &[&[u8]] = &[b"append", b"k", b"x"];
         let replies = exec(&shared, &vec![append; count]);
         assert!(replies.starts_with(&format!("*{count}\r\n:65537\r\n")), "{replies:.80}");

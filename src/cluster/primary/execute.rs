@@ -117,7 +117,7 @@ impl ClusterState {
         }
         let bytes = memory_needed(run);
         let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
-        let Ok(mut permit) = self.workspace.reserve_if_large(sent) else {
+        let Ok(mut permit) = self.transient_memory.reserve_if_large(sent) else {
             return ExecutionResult::MemoryBusy;
         };
         self.evict_ahead(row, run, to_drive);

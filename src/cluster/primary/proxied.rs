@@ -54,13 +54,14 @@ impl ClusterHandle {
             if is_exec {
                 // Some of its commands have already run, so only the client's reply limit bounds
                 // the reply.
-                *permit =
-                    permit.take().or_else(|| self.shared.workspace.charge(more + LANE_PAYLOAD_MAX));
+                *permit = permit
+                    .take()
+                    .or_else(|| self.shared.transient_memory.charge(more + LANE_PAYLOAD_MAX));
             } else if let Some(room) = permit {
                 is_busy = !room.grow(more);
             } else {
                 // Include the bytes that the reply already has.
-                *permit = self.shared.workspace.try_reserve(more + LANE_PAYLOAD_MAX);
+                *permit = self.shared.transient_memory.try_reserve(more + LANE_PAYLOAD_MAX);
                 is_busy = permit.is_none();
             }
             !is_busy

@@ -143,7 +143,7 @@ impl ClusterHandle {
             _ => (ReplicationOp::Part(PartRef::naming(record)), TransferStep::Done),
         };
         let mut group = Group::of(&Item { slot, term: copy.term(), op });
-        group.make_standalone(self.shared.workspace.charge(group.bytes()));
+        group.make_standalone(self.shared.transient_memory.charge(group.bytes()));
         let acks = AckCounter::for_any_copy();
         self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
         Some((PendingWrite::new(acks, self.shared.op_timeout_for(group.bytes())), behind))

@@ -395,7 +395,9 @@ impl ClusterHandle {
             }
             let mut group = build(&shard, copy.term());
             // The slot stays dirty, and the next round continues in a second.
-            let Ok(permit) = shared.workspace.reserve_if_large(group.bytes()) else { return false };
+            let Ok(permit) = shared.transient_memory.reserve_if_large(group.bytes()) else {
+                return false;
+            };
             group.make_standalone(permit);
             if !group.is_empty() {
                 self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));

@@ -169,7 +169,7 @@ impl ClusterHandle {
                 continue;
             }
             let mut group = full_values(&shard, slot, changed, &mut sent);
-            let Ok(room) = shared.workspace.reserve_if_large(group.bytes()) else {
+            let Ok(room) = shared.transient_memory.reserve_if_large(group.bytes()) else {
                 // A repair will send the value.
                 link.set_dirty(slot);
                 acks.inspect(|acks| acks.give_up_one());

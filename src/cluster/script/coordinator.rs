@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::cluster::coordinator::call::{StartFn, error_reply, run_of};
+use crate::cluster::coordinator::call::{StartFn, error_reply, operation_of};
 use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::transaction::{Pace, Program, RunResult, Scope};
 use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
@@ -192,7 +192,7 @@ impl ClusterHandle {
                 return call.refuse(error, out);
             }
             None => {
-                let run = run_of(&call, slot_of(b""));
+                let run = operation_of(&call, slot_of(b""));
                 let result = self.shared.run_unlocked(call.row, &run, Scope::NoKeys, Pace::Brief);
                 match result.map(|result| self.end_without_keys(result, call.proto)) {
                     Ok(Some(Ok(slot))) => slot,
@@ -210,7 +210,7 @@ impl ClusterHandle {
                 }
             }
         };
-        self.route_operation(&call, run_of(&call, slot), out)
+        self.route_operation(&call, operation_of(&call, slot), out)
     }
 
     /// Runs a long script that declares no keys. If it touches a key, it restarts at that key's
@@ -218,13 +218,13 @@ impl ClusterHandle {
     async fn run_without_keys(&self, owned: OwnedCall) -> Bytes {
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
         let call = owned.call(&args, &self.shared);
-        let run = run_of(&call, slot_of(b""));
+        let run = operation_of(&call, slot_of(b""));
         let result = self.run_on_thread(call.row, &run, Scope::NoKeys).await;
         match result.ok().and_then(|result| self.end_without_keys(result, call.proto)) {
             Some(Ok(slot)) => {
                 let call = owned.call(&args, &self.shared);
                 let mut out = Vec::new();
-                let started = self.route_operation(&call, run_of(&call, slot), &mut out);
+                let started = self.route_operation(&call, operation_of(&call, slot), &mut out);
                 self.finish(started, out, call.proto).await
             }
             Some(Err(reply)) => reply,

@@ -147,7 +147,7 @@ impl ClusterState {
         let now = writes.map_or(wall, |(writes, _)| writes.now);
         let mut keyspace = SlotKeyspace::for_transaction(self, shard, slot, now);
         keyspace.enable_replication(&view, bytes);
-        keyspace.permit = self.workspace.charge(bytes);
+        keyspace.permit = self.transient_memory.charge(bytes);
         if let Some((writes, is_included)) = writes {
             apply(&mut keyspace, writes, is_included);
         }

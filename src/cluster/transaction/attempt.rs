@@ -118,7 +118,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             mode,
             is_local,
             values: Arc::default(),
-            permit: cache.shared.workspace.empty_permit(),
+            permit: cache.shared.transient_memory.empty_permit(),
             waited: Duration::ZERO,
         }
     }

@@ -36,7 +36,7 @@ impl Attempt<'_, '_> {
         let shared = &self.cache.shared;
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
-        let _room = shared.workspace.charge(2 * bytes);
+        let _room = shared.transient_memory.charge(2 * bytes);
         // Large writes are applied sooner at the home, and a local home saves a round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
             (writes.len() / HOME_SIZE_STEP, leases.get(*slot) == Some(&shared.options.me))

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{ReplyOptions, error_reply, run_of};
+use crate::cluster::coordinator::call::{ReplyOptions, error_reply, operation_of};
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::script::needs_many_slots;
 use crate::cluster::transaction::Program;
@@ -29,7 +29,7 @@ use crate::types::{Db, Slot};
 use super::multi::{Queued, Transaction, is_message, splits};
 use super::watch::{WatchedKey, are_equal, watches};
 
-/// The arguments of one piece may take this part of the workspace.
+/// The arguments of one piece may take this part of the transient memory.
 const WORKSPACE_PART: usize = 4;
 
 /// How often a piece is sent again because a watched key was deleted while it was missing.
@@ -138,7 +138,7 @@ impl Execution {
         // A script without keys finds its slot by itself. On the cluster port it cannot use locks.
         let scripts_split =
             self.port == Port::Cluster && slots(&commands, watched).next().is_none();
-        let bytes_max = self.cache.shared.workspace.limit() / WORKSPACE_PART;
+        let bytes_max = self.cache.shared.transient_memory.limit() / WORKSPACE_PART;
         let mut piece = Piece::new(watched);
         for (position, command) in commands.into_iter().enumerate() {
             let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
@@ -227,7 +227,7 @@ impl Execution {
         let proto = *proto;
         let port = *port;
         let reply_limit = *reply_limit;
-        if !cache.shared.workspace.has_capacity(piece.bytes) {
+        if !cache.shared.transient_memory.has_capacity(piece.bytes) {
             return error_reply(proto, &errors::try_again(MEMORY_BUSY));
         }
         if let Some(slot) = piece.slot.filter(|_| !piece.is_spread) {
@@ -235,7 +235,7 @@ impl Execution {
             let alone = CommandCall::standalone(row, &args, order, cache.shared.wall());
             let call = CommandCall { proto, port, reply_limit, ..alone };
             let mut out = Vec::new();
-            let started = cache.route_operation(&call, run_of(&call, slot), &mut out);
+            let started = cache.route_operation(&call, operation_of(&call, slot), &mut out);
             let reply = cache.finish(started, out, proto).await;
             // A script may turn out to need other slots.
             if !needs_many_slots(&reply) || port == Port::Cluster {

@@ -103,7 +103,7 @@ impl ClusterHandle {
 
     fn park(&self, slot: Slot, bytes: usize, work: Work) -> BoxFuture<'static, Bytes> {
         let shared = &self.shared;
-        let Some(room) = shared.workspace.try_reserve(bytes + WAITER_OVERHEAD) else {
+        let Some(room) = shared.transient_memory.try_reserve(bytes + WAITER_OVERHEAD) else {
             return Box::pin(std::future::ready(Response::MemoryBusy.encode()));
         };
         let (result, receiver) = oneshot::channel();

@@ -173,8 +173,10 @@ impl ClusterState {
             draft: Draft::new(source, draft),
             memory: match options.pace {
                 Pace::Brief => BRIEF_MEMORY,
-                Pace::Long(limits) => limits.memory(self.workspace.limit().min(DRAFT_BYTES_MAX)),
-                Pace::Plain => self.workspace.limit().min(DRAFT_BYTES_MAX),
+                Pace::Long(limits) => {
+                    limits.memory(self.transient_memory.limit().min(DRAFT_BYTES_MAX))
+                }
+                Pace::Plain => self.transient_memory.limit().min(DRAFT_BYTES_MAX),
             },
             bytes: if is_brief { 0 } else { options.history.bytes() },
             work: 0,
@@ -214,7 +216,7 @@ impl ClusterState {
         let (args, mut reply): (Vec<&[u8]>, _) =
             (commands.iter().map(|it| &**it).collect(), vec![]);
         for step in steps(Id::Exec.row(), Db::default(), &args) {
-            if step.row.runs == Runs::Script || draft.bytes() > self.workspace.limit() {
+            if step.row.runs == Runs::Script || draft.bytes() > self.transient_memory.limit() {
                 break;
             }
             draft.select(step.db);
@@ -388,7 +390,7 @@ impl Runner<'_> {
         }
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let proto = reply.proto();
-        let room = self.shared.workspace.limit();
+        let room = self.shared.transient_memory.limit();
         self.checkpoint(Some(program::Program { row, db, args, proto, reply_limit: room }))
     }
 

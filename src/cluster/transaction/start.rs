@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::coordinator::call::run_of;
+use crate::cluster::coordinator::call::operation_of;
 use crate::cluster::coordinator::ordering::{CommandOutcome, Effect};
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
@@ -22,7 +22,7 @@ impl ClusterHandle {
         slots.sort_unstable();
         slots.dedup();
         let mut places: Vec<_> = slots.iter().map(|slot| call.order.join(*slot, None)).collect();
-        let program = Program::of(call.row, &run_of(call, Slot::from_hash(0)));
+        let program = Program::of(call.row, &operation_of(call, Slot::from_hash(0)));
         let cache = self.clone();
         let order = Arc::clone(call.order);
         StartResult::Waiting(Box::pin(async move {

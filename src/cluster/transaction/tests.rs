@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::run_of;
+use crate::cluster::coordinator::call::operation_of;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::tests::{clock, node_by, table_of};
 use crate::cluster::{
@@ -441,7 +441,7 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
             &order,
             participant.shared.wall(),
         );
-        drop(participant.execute_for_peer(call.row, &run_of(&call, slot)));
+        drop(participant.execute_for_peer(call.row, &operation_of(&call, slot)));
     }
     let last = format!("\0{{{}}}999", cluster.keys[1]);
     assert!(participant.shared.store.lock(slot).find(slot, last.as_bytes()).is_some());

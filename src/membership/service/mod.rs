@@ -1,5 +1,7 @@
 //! The membership service: drives SWIM, joins or forms a cluster, and publishes the member table.
 //!
+//! The manual's `protocol.md` explains each request to other members.
+//!
 //! ```text
 //!            Datagrams (UDP)          Peers (QUIC)
 //!                  │                      │ join, push-pull, ping, renew

@@ -23,8 +23,8 @@ impl ClusterState {
         peers: &BTreeMap<NodeId, PeerReport>,
         unreachable: &BTreeSet<NodeId>,
     ) -> Plan {
-        let mut synced = self.store.slots_where(SlotHeader::has_entries);
-        synced.union_with(&own.kept_slots);
+        let mut stored = self.store.slots_where(SlotHeader::has_entries);
+        stored.union_with(&own.kept_slots);
         let mut plan = plan(&PlanInput {
             view,
             own,
@@ -32,7 +32,7 @@ impl ClusterState {
             unreachable,
             asking: &self.ownership.pending_handovers.slots(),
             syncing: &self.recovery.syncs().in_progress(),
-            synced: &synced,
+            stored: &stored,
             lagging: &self.lagging(view),
         });
         let is_undecided =

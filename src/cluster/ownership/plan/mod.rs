@@ -31,7 +31,7 @@ pub(in crate::cluster) struct PlanInput<'a> {
     /// Slots that are being synced already.
     pub(in crate::cluster) syncing: &'a SlotSet,
     /// Slots of which this node has entries, or a copy that it kept over a restart.
-    pub(in crate::cluster) synced: &'a SlotSet,
+    pub(in crate::cluster) stored: &'a SlotSet,
     /// Slots of which this node is the primary and a replica still lacks writes.
     pub(in crate::cluster) lagging: &'a SlotSet,
 }
@@ -84,7 +84,7 @@ pub(in crate::cluster) fn plan(known: &PlanInput<'_>) -> Plan {
     let mut plan = Plan::default();
     // No other slot needs a decision: it is not assigned here, and this node has no copy of it.
     let mut slots = known.view.target.slots_of(known.view.me).clone();
-    for held in [&known.own.primary, &known.own.in_sync, known.synced] {
+    for held in [&known.own.primary, &known.own.in_sync, known.stored] {
         slots.union_with(held);
     }
     for slot in slots.iter() {
@@ -112,9 +112,9 @@ impl<'a> ReportSummary<'a> {
                 by_slot[slot.index()] = Some(*node);
             }
         }
-        // The generation in the view is irrelevant: a report of this round comes from a running
-        // process, and a node that was declared dead raises its generation without a restart. A
-        // paused node that does not answer has stopped, after handing over its slots.
+        // A report of this round counts even if its generation differs from the view's: it comes
+        // from a running process, and a node that was declared dead raises its generation without a
+        // restart. A paused node that does not answer has stopped, after handing over its slots.
         let has_reported = |node: NodeId| {
             known.view.phase_of(node) == Some(Phase::Paused)
                 || known.unreachable.contains(&node)
@@ -208,18 +208,19 @@ impl<'a> ReportSummary<'a> {
 
 /// Decides for one slot whether this node syncs it, asks for it, takes it or drops it.
 fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
-    let PlanInput { view, own, asking, syncing, synced, .. } = *summary.known;
+    let PlanInput { view, own, asking, syncing, stored, .. } = *summary.known;
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
-    // A custodian stays ready, whether or not the stopping node gets to hand its slots over.
+    // Slots in custody do not count towards the sync progress, so they never make this node
+    // unready. Their handover may not happen.
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);
     plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(summary, slot));
     if !in_sync {
         // The remains of a failed sync, or an unneeded copy from before a restart.
-        let is_left_over = !assigned && synced.contains(slot) && !syncing.contains(slot);
+        let is_left_over = !assigned && stored.contains(slot) && !syncing.contains(slot);
         match summary.primary_peer(slot) {
             Some(source) if assigned && !syncing.contains(slot) => {
                 plan.syncs.entry(source).or_default().insert(slot);

@@ -18,7 +18,7 @@ struct Fixture {
     unreachable: BTreeSet<NodeId>,
     asking: SlotSet,
     syncing: SlotSet,
-    synced: SlotSet,
+    stored: SlotSet,
     lagging: SlotSet,
 }
 
@@ -37,7 +37,7 @@ impl Fixture {
             unreachable: BTreeSet::new(),
             asking: SlotSet::new(),
             syncing: SlotSet::new(),
-            synced: SlotSet::new(),
+            stored: SlotSet::new(),
             lagging: SlotSet::new(),
         };
         for number in (0..phases.len() as u128).filter(|number| *number != me) {
@@ -87,7 +87,7 @@ impl Fixture {
             unreachable: &self.unreachable,
             asking: &self.asking,
             syncing: &self.syncing,
-            synced: &self.synced,
+            stored: &self.stored,
             lagging: &self.lagging,
         })
     }
@@ -258,7 +258,7 @@ fn the_newest_kept_copy_is_declared_in_sync_whether_its_node_is_of_the_set_or_no
             word.kept = kept;
             word.kept_slots.insert(slot);
         }
-        scene.synced.insert(slot);
+        scene.stored.insert(slot);
         assert_eq!(scene.plan().promotes.contains(slot), me == 1, "node {me}");
         let last = scene.word(2);
         (last.kept, last.kept_slots) = (LOADING, SlotSet::new());

@@ -400,14 +400,14 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Reserves the transient memory that a large record needs until it is replicated.
     fn reserve_transient(&mut self, bytes: usize) -> Result<(), CommandError> {
-        let workspace = &self.shared.workspace;
+        let transient_memory = &self.shared.transient_memory;
         let has_room = match &mut self.permit {
             Some(room) => room.grow(bytes),
-            room => workspace.reserve_if_large(bytes).map(|taken| *room = taken).is_ok(),
+            room => transient_memory.reserve_if_large(bytes).map(|taken| *room = taken).is_ok(),
         };
         if !has_room && (self.wrote || self.is_committed) {
             // The operation has begun to write, so it must complete.
-            self.permit = self.permit.take().or_else(|| workspace.charge(bytes));
+            self.permit = self.permit.take().or_else(|| transient_memory.charge(bytes));
         } else if !has_room {
             self.shortage = Some(MemoryShortage::Transient);
             return Err(CommandError::OutOfMemory);
@@ -481,7 +481,7 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.written > self.shared.workspace.limit()
+        self.written > self.shared.transient_memory.limit()
     }
 
     fn seen(&self, name: &[u8]) -> WatchedState {
