@@ -69,7 +69,9 @@ impl RingMembers {
 
     /// Returns whether each slot has a copy outside these nodes.
     fn are_few(&self, names: &[String]) -> bool {
-        (names.len() as u64) < self.ring["replicas"].as_u64().unwrap_or(1)
+        // A ring with fewer nodes than the replication factor has fewer copies.
+        let nodes = Field(&self.ring).at("nodes").items().count().max(1);
+        names.len() < nodes && (names.len() as u64) < self.ring["replicas"].as_u64().unwrap_or(1)
     }
 
     /// Returns a warning if members were dead from the start. They may be running behind a network
