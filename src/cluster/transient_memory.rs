@@ -63,8 +63,7 @@ impl TransientMemory {
         let limit = usize::try_from(memory_limit / TRANSIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX);
         let limit = limit.max(TRANSIENT_MEMORY_MIN);
         metrics.workspace_limit.set(level(limit));
-        Self { reserved: AtomicUsize::new(0), limit, gauge: metrics.transient_memory.clone() }
-            .into()
+        Self { reserved: AtomicUsize::new(0), limit, gauge: metrics.workspace.clone() }.into()
     }
 
     /// Returns a permit for zero bytes, which can grow.
