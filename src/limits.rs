@@ -93,6 +93,9 @@ pub(crate) const WALK_STEP: usize = 256;
 /// Maximum entries in one `List` response.
 pub(crate) const LIST_MAX: usize = 2048;
 
+/// The number of members above which joins are collected, and new nodes avoid calling each other.
+pub(crate) const SMALL_CLUSTER: usize = 8;
+
 /// Maximum syncs that a node receives at once, and that it sends at once. Others wait their turn.
 pub(crate) const SYNCS_MAX: usize = 8;
 

@@ -4,12 +4,13 @@
 //! A view says which node *should* hold a slot and be its primary. The slot's header says whether
 //! this node *is* the primary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::limits::SMALL_CLUSTER;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
 use crate::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
@@ -228,6 +229,17 @@ impl View {
     /// Returns the ids of [`Self::others`].
     pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.others().map(|member| member.identity.node)
+    }
+
+    /// Returns the other joining members, if this node is joining a large cluster that has an
+    /// active member. It needs nothing from them, and in a mass join the calls between them would
+    /// starve the few nodes that serve the syncs.
+    pub(super) fn fellow_joiners(&self) -> BTreeSet<NodeId> {
+        let in_phase = |phase| self.others().filter(move |it| it.identity.phase == phase);
+        let is_mass_join = self.phase == Phase::Joining
+            && self.table.members.len() > SMALL_CLUSTER
+            && in_phase(Phase::Active).any(|it| it.state == MemberState::Alive);
+        in_phase(Phase::Joining).filter(|_| is_mass_join).map(|it| it.identity.node).collect()
     }
 
     /// Returns the links to the other members of a slot's replica set.

@@ -7,14 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::limits::SMALL_CLUSTER;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::runtime::clock::within;
 use crate::types::{MemberState, Phase};
 
 use super::NodeState;
 
-/// The number of members up to which each join is published at once.
-const SMALL_CLUSTER: usize = 8;
 /// The time for which joins are collected, for each member.
 const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
 /// The longest time for which joins are collected.

@@ -8,7 +8,7 @@ use crate::cluster::ClusterState;
 use crate::peer::wire::message::SlotReport;
 use crate::runtime::tasks::lock;
 use crate::store::Store;
-use crate::types::{Generation, NodeId, Slot, SlotSet};
+use crate::types::{Generation, NodeId, SLOTS, Slot, SlotSet};
 
 /// A peer's last report.
 #[derive(Clone, Debug)]
@@ -143,6 +143,16 @@ impl SlotReports {
     pub(in crate::cluster) fn last_primary(&self, node: NodeId) -> SlotSet {
         let peers = lock(&self.peers);
         peers.get(&node).map_or_else(SlotSet::new, |peer| peer.report.primary.clone())
+    }
+
+    /// Returns whether peers reported in the last round, and left a slot without a primary.
+    pub(in crate::cluster) fn lack_a_primary(&self) -> bool {
+        let peers = lock(&self.peers);
+        let mut served: Option<SlotSet> = None;
+        for peer in peers.values().filter(|peer| peer.fresh) {
+            served.get_or_insert_default().union_with(&peer.report.primary);
+        }
+        served.is_some_and(|served| served.len() < usize::from(SLOTS))
     }
 
     /// Returns a peer that reports being the primary of a slot.

@@ -1,5 +1,6 @@
 //! Runs the effects of a [`Round`] on this node, and passes their results back to it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::ClusterState;
@@ -58,7 +59,9 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
             }
             ownership.pending_handovers.give_up(round.unreachable());
         }
-        Effect::BeginExchange(nodes) => {
+        Effect::BeginExchange(mut nodes) => {
+            let spared = spared_members(shared, round.view());
+            nodes.retain(|node| !spared.contains(node));
             ownership.reports.begin_round(&round.view().peers().collect::<Vec<_>>());
             let now = shared.clock.wall();
             let known = nodes.into_iter().map(|node| (node, ownership.reports.known(node)));
@@ -98,6 +101,16 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
         Effect::RequestRound => ownership.request_round(),
         Effect::TakeRoles(roles) => take_roles(shared, round, *roles),
     }
+}
+
+/// Returns the members whose reports this round does without. Such a round claims no slot. So all
+/// are asked if a slot has no primary, or if this node has copies from before a restart.
+fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<NodeId> {
+    let joiners = view.fellow_joiners();
+    let is_spared = !joiners.is_empty()
+        && shared.recovery.warm_restart().until() == 0
+        && !shared.ownership.reports.lack_a_primary();
+    if is_spared { joiners } else { BTreeSet::new() }
 }
 
 fn epoch(shared: &ClusterState) -> Epoch {

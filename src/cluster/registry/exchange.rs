@@ -145,9 +145,11 @@ impl ClusterHandle {
             return registry.caught_up.open();
         }
         agreements.retain(|node, _| view.peers().any(|peer| peer == *node));
+        let joiners = view.fellow_joiners();
         let may_differ = |member: &&MemberInfo| {
             let current = Agreement { generation: member.identity.generation, digest };
-            agreements.get(&member.identity.node) != Some(&current)
+            let node = &member.identity.node;
+            !joiners.contains(node) && agreements.get(node) != Some(&current)
         };
         let mut exchanges = Vec::new();
         for identity in view.others().filter(may_differ).map(|member| &member.identity) {

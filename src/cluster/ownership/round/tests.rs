@@ -8,7 +8,7 @@ use crate::cluster::ownership::round_effects::{
 };
 use crate::cluster::tests::{clock, node_by, table_of};
 use crate::peer::CallError;
-use crate::peer::wire::message::{CopyDescription, SlotHandover};
+use crate::peer::wire::message::{CopyDescription, SlotHandover, SlotReport};
 use crate::runtime::rng::Randomness;
 use crate::store::SlotCopy;
 use crate::types::{MemberState, Term};
@@ -302,4 +302,23 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
     assert_eq!(differing, slots[..2]);
     let Action::Pull { lone, .. } = claim.pull(node, differing) else { panic!("it is a pull") };
     assert!(!lone.contains(slots[0]) && lone.contains(slots[1]));
+}
+
+#[test]
+fn a_new_node_asks_other_joiners_only_while_a_slot_has_no_primary() {
+    let phase = |node| if node == 1 { Phase::Active } else { Phase::Joining };
+    let members: Vec<_> = (0..12).map(|node| (node, phase(node))).collect();
+    let table = Arc::new(table_of(NodeId(0), &members));
+    let shared = node_by(clock(), Arc::clone(&table));
+    shared.publish(table);
+    let asked = || {
+        let mut round = begin_round(&shared);
+        std::iter::from_fn(|| round.poll()).filter(|it| matches!(it, Action::Ask { .. })).count()
+    };
+    assert_eq!(asked(), 1);
+    for (primary, count) in [(SlotSet::full(), 1), (SlotSet::onward(Slot::LAST), 11)] {
+        let report = SlotReport { primary, ..SlotReport::default() };
+        shared.ownership.reports.record(NodeId(1), Some(report), false);
+        assert_eq!(asked(), count);
+    }
 }
