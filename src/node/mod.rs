@@ -53,8 +53,8 @@ mod stop;
 mod tests;
 mod warm_start;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -68,6 +68,7 @@ use crate::config::Config;
 use crate::membership::service::Members;
 use crate::metrics::Metrics;
 use crate::metrics::commands::{Durations, render};
+use crate::overview::Observer;
 use crate::peer::quic::Transport;
 use crate::peer::wire::hello::Protocols;
 use crate::persist::{DirectoryStorage, Storage};
@@ -167,6 +168,8 @@ pub(crate) struct NodeState {
     tasks: TaskGroup,
     /// The tasks that accept clients. They stop before the other tasks.
     listeners: TaskGroup,
+    /// The past that the overview and its verdict depend on.
+    observer: Mutex<Observer>,
     /// The latest overview of the cluster.
     overview: watch::Sender<Arc<OverviewSnapshot>>,
     /// Whether the node sees a majority, and whether it refuses commands for lack of one.

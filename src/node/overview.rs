@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::admin::OverviewSnapshot;
-use crate::overview::{Level, MajorityTracker, Observer, Scene, SnapshotState, Verdict};
-use crate::runtime::tasks::Executor;
+use crate::overview::{Level, MajorityTracker, Scene, SnapshotState, Verdict};
+use crate::runtime::tasks::{Executor, lock};
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
@@ -83,7 +83,6 @@ impl NodeState {
         let inner = Arc::clone(self);
         self.tasks.spawn_on(executor, "overview", async move {
             let mut stop = inner.tasks.stop_signal();
-            let mut observer = Observer::default();
             let mut majority = MajorityTracker::default();
             let mut last = Span::default();
             let mut evictions = EvictionRun::default();
@@ -95,10 +94,13 @@ impl NodeState {
                     figures.last = last;
                 }
                 inner.shared.tell(figures);
-                let mut scene = inner.scene();
-                inner.minority.record(majority.observe(&scene));
-                scene.minority = inner.minority.minority();
-                let overview = observer.observe(scene);
+                let overview = {
+                    let mut observer = lock(&inner.observer);
+                    let mut scene = inner.scene();
+                    inner.minority.record(majority.observe(&scene));
+                    scene.minority = inner.minority.minority();
+                    observer.observe(scene)
+                };
                 inner.overview.send_replace(Arc::new(OverviewSnapshot::new(overview)));
                 tokio::select! {
                     biased;
@@ -164,14 +166,14 @@ impl NodeState {
         (sample, figures)
     }
 
-    /// Returns the verdict of the latest overview. If the node has become ready since, that verdict
-    /// is about its start, and a new one is made.
+    /// Returns the verdict of the latest overview. If the node is ready but was not well then, that
+    /// verdict may be about its start, and a new one is made.
     pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
         let latest = Arc::clone(&self.overview.borrow());
         let present = &latest.overview.present;
         let was_settled = present.nodes.iter().any(|row| row.is_self && row.level == Level::Well);
         if is_ready && !was_settled {
-            return Observer::default().observe(self.scene()).present.verdict;
+            return lock(&self.observer).observe(self.scene()).present.verdict;
         }
         present.verdict.clone()
     }

@@ -92,9 +92,8 @@ async fn start(
     let shared = bootstrap.cluster_state(&metrics, members.table(), scripts, spare_scripts)?;
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
-    let handle = cluster::ClusterHandle::new(Arc::clone(&shared), Arc::clone(&control_peers));
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
-    let gossip = members_parts(&bootstrap.seams, ports.gossip, control_peers, &metrics, &tasks);
+    let gossip = members_parts(&bootstrap.seams, ports.gossip, &control_peers, &metrics, &tasks);
     let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server = Server::new(options, admission, Arc::clone(&clock), rng, metrics.server.clone());
@@ -111,13 +110,14 @@ async fn start(
         addresses,
         members,
         transport,
-        control: handle,
+        control: cluster::ClusterHandle::new(Arc::clone(&shared), control_peers),
         control_thread: control.clone(),
         descriptors,
         shards: handles.into(),
         server,
         tasks,
         listeners: TaskGroup::new(),
+        observer: std::sync::Mutex::default(),
         overview: tokio::sync::watch::Sender::default(),
         minority: Arc::new(MinorityGuard::new(config.cluster.minority)),
         stopping: Latch::new(),
@@ -141,7 +141,7 @@ async fn start(
 fn members_parts(
     seams: &Seams,
     socket: impl Datagrams,
-    peers: Arc<dyn Peers>,
+    peers: &Arc<dyn Peers>,
     metrics: &Metrics,
     tasks: &TaskGroup,
 ) -> MembersParts {
@@ -149,7 +149,7 @@ fn members_parts(
         clock: Arc::clone(&seams.clock),
         randomness: seams.rng.clone(),
         datagrams: Arc::new(socket),
-        peers,
+        peers: Arc::clone(peers),
         resolver: Arc::new(NetResolver(seams.net)),
         metrics: metrics.gossip.clone(),
         tasks: tasks.clone(),
