@@ -27,7 +27,7 @@ use crate::runtime::tasks::{self, BoxFuture};
 
 use super::Context;
 use super::endpoint::close;
-use super::freshness::Freshness;
+use super::freshness::{Freshness, Timeliness};
 use super::stream::{self, ReadError};
 
 /// The minimum free space in the read buffer, so that few reads split a frame.
@@ -204,17 +204,16 @@ impl LaneServer {
             if let (Some(payload), FrameKind::Request) = (payload, header.kind)
                 && !budget.is_zero()
             {
-                let Some(age) = self.freshness.age(now, header.sent) else {
-                    self.context.metrics.stale.increment(1);
-                    return Err(ReadError::Stale);
-                };
-                // An older request has timed out at the caller, which may have retried it
-                // elsewhere.
-                if age < header.budget {
-                    let answer = self.serve.serve(self.from, payload, budget);
-                    self.answer(header.id, answer, answers, later);
-                } else {
-                    self.context.metrics.stale.increment(1);
+                match self.freshness.check(now, header.sent, header.budget) {
+                    Timeliness::InTime => {
+                        let answer = self.serve.serve(self.from, payload, budget);
+                        self.answer(header.id, answer, answers, later);
+                    }
+                    Timeliness::Late => self.context.metrics.stale.increment(1),
+                    Timeliness::Stale => {
+                        self.context.metrics.stale.increment(1);
+                        return Err(ReadError::Stale);
+                    }
                 }
             }
             buffer.advance(header.frame_len());

@@ -87,7 +87,9 @@ impl TimeSource for NodeTime {
 }
 
 /// Returns the settings for all connections, incoming and outgoing.
-pub(super) fn transport_config(max_mtu: u16, gso: bool) -> Result<TransportConfig, TransportError> {
+pub(super) fn transport_config(
+    options: &TransportOptions,
+) -> Result<TransportConfig, TransportError> {
     let mut config = TransportConfig::default();
     config
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MILLIS))))
@@ -99,9 +101,15 @@ pub(super) fn transport_config(max_mtu: u16, gso: bool) -> Result<TransportConfi
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))
         .datagram_receive_buffer_size(None)
-        .enable_segmentation_offload(gso);
+        .enable_segmentation_offload(!options.disable_gso);
     let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(payload_ceiling(max_mtu)?);
+    let ceiling = payload_ceiling(options.max_mtu)?;
+    discovery.upper_bound(ceiling);
+    if options.listen.ip().is_loopback() && ceiling > MTU_MIN {
+        // Every probe fits on loopback, and the nine large probes of a full search cost as much as
+        // the handshake. With this step size, only the ceiling is tried.
+        discovery.minimum_change(ceiling - MTU_MIN);
+    }
     config.mtu_discovery_config(Some(discovery));
     Ok(config)
 }

@@ -196,7 +196,7 @@ impl Transport {
             let now = options.clock.wall();
             Credentials::derived(&options.secret, &options.cluster, own, now)?
         };
-        let settings = Arc::new(endpoint::transport_config(options.max_mtu, !options.disable_gso)?);
+        let settings = Arc::new(endpoint::transport_config(&options)?);
         let client = endpoint::client_config(&credentials, &options.clock, &settings)?;
         let server_config = endpoint::server_config(&options, &credentials, &settings)?;
         let bound = endpoint::bind_server(&options, server_config.clone())?;
