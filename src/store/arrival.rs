@@ -1,8 +1,10 @@
-//! Large collections that arrive in parts. Each is built beside the entry that it will replace.
+//! Large collections that arrive in parts. Each is assembled separately, while the entry that it
+//! will replace stays in place.
 //!
-//! An arrival holds the first blocks of one version of its collection. A part of that version adds
-//! blocks. A change based on that version is applied to the blocks received so far, and advances
-//! the version. With the last part the arrival becomes the entry.
+//! An *arrival* is such an incomplete collection. It holds the first blocks of one version of its
+//! collection. A part of that version adds blocks. A change based on that version is applied to the
+//! blocks received so far, and advances the version. With the last part the arrival becomes the
+//! entry.
 
 use crate::limits::CHUNK_TIMEOUT;
 use crate::types::{
@@ -18,7 +20,7 @@ use super::shard::Shard;
 /// The progress of a collection that is arriving.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
-    /// Its number among the values outside the pages.
+    /// The collection's index among the values that are stored outside the pages.
     number: u32,
     version: Version,
     /// The number of blocks received.
@@ -79,7 +81,7 @@ impl Shard {
     }
 
     /// Applies a change to the blocks received so far, if it is based on the arriving version.
-    /// Returns whether it is.
+    /// Returns whether the change has that base.
     pub fn change_arrival(&mut self, change: &ChangeRef<'_>) -> bool {
         let found = self.arrival(change.key).filter(|(_, known)| known.version == change.base);
         let Some((at, Arrival { number, blocks, .. })) = found else { return false };

@@ -1,12 +1,12 @@
 //! Divides the eviction among nodes that hold each other's copies.
 //!
-//! An entry that a primary evicts is freed at its replicas too. So of two full nodes, the one that
-//! is fuller by a page would do all the evicting: its keys would dwindle, while the other's unread
-//! keys stay.
+//! An entry that a primary evicts is freed at its replicas too. So if two nodes are full, the
+//! slightly fuller node would do all the evicting. Its primary slots would lose more and more keys,
+//! while the other node would keep even keys that are never read.
 //!
-//! Keys spread evenly over the slots, so a node detects this without a message: its primary slots
-//! hold more keys than its replica slots when others evict on its behalf. It then begins to evict a
-//! *margin* earlier, in proportion to the difference.
+//! Keys spread evenly over the slots, so a node can detect this imbalance locally: if other nodes
+//! do the evicting, its primary slots hold more keys than its replica slots. The node then lowers
+//! its eviction threshold by a *margin* that is proportional to the difference.
 
 use std::sync::atomic::Ordering;
 
@@ -14,8 +14,8 @@ use super::Store;
 use super::queue::Queue;
 use super::shard::Shard;
 
-/// The margin is at most 1/N of the budget. It reaches that when primary slots hold twice the keys
-/// of replica slots.
+/// The margin is at most 1/N of the budget. It reaches this maximum when primary slots hold twice
+/// the keys of replica slots.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// Keys in a number of slots.
@@ -34,7 +34,8 @@ struct Census {
 
 impl Census {
     fn add(&mut self, shard: &Shard) {
-        // Cap each slot: a hash tag with many keys says nothing about which node evicts.
+        // Cap the key count of each slot: a hash tag with many keys says nothing about which node
+        // evicts.
         let cap = 2 * (shard.entry_count / shard.slots.len()) as u64 + 2;
         for (_, header) in shard.headers().filter(|(_, header)| header.copy.is_in_sync()) {
             let of_role =

@@ -170,7 +170,8 @@ impl Block {
         let tail_start = length - tail.len();
         let wanted = extent_len(capacity(length));
         if length > self.extent.len() || self.extent.len() > 2 * wanted {
-            // Without doubling, a leaf that starts with one item would move on nearly every insert.
+            // Without doubling, a block that starts with one item would be reallocated on nearly
+            // every insert.
             let new_capacity =
                 if length > old && length <= DOUBLED_MAX { 2 * length } else { capacity(length) };
             let mut new_extent =

@@ -5,9 +5,10 @@
 //!                                     reserve
 //! ```
 //!
-//! Eviction begins above *soft*, and every write takes a few of its steps. Meanwhile writes use the
-//! reserve. Only a write that does not fit below the limit waits for memory to be freed. No shard
-//! has a share of its own: one hash tag or one value may take the whole budget.
+//! Eviction begins above the *soft limit*, where every write performs a few eviction steps.
+//! Meanwhile writes use the *reserve*, the space between the soft limit and the limit. Only a write
+//! that does not fit below the limit waits for memory to be freed. No shard has a share of its own:
+//! one hash tag or one value may take the whole budget.
 //!
 //! Memory is reserved before it is used, so that concurrent shards cannot exceed the limit
 //! together.
@@ -20,8 +21,8 @@ use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES};
 use super::order::Order;
 use super::slabs::SlabPool;
 
-/// The reserve per shard, in quarters of a page. The survivors of a victim page need a new page
-/// before the victim is freed.
+/// The reserve per shard, in quarters of a page. When a page is evicted, the entries that are kept
+/// need a new page before the old page is freed.
 const RESERVE_QUARTERS: u64 = 5;
 /// The reserve is at most 1/N of the limit.
 const RESERVE_DIVISOR: u64 = 16;
@@ -96,7 +97,8 @@ impl Budget {
         self.soft.load(Ordering::Relaxed)
     }
 
-    // The counters order nothing but themselves, so relaxed operations are enough.
+    // No other memory access is synchronized through these counters, so relaxed operations are
+    // enough.
 
     pub(super) fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
@@ -153,7 +155,8 @@ impl Budget {
         bytes <= 2 * self.page_size()
     }
 
-    /// Counts `bytes` as pressure until the claim is dropped.
+    /// Adds `bytes` to the amount by which the store must shrink, until the returned claim is
+    /// dropped.
     pub(super) fn claim(&self, bytes: usize) -> Claim<'_> {
         self.claimed.fetch_add(bytes as u64, Ordering::Relaxed);
         Claim { budget: self, bytes: bytes as u64 }

@@ -12,9 +12,9 @@
 //!   └────── others continued without it ──────┴──────────┘
 //! ```
 //!
-//! A stale copy is out of sync too. It was in sync until the others continued without it, so it may
-//! have writes that no other copy has. A node that takes over a slot without a primary merges the
-//! records of stale copies.
+//! A stale copy is out of sync too. It was in sync until the other nodes continued to write without
+//! it, so it may have writes that no other copy has. A node that takes over a slot without a
+//! primary merges the records of stale copies.
 //!
 //! A slot that starts empty while members are dead goes directly from *out of sync* to *primary*.
 //!
@@ -26,17 +26,17 @@ use crate::types::{NodeId, Term};
 /// The state of a copy, as its own node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum CopyState {
-    /// It may lack any write, or does not exist.
+    /// The copy may lack any write, or does not exist.
     #[default]
     OutOfSync,
-    /// It was in sync until the others continued without it.
+    /// The copy was in sync until the other nodes continued without it.
     Stale,
-    /// It has every acknowledged write.
+    /// The copy has every acknowledged write.
     InSync,
-    /// It was in sync when the node was fenced. Whether the others continued without it is not
-    /// known yet.
+    /// The copy was in sync when the node was fenced. Whether the other nodes continued without it
+    /// is not known yet.
     Fenced,
-    /// It is in sync, and its node is the slot's primary.
+    /// The copy is in sync, and this node is the slot's primary.
     Primary,
 }
 
@@ -52,7 +52,7 @@ pub struct SlotCopy {
     highest_seen: Term,
     successor: Option<Box<NodeId>>,
     claimed: Moment,
-    /// Whether its node has promised to accept nothing more under the current term.
+    /// Whether this node has promised a claimant to accept no more writes under the current term.
     has_promised: bool,
     is_doubtful: bool,
     as_of: u64,
@@ -101,12 +101,13 @@ impl SlotCopy {
         matches!(self.state, CopyState::InSync | CopyState::Fenced | CopyState::Primary)
     }
 
-    /// Returns whether its node is the slot's primary.
+    /// Returns whether this node is the slot's primary.
     pub const fn is_primary(&self) -> bool {
         matches!(self.state, CopyState::Primary)
     }
 
-    /// Returns whether its node is fenced and does not know yet if the others continued without it.
+    /// Returns whether this node is fenced and does not know yet if the other nodes continued
+    /// without this copy.
     pub const fn is_fenced(&self) -> bool {
         matches!(self.state, CopyState::Fenced)
     }
@@ -122,17 +123,18 @@ impl SlotCopy {
         matches!(self.state, CopyState::Stale)
     }
 
-    /// Returns the term that the copy follows; its node's own while that is the primary.
+    /// Returns the term that the copy follows. On the primary, this is the node's own term.
     pub const fn term(&self) -> Term {
         self.term
     }
 
-    /// Returns the highest term seen at any node, including this one.
+    /// Returns the highest term that this node has had or has heard of.
     pub fn highest_term(&self) -> Term {
         self.term.max(self.highest_seen)
     }
 
-    /// Returns the node that took the primary role from this one, or is known to have it.
+    /// Returns the node that took the primary role from this node, or that is known to have the
+    /// role.
     pub fn successor(&self) -> Option<NodeId> {
         self.successor.as_deref().copied()
     }
@@ -230,7 +232,7 @@ impl SlotCopy {
     }
 
     /// *Primary* → *in sync*: the role passes to `to`. The same node may ask twice. Returns whether
-    /// the role is granted to it.
+    /// the role is granted to `to`.
     pub fn hand_over(&mut self, to: NodeId) -> bool {
         let is_given = self.is_primary() || self.successor() == Some(to);
         if is_given {
@@ -247,7 +249,8 @@ impl SlotCopy {
     ///
     /// This node abandons its own attempt and any handover in progress. If the other node cannot
     /// reach the primary of the current term, this node promises to accept nothing more from that
-    /// primary: the other node would not learn of it. `reaches` takes the tag of a node.
+    /// primary: the other node would not learn of those writes. `reaches` returns whether the other
+    /// node can reach the node with a given tag (shortened id).
     pub fn give_way(&mut self, now: Moment, reaches: impl Fn(u32) -> bool) {
         if !self.is_primary() {
             self.claimed = now;
@@ -297,8 +300,9 @@ impl SlotCopy {
     /// Follows another node that is the primary under a higher term: *primary* or *fenced* →
     /// *stale*.
     ///
-    /// Any other state is kept. So is *fenced*, if `writes` is known and the copy has had all of
-    /// them from the same primary. Returns whether the node lost the primary role.
+    /// Any other state is unchanged. A *fenced* copy also stays fenced if the primary's write count
+    /// `writes` is known, and the copy has received all those writes from that same primary.
+    /// Returns whether the node lost the primary role.
     pub fn follow(&mut self, term: Term, primary: Option<NodeId>, writes: Option<u32>) -> bool {
         let was_primary = self.is_primary();
         let has_all = writes.is_some_and(|writes| self.goes_on_as(term, writes));

@@ -12,7 +12,8 @@ use super::handle::Handle;
 use super::shard::Shard;
 use super::table::KeyReader;
 
-/// Bits of a key hash that a client's cursor holds, of the 60 below the database's.
+/// The number of key hash bits in a client's cursor. They are the highest of the 60 bits below the
+/// database number.
 const HASH_BITS: u32 = 38;
 /// The low bits of a key hash that a cursor omits.
 const DROPPED_BITS: u32 = 60 - HASH_BITS;
@@ -20,7 +21,8 @@ const DROPPED_BITS: u32 = 60 - HASH_BITS;
 /// The position of a walk over one database, convertible to a `SCAN` cursor.
 ///
 /// Slot and hash together have 52 bits: clients in JavaScript and others keep numbers as doubles,
-/// which are exact up to 2^53. 0 is the start of a walk and stands for its end.
+/// which are exact up to 2^53. As in Redis, cursor 0 starts a walk, and is returned when the walk
+/// ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cursor {
     /// The slot in which to resume.
@@ -58,8 +60,9 @@ impl Cursor {
 impl Shard {
     /// Visits the entries of `slot` and their key hashes in ascending order from `from_hash`,
     /// including tombstones and expired values. Stops after `limit` entries (at least one), but
-    /// never between two that a `SCAN` cursor cannot distinguish: the walk would return to the
-    /// first forever. Returns the hash from which to resume, or `None` at the end.
+    /// never between two that a `SCAN` cursor cannot distinguish: the next call would start at the
+    /// first of the two again, and never advance. Returns the hash from which to resume, or `None`
+    /// at the end.
     ///
     /// A call sorts one part of the slot, at most 896 entries, so limits near that size are the
     /// cheapest for large slots.

@@ -80,7 +80,7 @@ impl Seeds {
         let mut bytes = [0; 37];
         bytes[..8].copy_from_slice(&key_hash.to_le_bytes());
         bytes[8..20].copy_from_slice(&version.to_bytes());
-        // No expiry is hashed as the end of time, which no client can set.
+        // A value without an expiry is hashed with the largest timestamp, which no client can set.
         let expiry = expires_at.map_or(u64::MAX, |expiry| expiry.0);
         bytes[20..28].copy_from_slice(&expiry.to_le_bytes());
         bytes[28] = kind.map_or(KIND_STRING, Kind::number);
@@ -121,7 +121,7 @@ mod tests {
 
     const SEEDS: Seeds = Seeds { hash: 1, digest: 2 };
 
-    /// Nodes of different releases compare these.
+    /// Nodes of different releases compare these hashes and digests, so they must never change.
     #[test]
     fn hashes_and_digests_are_those_that_were_shipped() {
         let key = b"\x03user:1";

@@ -43,7 +43,8 @@ pub enum EditOutcome {
     Short(usize),
 }
 
-/// The entry fields of an outside value, and the queue that its entry is appended to.
+/// The entry fields of a value that is stored outside the pages, and the queue that its entry is
+/// appended to.
 #[derive(Clone, Copy)]
 struct Head {
     kind: Option<Kind>,
@@ -181,7 +182,7 @@ impl Shard {
             self.log.touch(old);
             return EditOutcome::Done(base, base);
         } else {
-            // Invalid splices were applied only in part.
+            // The splices were invalid, and only some of them were applied.
             (base, expiry)
         };
         let shape = self.log.head_shape(Some(kind), version, expires_at, 0);
@@ -303,8 +304,8 @@ impl Shard {
         self.charge();
     }
 
-    /// Returns the target for the head of an edited outside value, and an upper bound of the bytes
-    /// that the edit adds.
+    /// Returns where to append the entry of an edited outside value, and an upper bound of the
+    /// bytes that the edit adds.
     fn plan_edit(
         &self,
         place: &KeyPlace,
@@ -313,7 +314,7 @@ impl Shard {
         length: usize,
     ) -> (Target, usize) {
         let record = RecordRef { expires_at: edit.expires_at, ..self.log.entry(old).record() };
-        // Assume the longest head, because the version is not known yet.
+        // Assume the longest entry header, because the version is not known yet.
         let head = Shape::of(&record, 0, false);
         let target = Target::End(self.queue_at(place, Some(old), head));
         // If the value moves, its old extent is freed under the same lock.
@@ -331,7 +332,7 @@ impl Shard {
             || self.is_arriving(change)
     }
 
-    /// Merges a change from elsewhere. It applies only to its exact base version.
+    /// Merges a change from another node. It applies only to its exact base version.
     pub fn merge_change(&mut self, slot: Slot, change: &ChangeRef<'_>) -> MergeOutcome {
         let ChangeRef { key, base, version, expires_at, at, part } = *change;
         if version <= self.header(slot).floor(db_of(key)) {
@@ -364,8 +365,8 @@ impl Shard {
     }
 }
 
-/// Applies splices from elsewhere to the blocks below `end`. Returns `false` if they are invalid: a
-/// short message must not be able to allocate arbitrary amounts of memory.
+/// Applies splices from another node to the blocks below `end`. Returns `false` if they are
+/// invalid: a short message must not be able to allocate arbitrary amounts of memory.
 pub(super) fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>, end: usize) -> bool {
     splices.iter().filter(|splice| !splice.is_ok_and(|it| it.block >= end)).all(|splice| {
         let sound = splice.ok().filter(|splice| {

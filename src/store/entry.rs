@@ -8,12 +8,12 @@
 //!   common   clock 6 │ stamp 2 or 6 │ expiry 0, 6 or 8
 //! ```
 //!
-//! The stamp is the version without its clock. It is stored as its number in [`super::stamps`], or
-//! in full if it has no number. The type is in the upper three bits of the length, 0 for a string.
-//! A page is walked from its start, so every entry stores its length, even a dead one. A large
-//! value, or one with a key of more than 255 bytes, is stored *outside* in a separate allocation
-//! ([`super::large_values`]); its entry still holds its position in the eviction order. Integers
-//! are little-endian and unaligned.
+//! The stamp is the version without its clock. It is stored as an index (its *number*) into
+//! [`super::stamps`], or in full if it has no number. The type is in the upper three bits of the
+//! length, 0 for a string. A page is walked from its start, so every entry stores its length, even
+//! a dead one. A large value, or one with a key of more than 255 bytes, is stored *outside* in a
+//! separate allocation ([`super::large_values`]); its entry still holds its position in the
+//! eviction order. Integers are little-endian and unaligned.
 
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
@@ -185,7 +185,8 @@ impl Shape {
     }
 }
 
-/// Returns the head of an outside value: a record with an empty key and value.
+/// Returns the *head* of an outside value, the part that is stored in a page: a record with an
+/// empty key and value.
 pub(super) fn head(
     kind: Option<Kind>,
     version: Version,

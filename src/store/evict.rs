@@ -1,10 +1,11 @@
 //! Eviction within one shard, in bounded steps, by the rules of S3-FIFO (Yang et al., "FIFO queues
 //! are all you need for cache eviction", SOSP 2023). [`super::order`] chooses the shard and queue.
 //!
-//! A segment of a page is emptied a few entries at a time. Used entries move to the main queue. The
-//! others are dropped, and the ghost remembers those that were new. After its last entry the page
-//! is freed. If pages are sparse, the sparsest one is *cleaned* instead: its live entries are
-//! compacted into a page that takes its position in the queue.
+//! The page being emptied is the *victim*. It is processed one segment at a time, a few entries per
+//! step. Entries that were used move to the main queue. The others are dropped, and the ghost queue
+//! remembers the keys dropped from the small queue. A page is freed when its last entry is gone. If
+//! pages are sparse, the sparsest one is *cleaned* instead: its live entries are compacted into a
+//! page that takes its position in the queue.
 //!
 //! Entries whose primary is another node are evicted when that node says so. An entry may be in the
 //! wrong queue because its slot's primary has changed; eviction then moves it to the right one.
@@ -31,11 +32,11 @@ const CLEAN_DIVISOR: usize = 16;
 /// Pages are cleaned even without memory pressure while 1/N of a shard's bytes are dead.
 const TIDY_DIVISOR: usize = 4;
 /// A page is worth cleaning if at most this many eighths of it are live. A filled page without dead
-/// entries is above this, because entries are smaller than an eighth.
+/// entries is above this threshold, because an entry is smaller than an eighth of a page.
 const SPARSE_EIGHTHS: usize = 7;
 /// The use count that promotes an entry from the small queue to the main queue.
 const PROMOTING_USES: u8 = 2;
-/// Steps of garbage that a write frees before it may exceed the limit.
+/// The number of steps in which a write frees flushed data before it may exceed the limit.
 const FLUSHED_STEPS: usize = 16;
 /// The granularity at which changes in dead bytes are published.
 const DEAD_RESOLUTION: usize = 1024;
@@ -72,13 +73,14 @@ impl AddAssign for EvictionCounts {
 #[derive(Debug)]
 pub(super) struct Eviction {
     victim: Option<Victim>,
-    /// By slot of the shard: whether the replica queue may hold entries of it.
+    /// For each slot of the shard, whether the replica queue may hold entries of that slot.
     has_replicas: Box<[bool]>,
     /// Pages at the front of the replica queue that may hold entries of primary slots.
     inherited_pages: usize,
     /// Dead bytes that are known to be in no sparse page.
     scattered: usize,
-    /// The number of entries of primary slots when the victim was chosen. It sizes the ghost.
+    /// The number of entries of primary slots when the victim was chosen. It determines the size of
+    /// the ghost queue.
     keys: usize,
     published: Revision,
     counts: EvictionCounts,
@@ -206,8 +208,9 @@ impl Shard {
         true
     }
 
-    /// Changes the policy. If it exempts fewer entries, all retained ones return to the order.
-    /// Eviction checks the exemption of each victim, so it finds those that the policy still keeps.
+    /// Changes the policy. If the new policy exempts fewer entries, all entries of the retained
+    /// queue become candidates for eviction again. Eviction checks the exemption of each victim, so
+    /// entries that are still exempt are kept.
     pub(super) fn set_policy(&mut self, policy: Policy) {
         if mem::replace(&mut self.policy, policy) == policy || policy == Policy::Refuse {
             return;
@@ -363,8 +366,8 @@ impl Shard {
                 if remembered {
                     self.remember(hash);
                 }
-                // Also on a replica: this node may be the slot's primary by the time another
-                // replica returns with its old data.
+                // Raise the eviction watermark on a replica too: this node may be the slot's
+                // primary by the time another replica returns with its old data.
                 self.header_mut(slot).forget(clock);
                 self.remove_and_report(slot, hash, handle, evicted);
             }
@@ -372,8 +375,8 @@ impl Shard {
     }
 
     fn remember(&mut self, hash: u64) {
-        // If the budget cannot hold the full ghost, it grows as pages become free. If the budget
-        // cannot hold any of it, nothing is remembered.
+        // If the budget cannot hold the full ghost queue, the queue grows as pages become free. If
+        // the budget cannot hold any of it, nothing is remembered.
         let mut keys = self.eviction.keys;
         while keys > 0 {
             let growth = self.ghost.growth(keys);

@@ -10,10 +10,12 @@ use super::{LEDGER_HASH, Policy};
 /// The reason why an entry is not evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
-    /// It holds until the entry is written again or the policy changes, so it may depend on the key
-    /// and the expiry only. The entry lives in the retained queue, which eviction never walks.
+    /// The exemption holds until the entry is written again or the policy changes, so it may depend
+    /// on the key and the expiry only. The entry lives in the retained queue, which eviction never
+    /// walks.
     Lasting,
-    /// It can end at any time. The entry stays in the order, and is spared when its turn comes.
+    /// The exemption can end at any time. The entry stays in its eviction queue, and is skipped
+    /// when eviction reaches it.
     Temporary,
 }
 
@@ -82,8 +84,9 @@ impl Shard {
             .then_some(Exemption::Temporary)
     }
 
-    /// Returns whether an intent may write a stored key. The value must then stay: the intent
-    /// applies to the version that it read, at the primary or at its successor.
+    /// Returns whether a transaction's intent (its prepared writes) may write a stored key. The
+    /// value must then stay: the intent applies to the version that it read, at the primary or at
+    /// its successor.
     pub(super) fn has_intent(&self, slot: Slot, key: &[u8]) -> bool {
         let ledger = || self.find(slot, &ledger_key(slot))?.value();
         self.header(slot).has_ledger() && ledger().is_some_and(|it| ledger_index::contains(it, key))

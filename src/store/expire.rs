@@ -1,11 +1,11 @@
 //! Finds and removes expired values and old tombstones, in bounded steps.
 //!
-//! Reads never serve an expired value, so this only reclaims memory. There is no index per entry.
-//! Instead each page records when it is next worth scanning: when, according to its last scan, 1/32
-//! of its expiring bytes will have expired. This costs about 2 µs of CPU per expiry when lifetimes
-//! are spread over an hour (measured on a prototype).
+//! Reads never serve an expired value, so this only reclaims memory. There is no index of expiry
+//! times. Instead, each scan of a page computes when 1/32 of the page's expiring bytes will have
+//! expired, and schedules the next scan for that time. This costs about 2 µs of CPU per expiry when
+//! lifetimes are spread over an hour (measured on a prototype).
 //!
-//! If clients subscribe to expiry events, a single expiry is worth a scan
+//! If clients subscribe to expiry events, a page is scanned as soon as any of its entries expires
 //! ([`Shard::sweep_promptly`]).
 
 use crate::types::WallMillis;
@@ -25,12 +25,12 @@ const SPANS: usize = 48 * SPANS_PER_OCTAVE as usize;
 /// The state of a shard's expiry sweep.
 #[derive(Debug)]
 pub(super) struct Sweep {
-    /// Wall milliseconds before which no page has anything to sweep.
+    /// The time, in wall-clock milliseconds, before which no page needs a scan.
     from: u64,
     /// Pages that are due.
     due: Vec<u16>,
     scan: Option<PageScan>,
-    /// Whether a single expired entry is worth a scan.
+    /// Whether a page is scanned as soon as any of its entries expires.
     is_prompt: bool,
     /// Tombstones that were removed.
     reaped: u64,
@@ -173,7 +173,8 @@ impl Shard {
             if self.log.scan_from(page) > now.0 {
                 continue;
             }
-            // Entries written during the scan lower it again.
+            // Clear the page's next scan time. Entries that are written during the scan set it
+            // again.
             self.log.set_scan_from(page, NEVER);
             if let Some(serial) = self.log.serial(page) {
                 return Some(PageScan::new(page, serial));
@@ -199,7 +200,8 @@ impl Shard {
         let slot = self.slot_of(key);
         let hash = self.key_hash(key);
         if self.has_intent(slot, key) {
-            // An intent may have read the value before it expired.
+            // Keep the value: a transaction with a pending intent may have read it before it
+            // expired.
             scan.count(1, entry.len());
             return false;
         }
@@ -221,8 +223,8 @@ impl Shard {
     }
 
     /// Removes tombstones whose clock is below `bound`, examining `limit` entries plus at most one
-    /// page. If they are `is_incomplete` by a replica, the eviction watermarks of their slots rise.
-    /// Returns the number removed.
+    /// page. `is_incomplete` means that a replica may not have seen the tombstones; the eviction
+    /// watermarks of their slots are then raised. Returns the number removed.
     pub fn reap_tombstones(&mut self, bound: u64, limit: usize, is_incomplete: bool) -> usize {
         if self.garbage.has_detached_entries() {
             return 0;

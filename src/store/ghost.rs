@@ -1,9 +1,9 @@
 //! The ghost queue of S3-FIFO: fingerprints of keys recently evicted from the small queue.
 //!
 //! A key that returns while its fingerprint is here goes straight to the main queue. A bucket has
-//! eight fingerprints, newest first. The number of them in use follows the number of entries, so
-//! that the ghost remembers about as many keys as the shard holds. It is allocated at the first
-//! eviction, and costs about two bytes per entry.
+//! eight fingerprints, newest first. How many of the eight are used depends on the shard's number
+//! of entries, so that the ghost remembers about as many keys as the shard holds. The ghost is
+//! allocated at the first eviction, and costs about two bytes per entry.
 
 use super::entry::charged_for;
 

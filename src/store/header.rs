@@ -26,8 +26,8 @@ pub struct SlotHeader {
     /// The watermarks: for each other replica the clock up to which it was proved equal.
     pub watermarks: ThinVec<(NodeId, u64)>,
     /// The eviction watermark: the highest clock of the entries evicted here, and of tombstones
-    /// removed before every replica had seen them. A record at or below it that this copy lacks may
-    /// have been evicted or deleted.
+    /// removed before every replica had seen them. If this copy lacks a record whose clock is at or
+    /// below the watermark, the record may have been evicted or deleted.
     pub forgotten: u64,
     /// Whether any key of the slot is locked, or any request waits for one.
     pub has_locks: bool,
@@ -37,7 +37,7 @@ pub struct SlotHeader {
     sums: ThinVec<(Db, Sums)>,
 }
 
-/// Versions at or below which nothing exists.
+/// The versions of flushes. No entry exists at or below such a version.
 #[derive(Clone, Debug, Default)]
 struct Floors {
     all: Version,

@@ -8,19 +8,19 @@
 //!          └─ budget    one number of bytes, and one eviction order, for all shards
 //! ```
 //!
-//! A slot belongs to the shard with its number modulo the number of shards. A reader or writer
+//! The index of a slot's shard is the slot number modulo the number of shards. A reader or writer
 //! locks the shard, performs one operation and unlocks: nothing here waits, calls a peer or reads a
 //! clock (`now` is an argument). The store keeps *entries*; callers pass in and get back *records*,
-//! with their versions and tombstones. The cluster layer decides whether a write is allowed. It
-//! keeps its state for a slot in the slot's header, under the same lock.
+//! with their versions and tombstones. The cluster layer decides whether a write is allowed. That
+//! layer keeps its state for a slot in the slot's header, under the same lock.
 //!
 //! The tests check these invariants against a model:
 //!
 //! - The header's sums (keys, tombstones, digest) match the entries.
 //! - Every byte that grows with the data is charged to the budget.
 //! - The charged bytes never exceed the limit, provided that writes reserve memory first. There are
-//!   two exceptions: a page that receives the survivors of an eviction, and a page for a write
-//!   while flushed entries wait to be freed.
+//!   two exceptions: a page allocated for the entries that an eviction keeps, and a page allocated
+//!   for a write while flushed entries wait to be freed.
 //!
 //! The files, in reading order:
 //!
@@ -86,18 +86,18 @@ pub use prefetch::Access;
 pub use removal::{EvictionSink, Remains, RemovedEntry};
 pub use shard::{MergeOutcome, Reads, Shard};
 
-/// The released name of [`EditOutcome`].
+/// The name under which earlier releases exported [`EditOutcome`].
 #[doc(hidden)]
 pub use edit::EditOutcome as Edited;
-/// The released name of [`RemovedEntry`].
+/// The name under which earlier releases exported [`RemovedEntry`].
 #[doc(hidden)]
 pub use removal::RemovedEntry as Gone;
-/// The released name of [`MergeOutcome`].
+/// The name under which earlier releases exported [`MergeOutcome`].
 #[doc(hidden)]
 pub use shard::MergeOutcome as Merged;
 
-/// Bytes that a shard moves out of a slab while it holds its lock once. A single value may exceed
-/// this.
+/// The maximum bytes that a shard moves out of a slab per acquisition of its lock. A single value
+/// may exceed this.
 const EVACUATION_STEP: usize = 512 * 1024;
 
 /// The settings of a new store.
@@ -166,7 +166,8 @@ pub struct Store {
     evicts: AtomicBool,
     /// The highest number of charged bytes that [`Store::totals`] has observed.
     peak: AtomicU64,
-    /// The sum of the queues' clocks when [`Store::balance`] last counted the keys.
+    /// The sum of the eviction queues' clocks (bytes appended) when [`Store::balance`] last counted
+    /// the keys.
     balanced_at: AtomicU64,
 }
 

@@ -1,12 +1,13 @@
 //! The order of eviction across shards: the queues of all shards act as one.
 //!
-//! Each queue has one clock for the whole store, which counts the bytes appended to it. Pages note
-//! its reading as their *ticket*. Every shard publishes its oldest tickets and its weights, so the
-//! next victim is found without a lock: S3-FIFO picks the queue by the sums of the weights, and the
-//! lowest ticket picks the shard.
+//! Each queue has one clock for the whole store, which counts the bytes appended to it. A page
+//! records the clock's current value as its *ticket*, so older pages have lower tickets. For each
+//! queue, every shard publishes its oldest ticket and its *weight*, the bytes of its entries, so
+//! the next page to evict is found without a lock: S3-FIFO picks the queue by the sums of the
+//! weights, and the lowest ticket picks the shard.
 //!
-//! A shard's published summary may be about a page out of date. It only guides the choice, which
-//! the shard checks under its lock. So all atomics are relaxed.
+//! A shard's published summary may be about a page out of date. The summary only guides the choice,
+//! which the shard checks under its lock. So all atomics are relaxed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -17,16 +18,19 @@ use super::queue::Queue;
 
 /// The small queue holds 1/N of the evictable bytes of primary slots.
 const SMALL_DIVISOR: u64 = 10;
-/// The small queue shrinks to 1/N while the main queue yields no victim.
+/// The small queue shrinks to 1/N of the evictable bytes while eviction finds no unused entry in
+/// the main queue.
 const SMALL_DIVISOR_IN_DEBT: u64 = 100;
-/// Bytes of used entries that may be moved for each evicted byte without running up a debt.
+/// Bytes of used entries that eviction may keep and move for each byte that it evicts. Any excess
+/// accumulates as *debt*.
 const MOVES_PER_EVICTION: u64 = 32;
-/// Pages of debt from which the small queue is preferred.
+/// The debt, in pages, from which eviction prefers the small queue.
 const DEBT_PAGES: u64 = 32;
-/// Bytes of debt, at most, for which one use of an entry is disregarded.
+/// The upper bound of `debt_per_use`: the bytes of debt for which eviction disregards one use of an
+/// entry.
 const DEBT_PER_USE_MAX: u64 = 32 << 20;
-/// Entries of primary slots are spared while replicas take this many times their bytes. Otherwise
-/// the writes of other primaries could displace all of them.
+/// Entries of primary slots are spared while entries of replica slots take this many times as many
+/// bytes. Otherwise the writes of other primaries could displace all of them.
 const REPLICA_RATIO_MAX: u64 = 8;
 /// The ticket of an empty queue.
 const NO_TICKET: u64 = u64::MAX;
@@ -36,11 +40,12 @@ const _: () = assert!(STORE_SHARDS_MAX <= u64::BITS as usize, "a shard is a bit 
 /// The entries that a pass may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Those of slots whose primary is this node, unless replicas have nearly displaced them.
+    /// Entries of slots whose primary is this node, unless entries of replica slots have nearly
+    /// displaced them.
     Primary,
-    /// Those of slots whose primary is another node.
+    /// Entries of slots whose primary is another node.
     Replicas,
-    /// Those of slots whose primary is this node, down to the last.
+    /// Entries of slots whose primary is this node, even if few are left.
     LastResort,
 }
 
@@ -49,7 +54,7 @@ pub(super) enum Scope {
 pub(super) enum Task {
     /// Continues the work in progress.
     Resume,
-    /// Compacts the live entries of its sparsest page.
+    /// Compacts the live entries of the shard's sparsest page.
     Clean,
     /// Empties the oldest segment of a queue.
     Evict(Queue),
@@ -188,11 +193,13 @@ pub(super) struct Order {
     shards: Box<[PublishedSummary]>,
     /// One bit for each shard that is emptying a page or has garbage to free.
     started: AtomicU64,
-    /// The weight of spared entries. It shifts eviction to the small queue.
+    /// The weight of spared entries. A high value shifts eviction to the small queue.
     spared: Debt,
-    /// The bytes that were copied to spare them. They bound the search for a victim.
+    /// The bytes that were copied to keep spared entries. A high value makes eviction disregard
+    /// uses, which bounds the search for a victim.
     copied: Debt,
-    /// Whether inherited entries had the last turn.
+    /// Whether the last task was for inherited entries: entries in the replica queue whose slot now
+    /// has this node as its primary.
     took_inherited: AtomicBool,
     page_size: u64,
     debt_per_use: u64,
@@ -226,7 +233,8 @@ impl Order {
         self.clocks[queue.index()].fetch_add(bytes as u64, Relaxed)
     }
 
-    /// Returns the ticks that one segment covers: twice those in which every shard fills a page.
+    /// Returns the range of a queue's clock that one segment covers: twice the bytes that fill one
+    /// page in every shard.
     pub(super) const fn segment_span(&self) -> u64 {
         2 * self.shards.len() as u64 * self.page_size
     }
@@ -256,7 +264,7 @@ impl Order {
         }
     }
 
-    /// Accounts for a step.
+    /// Updates the debts with the bytes that an eviction step has handled.
     pub(super) fn settle(&self, tally: Tally) {
         self.spared.settle(tally.spared, tally.evicted);
         self.copied.settle(tally.copied, tally.evicted);
@@ -293,7 +301,8 @@ impl Order {
     /// Chooses the next task and its shard; `None` if nothing is left to free. `skipped` is the
     /// weight of the pinned entries that the caller has encountered since its last eviction.
     pub(super) fn choose(&self, scope: Scope, skipped: u64) -> Option<(usize, Task)> {
-        /// Rounds of a queue after which every entry that is not pinned has run out of uses.
+        /// The number of passes over a queue after which the use count of every unpinned entry is
+        /// zero.
         const ROUNDS: u64 = 5;
         let survey = self.survey();
         let clean = |shard: Option<usize>| shard.map(|shard| (shard, Task::Clean));
@@ -322,7 +331,8 @@ impl Order {
         queues.into_iter().find_map(|queue| survey.evict(queue))
     }
 
-    /// Gives inherited entries every second turn: they may be few among many replicas.
+    /// Gives every second task to inherited entries (see `took_inherited`), because they may be few
+    /// among the many entries of the replica queue.
     fn alternate(&self, survey: &Survey, own: Option<(usize, Task)>) -> Option<(usize, Task)> {
         let Some(shard) = survey.inherited.shard else { return own };
         let took_inherited = self.took_inherited.fetch_xor(true, Relaxed);

@@ -1,7 +1,7 @@
 //! Stores a record in a shard: over the key's existing entry if it fits, otherwise at the end of a
 //! queue.
 //!
-//! The destination is computed once, as a [`Plan`]. A plan determines the bytes needed, and is
+//! The destination is computed once, as a [`Plan`]. A plan also determines the bytes needed, and is
 //! valid until the shard's entries change.
 
 use crate::types::{RecordRef, Slot, Version};

@@ -33,7 +33,7 @@ pub(super) enum Target {
     /// The end of a queue.
     End(Queue),
     /// The page into which cleaning compacts the live entries of a queue's sparse pages. It takes
-    /// the queue position of the first of them.
+    /// the queue position of the first of those pages.
     Compacted(Queue),
 }
 

@@ -15,9 +15,11 @@ use super::queue::Queue;
 use super::removal::EvictionSink;
 use super::{ShardGuard, Store};
 
-/// A write takes one more step for this many bytes: about the least that a step frees.
+/// A write performs one more eviction step for each multiple of this size, which is about the least
+/// that a step frees.
 const BYTES_PER_STEP: usize = 256;
-/// A store drops replicas on its own when it exceeds its soft limit by 1/N of the budget.
+/// A store drops entries of replica slots without waiting for their primaries when it exceeds its
+/// soft limit by 1/N of the budget.
 const FAR_OVER_DIVISOR: u64 = 20;
 
 /// A sequence of steps on behalf of one caller.
@@ -86,8 +88,9 @@ impl Store {
         }
     }
 
-    /// Takes one write's share of the steps back to the soft limit, so that no write pays for all
-    /// of them. Call it before a write of `bytes` while there is [`Store::pressure`].
+    /// Performs one write's share of the eviction steps that bring the store back to the soft
+    /// limit, so that no single write pays for all of them. Call it before a write of `bytes` while
+    /// there is [`Store::pressure`].
     pub fn evict_ahead(&self, bytes: usize, pins: &Pins, sink: &mut dyn EvictionSink) {
         let pages = self.pressure() / self.budget.page_size() as u64;
         let behind = usize::try_from(pages).unwrap_or(usize::MAX).clamp(1, STORE_EVICT_STEPS);
@@ -105,8 +108,8 @@ impl Store {
         has_more && self.pressure() > 0
     }
 
-    /// Frees memory until `need` bytes can be reserved for the operation on `pins`. Replicas are
-    /// dropped only if the write would be refused otherwise.
+    /// Frees memory until `need` bytes can be reserved for the operation on `pins`. Entries of
+    /// replica slots are dropped only if the write would be refused otherwise.
     ///
     /// Returns `false` if the bytes cannot be freed. If that is known in advance, nothing is
     /// evicted.
@@ -122,7 +125,7 @@ impl Store {
                 .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
     }
 
-    /// Evicts from the shard of `pins` while it is at the page limit that handles can address.
+    /// Evicts from the shard of `pins` while that shard has as many pages as a handle can address.
     fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
         let Some(slot) = pins.slot() else { return true };
         let mut pass = Pass::new(self, Scope::LastResort, pins, sink);
@@ -136,14 +139,15 @@ impl Store {
         }
     }
 
-    /// Evicts entries of primary slots while the store is over its limit, as records from other
-    /// nodes can make it.
+    /// Evicts entries of primary slots while the store is over its limit. Records from other nodes
+    /// can push it over the limit.
     pub fn return_to_limit(&self, sink: &mut dyn EvictionSink) {
         Pass::new(self, Scope::Primary, &Pins::default(), sink).run(|| !self.is_over_limit());
     }
 
-    /// Drops replicas while the store is far over its budget, unless it can evict entries of its
-    /// own instead. A node with less memory than its peers fills up with their writes.
+    /// Drops entries of replica slots while the store is far over its budget, unless it can evict
+    /// entries of primary slots instead. A node with less memory than its peers fills up with their
+    /// writes.
     pub fn shed_replicas(&self, pins: &Pins, sink: &mut dyn EvictionSink) {
         if !self.budget.order().survey().has_primary_victims() {
             Pass::new(self, Scope::Replicas, pins, sink).run(|| !self.is_far_over());
@@ -155,7 +159,7 @@ impl Store {
         !self.budget.fits(0)
     }
 
-    /// Returns whether the store is so far over its budget that it drops replicas.
+    /// Returns whether the store is so far over its budget that it drops entries of replica slots.
     pub fn is_far_over(&self) -> bool {
         self.excess() > self.limit() / FAR_OVER_DIVISOR
     }

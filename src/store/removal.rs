@@ -20,7 +20,7 @@ pub struct RemovedEntry<'a> {
     pub expires_at: Option<WallMillis>,
 }
 
-/// The trace that a removed entry leaves.
+/// What remains in the store after an entry is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remains {
     /// Nothing: no replica can bring the version back.
@@ -29,13 +29,13 @@ pub enum Remains {
     Tombstone,
 }
 
-/// A callback that runs under the shard lock before an entry is removed, and chooses the trace that
-/// it leaves.
+/// A callback that runs under the shard lock before an entry is removed, and decides whether a
+/// tombstone remains.
 pub(crate) type OnRemoval<'f> = dyn FnMut(&RemovedEntry<'_>) -> Remains + 'f;
 
 /// The receiver of evicted entries. Both methods run under the lock of the entries' shard.
 pub trait EvictionSink {
-    /// Records an entry that is being evicted, and returns the trace that it should leave.
+    /// Records an entry that is being evicted, and returns whether a tombstone should remain.
     fn evicted(&mut self, gone: &RemovedEntry<'_>) -> Remains;
 
     /// Ends a step of the eviction, before its shard is unlocked.

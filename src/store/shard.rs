@@ -1,9 +1,10 @@
-//! A shard: one lock, the slots whose number is its own modulo the number of shards, their headers
-//! and tables, the pages that hold their entries, and one hybrid clock.
+//! A shard: the part of the store behind one lock. It holds the slots whose number, modulo the
+//! number of shards, is its index. It has their headers and tables, the pages with their entries,
+//! and one hybrid clock.
 //!
-//! Every change goes through here, so that the sums in the headers, the charged bytes and the
-//! entries always agree. Nothing here blocks. Unless documented otherwise, a call walks at most one
-//! part of a slot's table.
+//! Every change goes through this module, so that the sums in the headers, the charged bytes and
+//! the entries always agree. Nothing here blocks. Unless documented otherwise, a call walks at most
+//! one part (a bounded range of key hashes) of a slot's table.
 
 use std::mem;
 use std::sync::Arc;
@@ -121,7 +122,7 @@ impl Shard {
         &mut self.clock
     }
 
-    /// Returns the approximate wall time, taken from the latest stamp.
+    /// Returns the approximate wall time, taken from the hybrid clock's latest timestamp.
     pub(super) const fn approximate_now(&self) -> WallMillis {
         hlc::wall_of(self.clock.newest())
     }
@@ -225,8 +226,8 @@ impl Shard {
         record.version
     }
 
-    /// Merges a record from elsewhere. The higher version wins; at equal versions a tombstone wins.
-    /// Merging records and floors is commutative, associative and idempotent.
+    /// Merges a record from another node. The higher version wins; at equal versions a tombstone
+    /// wins. Merging records and floors is commutative, associative and idempotent.
     pub fn merge(&mut self, slot: Slot, record: RecordRef<'_>) -> MergeOutcome {
         if record.version <= self.header(slot).floor(db_of(record.key)) {
             return MergeOutcome::Older;
@@ -277,7 +278,7 @@ impl Shard {
     }
 
     /// Opens a page if the next entry does not fit the current one. The page is charged to the
-    /// reservation, and directly to the budget if that is too small.
+    /// reservation, and directly to the budget if the reservation is too small.
     pub(super) fn open_for(&mut self, target: Target, length: usize) {
         if self.log.remaining(target) < length {
             self.log.open(target, None);
@@ -332,8 +333,9 @@ impl Shard {
     /// Removes all entries of a database (`None`: all databases) at or below `floor`, and prevents
     /// their return. Returns `false` if the floor was already that high.
     ///
-    /// If the floor is above all stored versions, as it is for a flush stamped here, whole tables
-    /// are detached and freed in steps. Otherwise the affected entries are walked.
+    /// If the floor is above all stored versions, as it is for a flush whose version this node
+    /// assigned, whole tables are detached and freed in steps. Otherwise the affected entries are
+    /// walked.
     pub fn set_floor(&mut self, slot: Slot, db: Option<Db>, floor: Version) -> bool {
         if !self.data_mut(slot).header.raise_floor(db, floor) {
             return false;

@@ -9,7 +9,7 @@
 //! A general allocator fragments when long-lived and short-lived allocations mix: with requests of
 //! 100 KB in flight a process uses a third more than its budget, and twice its budget when small
 //! values follow large ones. This allocator takes the shortest free block that fits, and merges
-//! adjacent free blocks. When the slabs have much free space in total, one is *evacuated*: its
+//! adjacent free blocks. When the slabs have much free space in total, one slab is *evacuated*: its
 //! contents move to other slabs, or are packed into a new one, and its memory returns to the
 //! system. Memory that was never written costs nothing.
 //!
@@ -25,7 +25,7 @@ use bytes::BytesMut;
 
 use crate::limits::STORE_SLAB;
 
-/// Lengths are multiples of this.
+/// The length of every extent is a multiple of this many bytes.
 const UNIT: usize = 32;
 /// An extent larger than 1/N of a slab gets a standalone allocation.
 const STANDALONE_DIVISOR: usize = 16;
@@ -101,7 +101,7 @@ impl Slab {
     }
 
     /// Returns whether the free space is fragmented, so that moving the contents to a new slab
-    /// would compact them.
+    /// would compact those contents.
     fn is_scattered(&self) -> bool {
         let longest = self.free.values().map(BytesMut::len).max().unwrap_or(0);
         longest < (STORE_SLAB - self.taken) / 2

@@ -5,9 +5,10 @@
 //!         part 0   │    part 1    │  part 2          each a hash table of at most 896 handles
 //! ```
 //!
-//! A slot starts with no part and no allocation. A part that is full at its maximum size is split
-//! at the median of its hashes. So no step (growth, a page of a scan, a flush) touches more than
-//! one part, whether a slot holds sixty keys or, under one hash tag, millions. The parts are in
+//! A slot's table is divided into *parts*: hash tables that each cover a range of key hashes. A
+//! slot starts with no part and no allocation. A part that is full at its maximum size is split at
+//! the median of its hashes. So no step (growth, a page of a scan, a flush) touches more than one
+//! part, whether a slot holds sixty keys or, under one hash tag, millions. The parts are in
 //! ascending order. Each covers the hashes from its start to the next part's start, and the first
 //! starts at 0. No part is empty.
 //!
@@ -23,8 +24,8 @@ use super::entry::charged_for;
 use super::handle::Handle;
 use super::pages::Log;
 
-/// A full hash table is rebuilt rather than grown if deletion marks take at least 1/N of its
-/// capacity.
+/// A full hash table is rebuilt rather than grown if deletion marks, which removals leave in its
+/// buckets, take at least 1/N of its capacity.
 const MARKS_DIVISOR: usize = 16;
 
 /// A time or clock later than any other, meaning that nothing is due.

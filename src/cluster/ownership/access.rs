@@ -1,5 +1,5 @@
-//! The parts of [`Ownership`] that the rest of the cluster layer reads, and the signals of its
-//! reconciler.
+//! The parts of [`Ownership`] that the rest of the cluster layer reads, and the signals to and from
+//! the reconciler, the task that runs the rounds.
 
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use super::progress::Progress;
 use super::reports::SlotReports;
 
 impl Ownership {
-    /// Returns the believed primary of each slot.
+    /// Returns the table of the last known primary of each slot.
     pub(in crate::cluster) const fn hints(&self) -> &Hints {
         &self.hints
     }

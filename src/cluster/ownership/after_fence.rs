@@ -1,8 +1,8 @@
 //! Lifts a fence, after finding out which of this node's copies are still valid.
 //!
 //! The node asks all other members for their terms. If most copies of a slot follow another term,
-//! the cluster continued without this node: its copy is stale and must be synced. Slots without a
-//! primary are then claimed in the usual way.
+//! the cluster continued without this node: this node's copy is stale and must be synced. Slots
+//! without a primary are then claimed in the usual way.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ impl Ownership {
     /// Lifts fence number `count`, given the other members' copies of the slots that were in sync
     /// here at the fence.
     ///
-    /// The fence stays if no member answered though some should have, or if there was another fence
-    /// since. The next round takes the slots that have no primary.
+    /// The node stays fenced if no member answered although some are alive, or if it was fenced
+    /// again in the meantime. The next round takes the slots that have no primary.
     pub(super) fn lift_fence(
         &self,
         store: &Store,
@@ -55,7 +55,8 @@ fn end_fence_of(
 ) -> bool {
     let mut shard = store.lock(slot);
     let copy = &mut shard.header_mut(slot).copy;
-    // The same primary may have started a new term. A copy with all its writes is not stale.
+    // The same primary may have started a new term. A copy that has all of that primary's writes is
+    // not stale.
     let same = |other: &CopyDescription| copy.goes_on_as(other.term, other.writes);
     let term_of = |other: CopyDescription| if same(&other) { copy.term() } else { other.term };
     let in_sync = others.filter(|other| !other.is_stale);

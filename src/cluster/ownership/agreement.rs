@@ -1,7 +1,8 @@
 //! Checks the health of all members, using a fresh slot report from each.
 //!
-//! The requests use the peer connections, where no node can answer for another. Other addresses are
-//! ambiguous: on the asking host, another member's address may refer to the host itself.
+//! The requests use the peer connections, where no node can answer for another. A member's other
+//! addresses are ambiguous: on the host that runs the check, such an address may refer to that host
+//! itself.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response, SlotReport};
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
-/// A problem of a member that is neither dead nor has left.
+/// A health problem of a member. Members that are dead or have left are not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberProblem {
     /// The member does not answer, or is suspect.

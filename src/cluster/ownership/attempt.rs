@@ -1,8 +1,8 @@
 //! An attempt by this node to become the primary of some slots.
 //!
-//! Two nodes may try to take a slot at the same time, so each *claims* it first: it asks all other
-//! members, and each of them abandons its own attempt (see `terms`). Either the last claimant takes
-//! the slot, or neither does and both retry.
+//! Two nodes may try to take a slot at the same time, so a node first *claims* the slot: it sends a
+//! request to all other members, and each of them abandons its own attempt (see `terms`). Either
+//! the last claimant takes the slot, or neither does and both retry.
 
 use super::Ownership;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::cluster::replication::link::ToDrive;
 use crate::store::Moment;
 
-/// The start of an attempt. The attempt fails for a slot that another node has claimed since, and
-/// for all slots if this node was fenced since.
+/// The state recorded at the start of an attempt. The attempt fails for any slot that another node
+/// claims afterwards, and for all slots if this node is fenced afterwards.
 #[derive(Debug)]
 pub(in crate::cluster) struct ClaimAttempt {
     pub(super) since: Moment,
@@ -25,7 +25,7 @@ pub(in crate::cluster) struct ClaimAttempt {
 pub(in crate::cluster) struct ClaimCounter(AtomicU32);
 
 impl ClaimCounter {
-    /// Counts a request, and returns its moment.
+    /// Counts a request, and returns its sequence number.
     pub(super) fn next(&self) -> Moment {
         Moment(self.0.fetch_add(1, Ordering::SeqCst) + 1)
     }

@@ -1,11 +1,13 @@
 //! Custody: a running node holds the slots whose replica sets have stopped entirely.
 //!
 //! When every member of a replica set is paused or dead, the view adds one active node to the set,
-//! the *custodian*. It syncs the slot from the stopping primary and asks for the role, as any new
-//! member of a set does. When a member of the set returns, the custodian is a former replica.
+//! the *custodian*. The custodian syncs the slot from the stopping primary and asks for the role,
+//! as any new member of a set does. When a member of the set returns, the custodian is treated like
+//! any other former replica.
 //!
 //! A custodian never evicts to make space for these slots. When its memory runs short, it declines
-//! the remaining slots and reports that in its figures, so that the stopping node does not wait.
+//! the remaining slots and reports that in the statistics that it sends to its peers, so that the
+//! stopping node does not wait.
 
 use super::Ownership;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +25,7 @@ const MEMORY_PER_BYTE: u64 = 3;
 pub(in crate::cluster) struct CustodyDeclined(AtomicU64);
 
 impl CustodyDeclined {
-    /// Clears the refusal. The same placement may recur when memory is available.
+    /// Clears the refusal, because the same placement may recur later, when memory is available.
     pub(super) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }

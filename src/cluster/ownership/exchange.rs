@@ -31,7 +31,8 @@ impl ClusterState {
         self.ownership.reports.record(node, report, view.lacks_any_of(&extras.heard));
     }
 
-    /// Answers a peer's request for this node's slot report, including the extras.
+    /// Answers a peer's request for this node's slot report, including the node status in
+    /// `ReportExtras`.
     pub(in crate::cluster) fn answer_report(
         &self,
         known: Option<(Generation, u64)>,
@@ -63,8 +64,8 @@ mod tests {
     use crate::cluster::tests::{node, table};
     use crate::types::Phase::Active;
 
-    /// Otherwise the primary would keep seeing an old placement in a leaving node's report, and
-    /// never dismiss that node.
+    /// Without a new report, the primary would keep seeing an old placement in a leaving node's
+    /// report, and never dismiss that node.
     #[test]
     fn a_report_is_resent_when_only_the_placement_has_changed() {
         let shared = node(table(&[(0, Active), (1, Active)]));

@@ -1,5 +1,5 @@
 //! Failover from the perspective of a write, which waits until its slot has a primary again. `plan`
-//! decides which node that is.
+//! decides which node becomes the primary.
 //!
 //! 1. The coordinator suspects the primary, or gets no answer from it. If the write is safe to
 //!    send, it goes to the next member of the replica set, with a request for a failover.

@@ -3,12 +3,12 @@
 //! A node is fenced in three cases:
 //!
 //! - it refuted a suspicion of itself;
-//! - it was alone, and sees other members again;
-//! - its last tick is more than a second old.
+//! - it saw no other member for a while, and now sees some again;
+//! - its periodic timer last ticked more than a second ago, which means that it has stalled.
 //!
-//! It drops its roles before it executes anything else, and abandons all attempts to take new ones.
-//! The outcome of its writes in flight is unknown, because other nodes may take the slots over
-//! before the writes arrive. A starting node has no roles to drop.
+//! A fenced node drops its roles before it executes anything else, and abandons all attempts to
+//! take new ones. The outcome of its writes in flight is unknown, because other nodes may take the
+//! slots over before the writes arrive. A starting node has no roles to drop.
 //!
 //! `after_fence` then determines which copies are still valid.
 
@@ -70,8 +70,8 @@ pub(in crate::cluster) struct Fence {
 struct FenceState {
     /// The reason for the current fence, if any.
     reason: Option<FenceReason>,
-    /// The number of fences so far. Answers to requests from before the latest fence cannot lift
-    /// it.
+    /// The number of fences so far. A fence can only be lifted by answers to requests that were
+    /// sent after it was set.
     count: u64,
     /// The number of threads that are dropping roles. No fence is lifted before all are done.
     dropping: usize,
@@ -143,7 +143,7 @@ impl ClusterState {
     /// commands or requests, so that nothing runs under roles from before a stall.
     ///
     /// Returns the number of stalls that lasted `client.op_timeout` or longer. Clients may have
-    /// abandoned the requests that they sent before the latest one.
+    /// abandoned the requests that they sent before the latest such stall.
     pub fn wake(&self, now: Instant) -> u64 {
         let now = millis(now);
         if now.saturating_sub(self.ownership.fence.last_tick.load(Ordering::SeqCst))
@@ -166,7 +166,8 @@ impl ClusterState {
             self.ownership.fence.stalls.fetch_add(1, Ordering::SeqCst);
             self.ownership.fence.stalled.notify_one();
         }
-        // Must follow the fence: a thread that sees the new tick must also see the dropped roles.
+        // The tick must be stored after fencing: a thread that sees the new tick must also see the
+        // dropped roles.
         self.ownership.fence.last_tick.fetch_max(now, Ordering::SeqCst);
     }
 
@@ -187,7 +188,8 @@ impl ClusterState {
         if Rule::Fence.is_broken() {
             return;
         }
-        // Set first, so that a thread that takes a role later sees the fence under the shard lock.
+        // Set the fence before dropping the roles, so that a thread that takes a role later sees
+        // the fence under the shard lock.
         self.ownership.fence.set(why);
         let mut dropped = 0;
         self.store.each_header(|slot, header| {
@@ -208,7 +210,7 @@ impl ClusterState {
     }
 }
 
-/// Ticks until the group stops.
+/// Records ticks until the task group stops.
 pub(in crate::cluster) async fn run(cache: ClusterHandle, mut stop: crate::runtime::tasks::Stop) {
     let mut lateness = TimerLag::new(TICK, cache.shared.clock.now());
     loop {

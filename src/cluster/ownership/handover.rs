@@ -21,7 +21,7 @@ use super::attempt::ClaimAttempt;
 /// The time that a handover waits for earlier writes to reach the requester.
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
 /// The time that a handover waits for earlier writes to reach the other copies. The next primary
-/// repairs the copies that are late.
+/// repairs the copies that have not received them by then.
 const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
@@ -81,8 +81,8 @@ impl ClusterHandle {
                     .drain_followers(&shared.clock, &shared.options, &mut handed_over, &queues)
                     .await;
             }
-            // A slot is incomplete at the requester if it has become dirty since, or is being
-            // repaired.
+            // The requester may lack writes of a slot that has become dirty in the meantime, or
+            // that is being repaired.
             let has_all =
                 |handover: &SlotHandover| drained && !link.dirty_slots().contains(handover.slot);
             let (mut handover, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
@@ -98,7 +98,8 @@ impl ClusterState {
     /// Hands the primary role to `requester`, for each of `slots` that meets all these conditions:
     ///
     /// - this node has the role;
-    /// - the requester precedes this node in this node's view, and has missed nothing.
+    /// - the requester precedes this node in the slot's replica set, according to this node's view,
+    ///   and has missed no write.
     ///
     /// A repeated request gets the same answer.
     pub(in crate::cluster) fn hand_over(
@@ -148,7 +149,8 @@ impl ClusterState {
         for handover in
             handed_over.iter().filter(|handover| is_handed_over(&self.store, handover, requester))
         {
-            // This node was not the primary when new members of the set were last marked dirty.
+            // New members of the replica set may lack writes. Only a primary marks a slot as dirty
+            // for them, and this node was not the primary when that was last done.
             self.take_and_repair(handover.slot, attempt, |_| true);
         }
     }
@@ -156,9 +158,9 @@ impl ClusterState {
     /// Takes the primary role of the slots that `from` handed over, and returns their number.
     ///
     /// If this node followed the term of `from`, it has every write of that term, which proves the
-    /// copies equal. Otherwise they are repaired; that happens after a partition, or if nothing was
-    /// written under the term. The followers of `from` follow this node from its first write on, so
-    /// no in-sync member misses a write.
+    /// copies equal. Otherwise the copies are repaired. A repair is needed after a partition, or if
+    /// nothing was written under the term. The followers of `from` follow this node from its first
+    /// write on, so no in-sync member misses a write.
     pub(in crate::cluster) fn accept(
         &self,
         from: NodeId,
@@ -184,7 +186,8 @@ impl ClusterState {
                 if !header.copy.is_primary() {
                     header.followers.clear();
                 }
-                // An unknown node has no link to send on. It is repaired later.
+                // This node has no link to a node that it does not know yet. That node's copy is
+                // repaired later.
                 let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
                 for node in handover.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
@@ -260,7 +263,8 @@ pub(in crate::cluster) fn is_handed_over(
 /// Returns the nodes other than `requester` to which the next primary must replicate the slot: this
 /// node's replicas and followers, and this node until it has dropped its copy.
 ///
-/// The flag says whether a node has all writes. So far that is known only for this node.
+/// Each node comes with a flag that says whether it has all writes. At this point, that is known
+/// only for this node.
 fn followers(
     view: &View,
     slot: Slot,

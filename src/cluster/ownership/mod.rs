@@ -75,9 +75,10 @@ use pending_handovers::PendingHandovers;
 use progress::Progress;
 use reports::SlotReports;
 
-/// This node's knowledge of the primaries of all slots, and its work on its own roles.
+/// This node's knowledge of the primary of each slot, and the state with which it acquires and
+/// gives up primary roles.
 pub(super) struct Ownership {
-    /// The believed primary of each slot.
+    /// The node that this node believes to be the primary of each slot.
     hints: Hints,
     /// The slot reports of this node and of its peers.
     reports: SlotReports,
@@ -87,7 +88,7 @@ pub(super) struct Ownership {
     claims: ClaimCounter,
     /// Whether this node has memory for the slots of stopping nodes.
     custody_declined: CustodyDeclined,
-    /// The placement under which the terms of this node's roles began, or an older one.
+    /// The placement that was current when this node's terms as primary began, or an older one.
     term_placement: Mutex<Arc<Placement>>,
     /// The result of the reconciler's last round.
     progress: Mutex<Progress>,
@@ -100,7 +101,7 @@ pub(super) struct Ownership {
     views: watch::Sender<u64>,
     /// Held while a view is built and published.
     publishing: Mutex<()>,
-    /// Primary roles lost to higher terms, until the next round logs them.
+    /// The number of primary roles lost to higher terms. The next round logs and resets it.
     roles_lost: AtomicUsize,
     /// Slots without a primary that this node took over.
     taken_over: AtomicUsize,

@@ -1,15 +1,15 @@
 //! Paces rounds, so that an overloaded cluster does less work and not more.
 //!
-//! A round asks every member, so its cost in the cluster grows with the square of the size. Two
-//! rules bound it:
+//! A round asks every member, so its cost in the cluster grows with the square of the number of
+//! nodes. Two rules bound that cost:
 //!
 //! - A node starts rounds at a limited rate of requests. It may exceed the rate briefly, so that a
 //!   failover in a quiet cluster never waits.
 //! - If many members answer late in the same round, the likely cause is load and not their failure.
 //!   The node then stretches its timeouts, and lowers its rate by the same factor.
 //!
-//! In a cluster of up to seven nodes no timeout is stretched, and the rate limit is above the rate
-//! of rounds while slots move.
+//! In a cluster of up to seven nodes no timeout is stretched, and the rate limit delays no round,
+//! even while slots move.
 
 use std::time::Duration;
 
@@ -20,21 +20,23 @@ use crate::types::Instant;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that each member adds to the sustained interval between rounds.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(10);
-/// The unused time that a node may save up for a burst of rounds.
+/// The maximum credit, in unused time, that a node may accumulate for a burst of rounds.
 const BURST_TIME: Duration = Duration::from_secs(2);
-/// The number of rounds in a burst, if they need more than [`BURST_TIME`].
+/// The number of rounds that a burst may always have, even if they cost more than [`BURST_TIME`].
 const BURST_ROUNDS: u32 = 4;
-/// The number of late members that never counts as overload. That many may fail together.
+/// Up to this many late members never count as overload, because that many may really fail at the
+/// same time.
 const LATE_TOLERATED: usize = 6;
 /// The largest factor for timeouts and intervals.
 const STRETCH_MAX: u32 = 8;
 
-/// The rate limit and the local health of one node's rounds.
+/// The rate limiter of one node's rounds, and the factor by which overload stretches their
+/// timeouts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pacing {
     /// The number of other members in the last round.
     peers: u32,
-    /// The time up to which past rounds have used the rate.
+    /// The time until which past rounds have used up the allowed rate.
     used_until: Instant,
     stretch: u32,
 }

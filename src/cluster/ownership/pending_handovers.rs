@@ -52,7 +52,8 @@ mod tests {
     use super::*;
     use crate::types::Slot;
 
-    /// Otherwise a killed primary's slots could not be claimed until the request timed out.
+    /// If the request stayed pending, a killed primary's slots could not be claimed until the
+    /// request timed out.
     #[test]
     fn slots_asked_of_an_unreachable_node_are_free() {
         let pending = PendingHandovers::default();

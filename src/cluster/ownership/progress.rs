@@ -33,7 +33,7 @@ impl Progress {
 
 impl ClusterState {
     /// Updates the metric for the fraction of this node's slots that is in sync. Rounds are too
-    /// infrequent for that.
+    /// infrequent to keep the metric current.
     pub(in crate::cluster) fn publish_sync_progress(&self, view: &View) {
         let assigned = view.target.slots_of(view.me);
         let in_sync = assigned.intersection(&self.own_report().in_sync).len();
@@ -67,8 +67,8 @@ impl Ownership {
     }
 }
 
-/// Returns whether the ring is empty and this node has the lowest id among the joining nodes. It
-/// then has no node to sync from.
+/// Returns whether the ring is empty and this node has the lowest id among the joining nodes. This
+/// node then has no node to sync from.
 fn is_first_joiner(view: &View) -> bool {
     view.placement.members().is_empty()
         && view

@@ -7,7 +7,7 @@
 //!
 //! In two cases a node declares no member unreachable, because it may itself be isolated:
 //!
-//! - The other members do not answer it either.
+//! - The other members do not answer this node either.
 //! - Only two nodes are left, and dead members are still on the ring. The node then waits until
 //!   membership declares the other one dead.
 
@@ -58,7 +58,8 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// Picks random members through which to ping `node`, preferring those that answer.
+    /// Picks the *witnesses*: random members through which to ping `node`. Prefers members that
+    /// answer.
     pub(super) fn witnesses(&self, rng: &Randomness, view: &View, node: NodeId) -> Vec<NodeId> {
         let mut witnesses: Vec<NodeId> = view.peers().filter(|other| *other != node).collect();
         if !witnesses.is_empty() {

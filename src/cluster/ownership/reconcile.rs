@@ -23,7 +23,7 @@ use super::round_effects::{begin_round, run_effects};
 /// The minimum time between rounds, so that a burst of changes causes only one.
 const SETTLE: Duration = Duration::from_millis(10);
 
-/// Reconciles until the group stops.
+/// Runs rounds until the task group stops.
 pub(in crate::cluster) async fn run(
     cache: ClusterHandle,
     members: Arc<dyn MemberPort>,
@@ -60,7 +60,7 @@ pub(in crate::cluster) async fn run(
     }
 }
 
-/// The result of a round, from which the time of the next one follows.
+/// The result of a round, which determines when the next round starts.
 struct RoundResult {
     /// Whether nothing is left to do.
     is_idle: bool,

@@ -38,7 +38,8 @@ pub(super) fn any_sees_more_members(peers: &BTreeMap<NodeId, PeerReport>) -> boo
 #[derive(Debug)]
 pub(in crate::cluster) struct SlotReports {
     generation: Generation,
-    /// Raised with every change of a role or of an in-sync mark in any slot header.
+    /// A counter that is incremented whenever a slot's primary role or in-sync state changes on
+    /// this node.
     revision: AtomicU64,
     own: Mutex<Option<SlotReport>>,
     peers: Mutex<BTreeMap<NodeId, PeerReport>>,
@@ -73,12 +74,12 @@ impl SlotReports {
     /// Returns this node's report, rebuilding it from the slot headers after a change. The fields
     /// about the node as a whole are left blank.
     ///
-    /// If `has_kept` is set, the report lists the copies kept over a restart. That includes empty
-    /// ones, because an older copy must not undo a flush or an expiry. A partly synced copy has no
-    /// clock, and is not listed.
+    /// If `has_kept` is set, the report lists the copies that this node restored after a restart.
+    /// Empty copies are listed too, because an older copy must not undo a flush or an expiry. A
+    /// partly synced copy has no clock, and is not listed.
     pub(in crate::cluster) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
         let mut cached = lock(&self.own);
-        // Read before the headers: a change in between is seen by the next call.
+        // Read the revision before the headers, so that the next call notices a change in between.
         let revision = self.revision();
         if let Some(known) = cached.as_ref().filter(|known| known.revision == revision) {
             return known.clone();
@@ -145,7 +146,8 @@ impl SlotReports {
         peers.get(&node).map_or_else(SlotSet::new, |peer| peer.report.primary.clone())
     }
 
-    /// Returns whether peers reported in the last round, and left a slot without a primary.
+    /// Returns whether peers reported in the last round, and some slot has no primary according to
+    /// the reports.
     pub(in crate::cluster) fn lack_a_primary(&self) -> bool {
         let peers = lock(&self.peers);
         let mut served: Option<SlotSet> = None;
@@ -200,7 +202,8 @@ mod tests {
     use crate::store::{Policy, SlotCopy, StoreOptions};
     use crate::types::{BodyRef, ByteSize, RecordRef, Version};
 
-    /// A partly synced copy must not pass for a kept one, or it could be declared in sync.
+    /// A partly synced copy must not be mistaken for a copy restored after a restart, or it could
+    /// be declared in sync.
     #[test]
     fn only_copies_kept_over_a_restart_are_reported_as_kept() {
         let slot_of = crate::ring::slot_of;

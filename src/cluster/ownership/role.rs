@@ -27,8 +27,9 @@ impl ClusterState {
         })
     }
 
-    /// Handles a term that a peer knows for the slot. If it is higher, this node is no longer the
-    /// primary, and its copy must be proved equal before it is in sync again.
+    /// Handles a term that a peer knows for the slot. If that term is higher than this node's own,
+    /// this node is no longer the primary, and its copy must be proved equal before it is in sync
+    /// again.
     pub(in crate::cluster) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
         {
             let mut shard = self.store.lock(slot);
@@ -42,7 +43,8 @@ impl ClusterState {
             });
             if header.copy.is_primary() && header.copy.term().is_hollow() && successor.is_none() {
                 // The higher term's primary is gone, so this node takes a term above it. A repair
-                // sends the new term to the nodes that were synced under the hollow one.
+                // sends the new term to the nodes that were synced under this node's hollow term
+                // (see `promote`).
                 header.copy.go_above(term, self.options.me);
                 let view = self.view.load();
                 let set = view.replica_set(slot).map(|placed| placed.node);

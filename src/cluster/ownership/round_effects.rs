@@ -103,8 +103,9 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
     }
 }
 
-/// Returns the members whose reports this round does without. Such a round claims no slot. So all
-/// are asked if a slot has no primary, or if this node has copies from before a restart.
+/// Returns the members that this round does not ask for a report. A round that skips members claims
+/// no slot, so no member is skipped if a slot has no primary, or if this node has copies from
+/// before a restart.
 fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<NodeId> {
     let joiners = view.fellow_joiners();
     let is_spared = !joiners.is_empty()
@@ -117,7 +118,8 @@ fn epoch(shared: &ClusterState) -> Epoch {
     Epoch { fences: shared.ownership.fence.count(), table: Arc::clone(&shared.view().table) }
 }
 
-/// Follows former replicas, renews terms, drops unwanted copies and registers the handovers.
+/// Carries out the local part of a plan: makes former replicas followers, renews terms, drops
+/// unwanted copies and registers the handovers.
 fn start_plan(
     shared: &ClusterState,
     view: &View,

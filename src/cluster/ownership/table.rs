@@ -31,7 +31,7 @@ impl ClusterState {
         self.metrics.view.level.set(view.table.level.current);
         self.metrics.view.supported_level.set(view.table.level.supported);
         if has_moved {
-            // The slot report names the placement.
+            // The slot report contains the placement id, so the report has changed too.
             self.ownership.reports.changed();
             mark_dirty_for_new_replicas(&self.store, &last, &view);
             self.metrics.view.ring_changes.increment(1);
@@ -104,7 +104,7 @@ fn fence_reason(last: &View, view: &View) -> Option<FenceReason> {
 }
 
 /// Marks this primary's slots as dirty for members that are new in the replica set and were not
-/// followers. They are then repaired before any handover to them.
+/// followers. The copies of those members are then repaired before any handover to them.
 fn mark_dirty_for_new_replicas(store: &Store, last: &View, view: &View) {
     store.each_header(|slot, header| {
         view.links(slot)

@@ -32,7 +32,7 @@ impl ClusterState {
         let newest = header.newest_term();
         let previous = header.copy.term();
         if !self.ownership.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
-            // The counter saturates, so it need not grow.
+            // The counter saturates, so the new term may have the same counter as the previous one.
             debug_assert!(header.copy.term().counter >= previous.counter, "terms only grow");
             debug_assert_eq!(header.copy.term().node, me.tag(), "a primary has its own term");
             // This node's event log has none of the slot's earlier key events.
@@ -90,7 +90,7 @@ impl ClusterState {
     }
 
     /// Takes the primary role. `lacks` selects the members of the replica set that may lack writes.
-    /// They are repaired before any handover to them.
+    /// Their copies are repaired before any handover to them.
     pub(super) fn take_and_repair(
         &self,
         slot: Slot,
@@ -103,7 +103,8 @@ impl ClusterState {
         let view = self.view();
         mark_dirty(&view);
         self.take(slot, attempt);
-        // Publishing a view marks new members dirty only on primaries, and this node was not one.
+        // A view may have been published meanwhile. Publishing marks a slot as dirty for new
+        // replicas only if this node is its primary, which it was not yet.
         let later = self.view();
         if !Arc::ptr_eq(&view, &later) {
             mark_dirty(&later);
@@ -112,10 +113,10 @@ impl ClusterState {
 
     /// Declares this node's copy in sync because no other is, and makes this node the primary.
     ///
-    /// If this node has no data and members are dead, it may be the isolated one, while those
-    /// members still serve the slot with all its data. So it takes a *hollow* term, which every
-    /// other term beats: when the sides meet again, the one with data wins. Returns whether the
-    /// slot starts under a hollow term.
+    /// If this node has no data and members are dead, it may be cut off from the cluster, while
+    /// those members still serve the slot with all its data. So it takes a *hollow* term, which
+    /// every other term beats: when the partition heals, the side with the data wins. Returns
+    /// whether the slot starts under a hollow term.
     pub(in crate::cluster) fn promote(
         &self,
         view: &View,

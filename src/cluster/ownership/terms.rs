@@ -11,8 +11,8 @@ impl Ownership {
     /// Returns this node's copies of `slots`, with their terms.
     ///
     /// If the request is a claim, this node abandons its own attempt to take the slots. So at most
-    /// one of two concurrent claimants takes a slot. `claims` has the tags of all nodes that were
-    /// asked.
+    /// one of two concurrent claimants takes a slot. `claims` has the tags (shortened node ids) of
+    /// all nodes that were asked.
     pub(in crate::cluster) fn describe_copies(
         &self,
         store: &Store,
@@ -52,7 +52,7 @@ impl Ownership {
 /// copies is not overruled by a single replica that failed over. If a stalled primary meets the one
 /// replica that failed over, the replica's term is higher and wins.
 pub(in crate::cluster) fn overruling(own: Term, known: &[Term]) -> Option<Term> {
-    // A copy that began with no data counts for nothing.
+    // Ignore hollow terms: such a copy started without any data.
     let known = || known.iter().copied().filter(|term| !term.is_hollow());
     let votes =
         |term: Term| known().filter(|known| *known == term).count() + usize::from(term == own);

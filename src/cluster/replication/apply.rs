@@ -91,8 +91,8 @@ impl ClusterState {
         if !header.copy.is_in_sync() && !self.is_wanted(slot) {
             return all(ApplyOutcome::Unwanted);
         }
-        // Two nodes took the role under the same counter. The node's tag breaks the tie, but only
-        // on a write: the slot report of one of them may predate its fence.
+        // Two nodes took the role under the same term counter. The node tag in the term breaks the
+        // tie, but only on a write: the slot report of one of them may predate its fence.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
         let is_write = !matches!(
@@ -204,7 +204,7 @@ impl ClusterState {
                 self.recovery.count_synced_slot();
                 self.ownership.reports().changed();
             }
-            // The term was taken from the item already.
+            // These operations carry only a term, which has already been read from the item.
             ReplicationOp::Synced { .. } | ReplicationOp::Declined | ReplicationOp::Primary => {}
             ReplicationOp::Equal => {
                 if shard.header_mut(slot).copy.confirm() {

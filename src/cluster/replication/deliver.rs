@@ -1,6 +1,6 @@
 //! Sends the contents of the replication queues to the replicas.
 //!
-//! The writes that a thread executes in one go are sent together, regardless of their slots: one
+//! The writes that a thread executes in one batch are sent together, regardless of their slots: one
 //! message to each replica, and one answer.
 
 use std::collections::BTreeSet;
@@ -41,8 +41,8 @@ impl ClusterHandle {
         self.drive(to_drive);
     }
 
-    /// Starts sending these queues, together with those of all commands that this thread executes
-    /// before the sending task runs.
+    /// Starts a task that sends these queues. The task also sends the queues of all commands that
+    /// this thread executes before the task runs.
     pub(in crate::cluster) fn drive(&self, queues: ToDrive) {
         if queues.is_empty() {
             return;
@@ -127,8 +127,8 @@ impl ClusterHandle {
             if link.health.is_gone() || left.is_zero() {
                 break;
             }
-            // On a slow network each attempt queues behind the earlier ones. With a fixed budget,
-            // none would finish in time.
+            // On a slow network each attempt queues behind the earlier ones. With a fixed timeout,
+            // no attempt would finish in time.
             budget = (budget * 2).min(left).max(timeout);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_DELAY_MAX);
@@ -200,7 +200,7 @@ fn full_values<'i>(
         };
         let is_new = sent.insert((slot, key));
         let op = match shard.find(slot, key).map(EntryRef::record) {
-            // It was evicted since.
+            // The key has been evicted in the meantime.
             None => ReplicationOp::Evicted { key, version },
             // The value follows in parts, if the replica lacks this version.
             Some(record) if is_large(record.body) => ReplicationOp::Part(PartRef::naming(record)),

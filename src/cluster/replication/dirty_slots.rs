@@ -1,8 +1,9 @@
-//! The slots in which a peer may have missed writes. One bit per slot replaces hinted handoff.
+//! The slots in which a peer may have missed writes. The missed writes are not stored for later
+//! delivery (hinted handoff). One bit per slot records that the slot needs a repair.
 //!
 //! A slot is *dirty* from the moment an operation for the peer is dropped until it is repaired.
-//! During the repair, the bit moves to a second set, so that another drop can set it again. The
-//! slot does not count as clean until the repair has ended.
+//! During the repair, the bit moves to a second set, so that another dropped operation can mark the
+//! slot as dirty again. The slot does not count as clean until the repair has ended.
 
 use crate::cluster::fault_injection::Rule;
 use crate::types::{Slot, SlotSet};
@@ -67,8 +68,8 @@ impl DirtySlots {
         self.dirty.contains(slot) || self.repairing.contains(slot)
     }
 
-    /// Returns a counter that grows with each miss and each repair. Repairs count because their
-    /// records may still be queued.
+    /// Returns a counter that grows with each missed write and each repair. Repairs count because
+    /// their records may still be queued.
     pub(in crate::cluster) const fn changes(&self) -> u64 {
         self.changes
     }

@@ -22,7 +22,8 @@ use super::link::{OutgoingGroup, ToDrive};
 
 impl ClusterState {
     /// Makes former replicas followers of this primary's slots, and dismisses those that are no
-    /// longer needed. Returns whether further dismissals only wait for queued writes or repairs.
+    /// longer needed. Returns whether more followers can be dismissed as soon as queued writes or
+    /// repairs complete.
     pub(in crate::cluster) fn update_former_replicas(
         &self,
         view: &View,
@@ -57,7 +58,8 @@ impl ClusterState {
     /// Removes the followers that have joined the replica set, and so get the writes as replicas,
     /// and those that are gone.
     pub(in crate::cluster) fn forget_done_followers(&self) {
-        // In an older view, a former replica would still be a member of the set.
+        // Hold the view lock: in an older view, a former replica would still be a member of the
+        // replica set.
         let _view_stays = self.ownership.lock_view();
         let view = self.view();
         forget_followers(&self.store, |node, slot| {
@@ -87,8 +89,9 @@ impl Replication {
         }
     }
 
-    /// Returns those of `slots` for which the replica set and the `former` replica have received
-    /// everything that was queued while the former replica could still acknowledge writes.
+    /// Returns those of `slots` whose earlier writes have reached both the replica set and the
+    /// `former` replica. Earlier writes are all that were queued while the former replica could
+    /// still acknowledge writes.
     pub(in crate::cluster) fn arrived_everywhere(
         &self,
         store: &Store,
@@ -150,7 +153,7 @@ pub(in crate::cluster) fn forget_followers(
 }
 
 /// Returns whether every other member of the replica set reported the slot as in sync in this
-/// round. While one is dead, the former replica may have the only copy besides the primary's.
+/// round. While a member is dead, the former replica may have the only copy besides the primary's.
 fn is_held_by_set(view: &View, peers: &BTreeMap<NodeId, PeerReport>, slot: Slot) -> bool {
     view.replica_set(slot).map(|it| it.node).filter(|node| *node != view.me).all(|node| {
         let peer = peers.get(&node).filter(|peer| peer.fresh && peer.is_reliable());

@@ -30,8 +30,8 @@ impl ClusterState {
         lagging
     }
 
-    /// Marks the copies that replicas report as doubtful for repair. A replica that was fenced may
-    /// have missed writes, or follow an older term.
+    /// Marks a slot as dirty for each replica that reports its copy as doubtful, so that the copy
+    /// is repaired. A replica that was fenced may have missed writes, or follow an older term.
     pub(in crate::cluster) fn mark_doubtful_dirty(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.own_report().primary;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
@@ -67,7 +67,8 @@ impl ClusterState {
         for link in self.replication.links.load_full().values() {
             let losses = link.losses();
             let drops = link.drops();
-            // Read before the dirty slots: a lost write is marked there before it leaves the queue.
+            // Read the queue size before the dirty slots: a lost write marks its slot as dirty
+            // before it leaves the queue.
             let is_empty = link.queued_bytes() == 0;
             if link.health.is_unresponsive() && !link.health.is_gone()
                 || self.is_behind(&self.view(), link)
@@ -97,7 +98,7 @@ impl ClusterState {
 
 impl Ownership {
     /// Returns whether every other member last reported all its assigned slots as in sync, and none
-    /// as doubtful. This node may become the primary of any of them.
+    /// as doubtful. This node may become the primary of any of those slots.
     fn are_all_in_sync(&self, view: &View) -> bool {
         let peers = self.reports().peers();
         view.peers().all(|node| {

@@ -2,8 +2,8 @@
 //! a slot's operations arrive in order.
 //!
 //! A queue has one message in flight at a time, while the next one accumulates. A message that
-//! cannot be delivered is dropped entirely, and its slots become *dirty*. There is no other hinted
-//! handoff than this bit per slot and peer: a repair restores the slot.
+//! cannot be delivered is dropped entirely, and its slots become *dirty*. Dropped writes are not
+//! kept for later delivery. A repair restores the slot instead.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -24,8 +24,8 @@ use super::group::{Batch, Group};
 use super::peer_health::{Liveness, PeerHealth};
 use super::quorum::{AckCounter, UnappliedGroup, outcome};
 
-/// The message size above which no further queue is added. A replica answers only after applying a
-/// whole message, and meanwhile the next message can be in flight.
+/// The message size above which no further queue's groups are added to the message. A replica
+/// answers only after applying a whole message, and meanwhile the next message can be in flight.
 const JOINED_MAX: usize = 8 * 1024;
 
 /// The capacity in bytes that an empty queue retains.
@@ -42,10 +42,12 @@ pub(in crate::cluster) struct Link {
     queues: Box<[Mutex<Queue>]>,
     /// The slots in which the peer missed writes.
     dirty_slots: Mutex<DirtySlots>,
-    /// The peer's health, which decides whether writes are sent to it and wait for it.
+    /// The peer's health, which decides whether writes are sent to the peer, and whether they wait
+    /// for its acknowledgement.
     pub(in crate::cluster) health: PeerHealth,
     queued_bytes: AtomicUsize,
-    /// The number of drops, so that a task waiting for a queue can detect one.
+    /// The number of times that queued groups were dropped. A task that waits for a queue compares
+    /// it to detect a drop.
     drops: AtomicU64,
     /// The number of messages for which the peer lacked a base version.
     missing_bases: AtomicU64,
@@ -62,7 +64,7 @@ struct Queue {
     /// The groups of the message in flight.
     sent: VecDeque<QueuedGroup>,
     sending: bool,
-    /// The number of groups ever queued, and of those that were answered or dropped.
+    /// The number of groups ever queued. The next field counts those that were answered or dropped.
     queued: u64,
     ended: u64,
     /// The value of `queued` at the first call of `has_arrived` in this epoch.
@@ -254,7 +256,7 @@ impl Link {
             }
             known.is_some_and(|(_, end)| queue.ended >= end)
         };
-        // Check the drops last: a dropped group counts as dropped before it counts as ended.
+        // Check the drops last: `drops` is incremented before a dropped group is counted as ended.
         has_arrived && self.drops() == epoch.drops
     }
 
@@ -270,7 +272,8 @@ impl Link {
             // Created before the queues are checked, so that no `notify_waiters` is missed.
             let notified = self.drained.notified();
             let has_ended = ends.iter().all(|(at, end)| lock(&self.queues[*at]).ended >= *end);
-            // Check the drops last: a dropped group counts as dropped before it counts as ended.
+            // Check the drops last: `drops` is incremented before a dropped group is counted as
+            // ended.
             let is_whole = self.drops() == since_drops;
             if has_ended || !is_whole {
                 return is_whole;
@@ -305,7 +308,8 @@ impl Link {
 
     /// Drops all waiting groups of a queue, and marks their slots as dirty.
     fn drop_queue(&self, index: usize) {
-        // Before the groups count as ended: a task that waits for them must see the drop.
+        // Count the drop before the groups count as ended, so that a task that waits for them sees
+        // it.
         self.drops.fetch_add(1, Ordering::SeqCst);
         let (bytes, groups) = lock(&self.queues[index]).clear_waiting();
         if groups.is_empty() {
@@ -347,7 +351,8 @@ impl Link {
         outcomes: Option<&[ApplyOutcome]>,
     ) -> (usize, Vec<UnappliedGroup>) {
         let items = replication::items(&message.items).flatten();
-        // Before the groups count as ended: a task that waits for them must see the drop.
+        // Record a drop before the groups count as ended, so that a task that waits for them sees
+        // it.
         match outcomes {
             None => self.mark_dirty(&message.items),
             Some(all) if all.contains(&ApplyOutcome::MissingBase) => {
@@ -392,7 +397,8 @@ impl Drop for Queue {
 }
 
 impl Queue {
-    /// Appends encoded items. The buffer grows beyond the queue's limit only as far as they need.
+    /// Appends encoded items. The buffer grows beyond the queue's limit only as far as the items
+    /// need.
     fn append(&mut self, items: &[u8]) {
         let length = self.waiting.len() + items.len();
         let capacity = self.waiting.capacity();

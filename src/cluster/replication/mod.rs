@@ -1,5 +1,5 @@
 //! Replication: carries the writes of a slot's primary to the other copies. `recovery` restores the
-//! copies that missed some.
+//! copies that missed writes.
 //!
 //! ```text
 //!  primary                                                        replica
@@ -48,9 +48,10 @@ pub(super) type Links = BTreeMap<NodeId, Arc<Link>>;
 /// The links from this node to the other members, and their combined state.
 pub(super) struct Replication {
     links: ArcSwap<Links>,
-    /// Whether a replica may have missed something, as of a second ago at most.
+    /// Whether a replica may have missed a write. The value is at most a second old.
     incomplete: AtomicBool,
-    /// Writes that a replica had not received though nothing was known to be missing.
+    /// The number of times that a replica reported a missing write of which this node was not
+    /// aware.
     gaps: AtomicUsize,
 }
 
@@ -64,17 +65,18 @@ impl Replication {
         }
     }
 
-    /// Returns whether a replica may have missed something, as of a second ago at most.
+    /// Returns whether a replica may have missed a write. The result is at most a second old.
     pub(super) fn is_incomplete(&self) -> bool {
         self.incomplete.load(Ordering::Relaxed)
     }
 
-    /// Records whether a replica may have missed something.
+    /// Records whether a replica may have missed a write.
     pub(super) fn set_incomplete(&self, is_incomplete: bool) {
         self.incomplete.store(is_incomplete, Ordering::Relaxed);
     }
 
-    /// Returns the number of writes that a replica missed unnoticed.
+    /// Returns the number of times that a replica reported a missing write of which this node was
+    /// not aware.
     pub(super) fn gaps(&self) -> usize {
         self.gaps.load(Ordering::Relaxed)
     }

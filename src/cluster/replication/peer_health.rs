@@ -1,7 +1,8 @@
-//! The health of a peer, which decides whether writes are sent to it and wait for it.
+//! The health of a peer, which decides whether writes are sent to the peer, and whether they wait
+//! for its acknowledgement.
 //!
-//! It has two parts. Membership provides the peer's liveness. This node's own calls show whether
-//! the peer answers:
+//! The health has two parts. Membership provides the peer's liveness. This node's own calls show
+//! whether the peer answers:
 //!
 //! ```text
 //!             a call is not answered                  nor is a ping
@@ -79,7 +80,8 @@ impl PeerHealth {
         self.reach.store(Reachability::Unreachable as u8, Relaxed);
     }
 
-    /// Records the peer's liveness. Only the peer's link may call this, for the same reason.
+    /// Records the peer's liveness. Only the peer's link may call this, because it must also
+    /// release the waiting writes.
     pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
         self.liveness.store(liveness as u8, Relaxed);
     }
@@ -105,7 +107,7 @@ mod tests {
         assert!(!health.is_waited_for() && health.is_gone());
     }
 
-    /// Only unresponsive peers are pinged, and nothing else might ever call this one again.
+    /// Only unresponsive peers are pinged, and no other call to this peer might ever follow.
     #[test]
     fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
         let health = PeerHealth::default();

@@ -53,7 +53,7 @@ impl ClusterState {
             }
         }
         let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
-        // A node without others has nothing to send, and nothing to wait for.
+        // In a single-node cluster there is nothing to send, and nothing to wait for.
         let is_lone = view.table.members.len() == 1 && items.is_empty();
         if is_lone && self.options.acks_shortfall == AcksShortfall::Accept {
             self.metrics.cluster.shortfalls.increment(u64::from(needed > 0));

@@ -35,7 +35,7 @@ struct AckState {
     accepts_any_copy: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
-    /// The replicas' counter, if this one counts the followers.
+    /// In a counter for followers: the write's counter for its replicas.
     parent: Option<Arc<AckCounter>>,
 }
 
@@ -181,7 +181,7 @@ impl AckCounter {
         lock(&self.0).decide(Verdict::Deposed);
     }
 
-    /// Stops waiting for one replica.
+    /// Stops waiting for one of the replicas.
     pub(in crate::cluster) fn give_up_one(&self) {
         let mut state = lock(&self.0);
         state.waiting = state.waiting.saturating_sub(1);

@@ -33,10 +33,11 @@ use super::{Context, answer, bulk};
 /// The time limit from a dialler's first packet to the end of its hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time that the side that answered last waits for the other side to close.
+/// The time for which the side that sent the last answer waits for the other side to close the
+/// connection.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
-/// The time limit for the single call of an address connection.
+/// The time limit for the single call on a connection that was opened to call an address.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The distributor of incoming connections to the threads.
@@ -237,7 +238,8 @@ async fn serve_connection(context: Arc<Context>, accepted: AcceptedPeer, serve: 
         }
         Purpose::Address => {
             let connection = registered.connection();
-            // A single request has no baseline, so it always counts as fresh.
+            // There are no earlier requests to compare the delay with, so a single request always
+            // counts as fresh.
             let freshness = Freshness::new(REQUEST_STALE);
             let answered =
                 answer::serve_stream(send, recv, from, &*serve, &*context.clock, &freshness);

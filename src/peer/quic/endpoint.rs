@@ -258,7 +258,7 @@ impl Dialer {
         self.endpoint.close(close::STOPPING, b"node stops");
     }
 
-    /// Dials a lane when it is its turn.
+    /// Dials a lane, after waiting until the limit on concurrent dials allows it.
     pub(super) async fn dial_lane(
         &self,
         address: SocketAddr,
@@ -365,8 +365,8 @@ impl Context {
     /// Returns the protocol versions that a connection may use.
     ///
     /// Data is exchanged only at the cluster's level. A call to an address may use any version, so
-    /// that the join of an older node reaches a member. Only a refused join, and not a refused
-    /// hello, keeps that node from forming a second cluster.
+    /// that the join of an older node reaches a member. The member can then refuse the join, which
+    /// keeps that node from forming a second cluster. A refused hello would not.
     pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
         match purpose {
             Purpose::Address => self.protocols,

@@ -16,7 +16,7 @@ const RENEWED_EVERY: Duration = Duration::from_mins(1);
 
 /// The age from which a message counts as delayed.
 const DELAYED_AFTER: Duration = Duration::from_millis(200);
-/// The time after which the baseline counts as wrong, if all messages were delayed.
+/// If all messages have been delayed for this long, the baseline is considered wrong.
 const BASELINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of consecutive delayed messages from which the baseline may count as wrong.
 const DELAYED_IN_A_ROW: u32 = 4;
@@ -66,7 +66,7 @@ fn shorter_of(one: u32, other: u32) -> u32 {
 }
 
 impl Freshness {
-    /// Creates a check that rejects messages from the age `stale` on.
+    /// Creates a check that rejects messages whose age is `stale` or more.
     pub(super) const fn new(stale: Duration) -> Self {
         Self { stale, baseline: Mutex::new(None) }
     }

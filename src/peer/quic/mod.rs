@@ -8,9 +8,11 @@
 //! ```
 //!
 //! - Each shard thread has a [`Pool`](pool) with its own endpoint, so that a proxied call never
-//!   changes thread. Lanes are one-way: each side dials for its own calls.
-//! - A connection is up only when the dialler has the acknowledgement of its hello.
-//! - A QUIC failure is only a local hint. Membership alone declares a peer dead
+//!   changes thread. A lane carries calls in one direction only: each node dials (connects) for its
+//!   own calls.
+//! - A connection is up only when the dialler, the node that opened it, has received the
+//!   acknowledgement of its first message, the *hello*.
+//! - A QUIC failure affects only this node's calls. Membership alone declares a peer dead
 //!   ([`Transport::disconnect`]).
 //! - After a restart, a node's stateless resets end its old connections within milliseconds,
 //!   because the keys for resets and connection ids derive from the secret.
@@ -81,8 +83,8 @@ pub(crate) struct TransportOptions {
     pub protocols: Protocols,
     /// The cluster name.
     pub cluster: ClusterName,
-    /// The cluster secret, which every peer must prove to have. The keys for resets and connection
-    /// ids also derive from it.
+    /// The cluster secret, which every peer must prove that it knows. The keys for resets and
+    /// connection ids also derive from it.
     pub secret: Secret,
     /// The operator's certificates. If `None`, certificates are derived from the secret.
     pub credentials: Option<Credentials>,
@@ -141,9 +143,9 @@ pub(crate) struct PeerStats {
     pub rtt: Option<Duration>,
     /// The packets lost on the connections that are currently open.
     pub lost_packets: u64,
-    /// The number of calls waiting for its answer.
+    /// The number of calls waiting for the peer's answer.
     pub in_flight: usize,
-    /// The bytes queued for it.
+    /// The bytes queued for the peer.
     pub queued_bytes: usize,
 }
 
@@ -163,10 +165,10 @@ struct Context {
     client: ArcSwap<quinn::ClientConfig>,
     /// The identity that peer certificates prove.
     proof: Proof,
-    /// The creator and verifier of proofs that a node has the secret.
+    /// Creates and verifies the proofs that a node knows the cluster secret.
     possession: Possession,
     connections: Connections,
-    /// Open once the transport closes.
+    /// A latch that is released when the transport closes.
     closed: Latch,
 }
 
@@ -293,7 +295,8 @@ impl Transport {
         loop {
             tokio::select! {
                 biased;
-                // This comes first, or a flood of connections would look like a stall.
+                // This branch comes first. Otherwise a flood of connections would starve it, and
+                // the loop would appear stalled.
                 _ = observe.tick() => self.observe(),
                 incoming = self.server.accept() => match incoming {
                     Some(incoming) => self.intake.hand_over(incoming, self.server.open_connections()),

@@ -1,8 +1,8 @@
 //! Reading and writing whole messages on a QUIC stream.
 //!
-//! A length that a peer declares allocates nothing: memory grows with the bytes received. A payload
-//! that is larger than a lane's frame can take long, so no budget limits its transfer. It fails
-//! only if no byte moves for [`TRANSFER_STALL`].
+//! No memory is allocated for the length that a peer declares: memory grows with the bytes
+//! received. A payload that is larger than a lane's frame can take long, so no budget limits its
+//! transfer. It fails only if no byte moves for [`TRANSFER_STALL`].
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

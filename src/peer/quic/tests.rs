@@ -803,7 +803,8 @@ mod simulated {
         let mut sim = turmoil::Builder::new()
             .simulation_duration(Duration::from_mins(2))
             .rng_seed(1)
-            // Nearly the same for all, so that none overtakes another and counts as lost.
+            // Nearly the same latency for all datagrams, so that none is overtaken and then counted
+            // as lost.
             .min_message_latency(Duration::from_millis(20))
             .max_message_latency(Duration::from_millis(21))
             .build();

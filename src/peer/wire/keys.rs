@@ -26,7 +26,8 @@ impl Drop for KeyBytes {
 pub struct KeyRingRecord {
     /// The revision; the higher one wins. Revision 0 is the ring derived from the secret.
     pub revision: u64,
-    /// The tag of the node that made this revision. Breaks ties between equal revisions.
+    /// The tag (shortened id) of the node that made this revision. Breaks ties between equal
+    /// revisions.
     pub origin: u32,
     /// The id of the key that seals packets.
     pub primary: u8,

@@ -45,14 +45,15 @@ pub struct LevelSupport {
 pub struct Levels {
     /// The level; 0 if the sender has never been in a cluster.
     pub level: u16,
-    /// The ranges of the sender and of its members, ascending by node id.
+    /// The supported levels of the sender and of its members, ascending by node id.
     pub supports: Vec<LevelSupport>,
 }
 
 /// A node's request to join the cluster of a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
-    /// The level of the sender's cluster; without one, the oldest level that the sender supports.
+    /// The level of the sender's cluster. If the sender has no cluster yet, the oldest level that
+    /// it supports.
     pub protocol: u16,
     /// The cluster that the sender wants to join.
     pub cluster: ClusterName,
@@ -195,7 +196,8 @@ pub enum MemberRequest {
         /// The generation and incarnation under which the sender suspects the receiver.
         suspected: Option<(Generation, u16)>,
     },
-    /// Asks the receiver to choose a new generation, because some members consider this one dead.
+    /// Asks the receiver to choose a new generation, because some members consider its current
+    /// generation dead.
     Renew {
         /// The disputed generation.
         above: Generation,

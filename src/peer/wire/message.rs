@@ -57,7 +57,7 @@ pub struct SlotOperation<'a> {
     /// Whether to encode the reply in RESP3.
     pub resp3: bool,
     /// Whether the primary is unresponsive. An in-sync replica may then answer a read. For a write,
-    /// it takes over as primary if it cannot reach the primary either.
+    /// the replica takes over as primary if it cannot reach the primary either.
     pub failover: bool,
     /// The counter of the term under which the coordinator knows the receiver as the primary, or 0
     /// if unknown. The receiver executes the operation under this term only.
@@ -155,8 +155,8 @@ pub enum Request<'a> {
     Terms {
         /// The slots.
         slots: SlotSet,
-        /// If the sender claims the slots, the tags of all nodes that it asks. It is then about to
-        /// become the primary of each slot that has none.
+        /// If the sender claims the slots, the tags (shortened ids) of all nodes that it asks. The
+        /// sender is then about to become the primary of each slot that has none.
         claims: Option<Vec<u32>>,
     },
     /// Delivers a pub/sub message to the receiver's subscribers.
@@ -228,7 +228,7 @@ pub enum Request<'a> {
         /// The digest of the sender's registry.
         digest: u64,
     },
-    /// Has the receiver write its snapshot file.
+    /// Asks the receiver to write its snapshot file.
     Snapshot {
         /// The ticket of an earlier request whose result is awaited; `None` for a new request.
         ticket: Option<u64>,
@@ -422,7 +422,7 @@ pub struct SlotReport {
     /// The clock up to which the node's retained copies are complete. Retained copies are those
     /// that are out of sync because the node restarted.
     ///
-    /// The value is the maximum while the node is still determining it. Without retained copies, it
+    /// The value is `u64::MAX` while the node is still determining it. Without retained copies, it
     /// is the clock of the node's previous run until every slot has a primary, and then 0.
     pub kept: u64,
     /// The slots with retained copies.
@@ -657,7 +657,8 @@ mod tests {
         assert_ne!(back, run(&[b"SET", b"foo", b"baz"]));
     }
 
-    /// Its keys would collide with those of another database in the store.
+    /// The keys of a nonexistent database would collide with those of another database in the
+    /// store.
     #[test]
     fn a_run_in_a_nonexistent_database_is_rejected() {
         let mut bytes = run(&[b"SET", b"foo", b"bar"]).encode().to_vec();

@@ -76,7 +76,7 @@ pub enum ReplicationOp<'a> {
     },
     /// In a sync: every entry of the slot was sent, and all concurrent writes were answered.
     Synced {
-        /// The primary's clock when the cursor reached the end.
+        /// The primary's clock when its scan of the slot reached the end.
         as_of: u64,
         /// The source's eviction watermark of the slot.
         forgotten: u64,
@@ -147,7 +147,8 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             out.put_u8(db.map_or(u8::MAX, Db::get));
             out.put_slice(&version.to_bytes());
         }
-        // Compact encoding: a restart transfers little besides one of these per slot.
+        // Use a compact encoding: the sync after a restart transfers little more than one `Synced`
+        // item per slot.
         ReplicationOp::Synced { as_of, forgotten, writes } => {
             *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
                 .expect("a vector takes any number");

@@ -59,8 +59,8 @@ pub enum SlotRequest {
     Finish,
     /// Discards the intent and releases the locks.
     Abort,
-    /// Asks the home slot for the outcome; a transaction that has not committed never will.
-    /// Answered by `Outcome`.
+    /// Asks the home slot for the outcome; if the transaction has not committed yet, this prevents
+    /// it from ever committing. Answered by `Outcome`.
     Resolve,
     /// Removes the commit record.
     Forget,
@@ -170,7 +170,7 @@ pub struct ValueHead {
 pub(crate) struct Writes<'a> {
     /// The time of the transaction.
     pub now: WallMillis,
-    /// Whether they are refused when the memory is full.
+    /// Whether the writes are refused when the memory is full.
     pub needs_memory: bool,
     /// The written keys.
     #[serde(borrow)]

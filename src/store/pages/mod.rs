@@ -11,7 +11,7 @@
 //! An entry is addressed by its page and offset. Only its slot's table points at it, so any entry
 //! can be moved by changing one handle. A removed entry leaves a dead range until its page is
 //! freed. That happens when all entries in the page are dead, or when eviction or cleaning has
-//! moved the survivors.
+//! moved the remaining live entries to another page.
 //!
 //! `segments` tracks the age of the entries within a page.
 
@@ -37,7 +37,7 @@ pub(super) use segments::Segment;
 
 /// An entry takes at most 1/N of its page; a larger value is stored outside.
 const INSIDE_DIVISOR: usize = 8;
-/// Page numbers held back for the survivors of evictions and for records from other nodes.
+/// Page numbers reserved for the entries that evictions keep, and for records from other nodes.
 const PAGES_MARGIN: usize = 4096;
 
 /// A page and its metadata.
@@ -76,7 +76,8 @@ pub(super) struct Log {
     weight: [usize; Queue::COUNT],
     /// Live entries by queue.
     entries: [usize; Queue::COUNT],
-    /// Bytes appended to each queue that its clock does not count yet.
+    /// The bytes appended to each queue that have not been added to the queue's store-wide clock
+    /// yet.
     unreported: [usize; Queue::COUNT],
     /// Bytes without a live entry in pages that are not open.
     dead: usize,
@@ -158,7 +159,7 @@ impl Log {
         key > usize::from(u8::MAX) || !self.is_inside(key + value)
     }
 
-    /// Returns whether the shard is at its page limit, which follows from four-byte handles.
+    /// Returns whether the shard has as many pages as four-byte handles allow.
     pub(super) const fn is_full(&self) -> bool {
         self.in_use + PAGES_MARGIN >= PAGES_MAX
     }
@@ -491,8 +492,8 @@ impl Log {
         self.free_if_empty(number);
     }
 
-    /// Frees a closed page that has no live entry. A victim page is in no queue, and is left for
-    /// eviction to free.
+    /// Frees a closed page that has no live entry. A page that eviction is emptying is in no queue,
+    /// and is left for eviction to free.
     fn free_if_empty(&mut self, number: u16) {
         let page = &self.pages[usize::from(number)];
         if page.is_open || page.live > 0 {
@@ -505,7 +506,7 @@ impl Log {
         }
     }
 
-    /// Frees a page that was taken out and has no live entry left.
+    /// Frees a page that was taken out of its queue and has no live entry left.
     pub(super) fn free(&mut self, number: u16) {
         debug_assert_eq!(self.pages[usize::from(number)].live, 0, "BUG: a page has entries left");
         self.vacate(number);

@@ -1,9 +1,10 @@
 //! The age of the entries in a page, and how a page leaves its queue to be emptied.
 //!
-//! A page is too coarse a unit of age in two cases: it holds the heads of hundreds of large values,
-//! or its shard gets few writes. So a page consists of *segments*: runs of entries that were
-//! appended at about the same time, each with a ticket of its queue ([`Order::ticket`]). A page of
-//! small entries under an even load is one segment.
+//! A page is too coarse a unit of age in two cases: it holds the small in-page entries (heads) of
+//! hundreds of large values, or its shard gets few writes. So a page consists of *segments*: runs
+//! of entries that were appended at about the same time, each with a *ticket*, the value of its
+//! queue's clock at that time ([`Order::ticket`]). A page of small entries under an even load is
+//! one segment.
 //!
 //! [`Order::ticket`]: crate::store::order::Order::ticket
 
@@ -65,7 +66,7 @@ impl Log {
         if ticket.saturating_sub(later.last().unwrap_or(first).ticket) > self.order.segment_span() {
             later.push(Mark { offset: handle.offset(), ticket });
         }
-        // All threads share the clock, so it advances a page at a time.
+        // All threads share the queue's clock, so update it only once per page's worth of bytes.
         let unreported = &mut self.unreported[queue.index()];
         *unreported += weight;
         if *unreported >= self.pool.page_size() {

@@ -130,7 +130,7 @@ fn a_large_collection_is_freed_in_steps() {
     assert!(steps > 10);
     check(&store, of);
     assert!(store.totals(WallMillis(0)).used_bytes < 300_000);
-    // A flush frees it too.
+    // A flush frees the collection too.
     store.lock(of).put(of, record.as_ref());
     assert!(store.lock(of).set_floor(of, None, version(5)));
     while store.lock(of).free_garbage() {}

@@ -32,7 +32,7 @@ pub(super) fn put_reserving(store: &Store, of: Slot, record: &Record) -> bool {
     fits
 }
 
-/// Returns the bytes by which pages for the survivors of an eviction may exceed the limit.
+/// Returns the bytes by which pages for the entries that an eviction keeps may exceed the limit.
 fn survivors(store: &Store) -> u64 {
     (store.shards() * store.lock_shard(0).log.page_cost()) as u64
 }
@@ -129,8 +129,8 @@ fn a_huge_value_evicts_from_every_shard() {
     check(&store, of);
 }
 
-/// Eight of these leave a little more than a tenth of a page unused. Such a page has no dead entry,
-/// so cleaning it would never end.
+/// Eight of these entries leave a little more than a tenth of a page unused. Such a page has no
+/// dead entry, so cleaning it would never end.
 #[test]
 fn pages_with_a_long_unused_tail_are_not_cleaned() {
     let store = store(1, 16 << 20, Policy::Evict);
@@ -232,7 +232,7 @@ fn used_entries_outlive_unused_ones() {
     check(&store, slot(0));
 }
 
-/// Leaves a tombstone of every victim, all of which must be of one primary slot.
+/// Leaves a tombstone for every evicted entry. All of them must belong to one primary slot.
 struct TombstoneSink {
     slot: Slot,
     victims: u32,
@@ -270,8 +270,9 @@ fn an_eviction_reports_its_victim_and_leaves_a_requested_tombstone() {
     check(&store, taken);
 }
 
-/// The slots change their primary after the entries were written. Entries of the slot that this
-/// node gained are found in the replica queue, and those of the slot that it lost are left alone.
+/// The slots change their primary after the entries were written. Eviction must find the entries of
+/// the slot that this node gained, although they are in the replica queue. It must not evict the
+/// entries of the slot that this node lost.
 #[test]
 fn entries_are_evicted_by_their_current_primary() {
     let store = store(1, 1 << 20, Policy::Evict);
@@ -305,7 +306,7 @@ fn entries_are_evicted_by_their_current_primary() {
     assert!(store.lock(lost).header(lost).keys() < 3_000);
 }
 
-/// The first write after a flush must not free all of it under one lock.
+/// The first write after a flush must not free all flushed data under one lock.
 #[test]
 fn a_write_frees_a_bounded_amount_of_flushed_data() {
     let limit = 32 << 20;

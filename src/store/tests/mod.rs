@@ -495,8 +495,8 @@ fn the_cluster_state_in_a_header_outlives_its_data() {
     assert_eq!(shard.headers().nth(1).unwrap().0, of);
 }
 
-/// Removals leave deletion marks in a hash table. If it doubled when they fill it, a slot's table
-/// would take twice the bytes under churn: about 5% of a full store.
+/// Removals leave deletion marks in a hash table. If the table doubled whenever these marks fill
+/// it, a slot's table would take twice the bytes under churn: about 5% of a full store.
 #[test]
 fn a_table_does_not_grow_under_churn() {
     for entries in [80, 700] {
@@ -538,7 +538,8 @@ fn a_shorter_tombstone_is_charged_fewer_bytes() {
     check(&store, of);
 }
 
-/// A removal without a tombstone is recorded in its slot, so that an old copy cannot bring it back.
+/// A removal without a tombstone is recorded in its slot, so that an old copy cannot bring the
+/// entry back.
 #[test]
 fn evictions_and_unseen_tombstones_raise_the_eviction_watermark() {
     let store = store(1, 256 << 10, Policy::Evict);

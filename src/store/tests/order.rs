@@ -40,7 +40,8 @@ fn is_hit(store: &Store, of: Slot, key: &Key) -> bool {
     store.lock(of).read(of, key, WallMillis(0)).is_some()
 }
 
-/// A page holds the heads of hundreds of large values, so its age says little about theirs.
+/// A page holds the heads of hundreds of large values, so the age of the page says little about the
+/// age of each value.
 #[test]
 fn unread_values_of_any_size_are_evicted_in_write_order() {
     for length in [200, 5_000, 100_000] {
@@ -139,7 +140,7 @@ fn replicas_do_not_displace_all_entries_of_primary_slots() {
     assert!(store.budget.used() < store.limit() * 106 / 100);
 }
 
-/// The main queue has one entry, so each step there takes a use from it.
+/// The main queue has one entry, so each step there lowers that entry's use count.
 #[test]
 fn a_value_in_use_may_take_more_than_the_main_queues_part() {
     let store = store(16, LIMIT, Policy::Evict);

@@ -12,10 +12,11 @@ use crate::types::{NodeId, SlotSet};
 use super::{Plan, PlanInput, plan};
 
 impl ClusterState {
-    /// Plans this node's next moves from these slot reports.
+    /// Plans this node's next syncs and role changes from these slot reports.
     ///
-    /// The node neither syncs nor promotes while it loads or judges a snapshot. It also does not
-    /// promote while a member from before the restart may return with a newer copy.
+    /// The node neither syncs nor promotes while it loads a snapshot or checks whether the snapshot
+    /// is still valid. It also does not promote while a member from before the restart may return
+    /// with a newer copy.
     pub(in crate::cluster) fn plan(
         &self,
         view: &View,

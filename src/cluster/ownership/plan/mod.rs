@@ -1,7 +1,7 @@
 //! Plans the syncs and role changes of this node, slot by slot. Does no I/O and reads no clock.
 //!
 //! Each plan is made from scratch, from the current view and the slot reports. So a lost message
-//! costs a round, never a slot.
+//! only causes a delay of one round, and never loses a slot.
 
 mod input;
 
@@ -24,19 +24,19 @@ pub(in crate::cluster) struct PlanInput<'a> {
     pub(in crate::cluster) own: &'a SlotReport,
     /// The slot reports of the others.
     pub(in crate::cluster) peers: &'a BTreeMap<NodeId, PeerReport>,
-    /// Members that answered no node's pings. Their slots fail over.
+    /// Members that answered neither direct nor indirect pings. Their slots fail over.
     pub(in crate::cluster) unreachable: &'a BTreeSet<NodeId>,
     /// Slots with a pending handover request.
     pub(in crate::cluster) asking: &'a SlotSet,
     /// Slots that are being synced already.
     pub(in crate::cluster) syncing: &'a SlotSet,
-    /// Slots of which this node has entries, or a copy that it kept over a restart.
+    /// Slots of which this node has entries, or a copy that it restored after a restart.
     pub(in crate::cluster) stored: &'a SlotSet,
     /// Slots of which this node is the primary and a replica still lacks writes.
     pub(in crate::cluster) lagging: &'a SlotSet,
 }
 
-/// The next moves of this node.
+/// The syncs and role changes that this node should start next.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Plan {
     /// Slots to sync, by source.
@@ -69,8 +69,9 @@ struct ReportSummary<'a> {
     /// For each slot, the peer that reports being its primary.
     by_slot: Vec<Option<NodeId>>,
     known: &'a PlanInput<'a>,
-    /// Whether every member that is not gone, paused or unreachable has reported in this round
-    /// without being fenced, and none of them sees a live member that is dead or unknown here.
+    /// Whether the reports are complete. Every member that is not gone, paused or unreachable must
+    /// have reported in this round. None of them may be fenced, or see a live member that this node
+    /// considers dead or does not know.
     all_reported: bool,
     /// Whether a paused member may return with newer copies.
     awaits_paused: bool,
@@ -78,7 +79,7 @@ struct ReportSummary<'a> {
     awaits_dead: bool,
 }
 
-/// Plans this node's next moves.
+/// Plans this node's next syncs and role changes.
 pub(in crate::cluster) fn plan(known: &PlanInput<'_>) -> Plan {
     let summary = ReportSummary::new(known);
     let mut plan = Plan::default();
@@ -126,7 +127,8 @@ impl<'a> ReportSummary<'a> {
         Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
     }
 
-    /// Returns whether all members have reported, and none as the slot's primary.
+    /// Returns whether all members have reported, and none of them reports being the slot's
+    /// primary.
     fn is_free(&self, slot: Slot) -> bool {
         self.all_reported && self.primary_peer(slot).is_none()
     }
@@ -163,9 +165,10 @@ impl<'a> ReportSummary<'a> {
     ///
     /// - the slot has no primary, and no copy is in sync;
     /// - no dead or paused member may still have a copy;
-    /// - this node has the newest of the copies kept over a restart, even outside the replica set.
+    /// - this node has the newest of the copies restored after a restart, even if it is outside the
+    ///   replica set.
     ///
-    /// If no copy was kept, the first member of the set is chosen.
+    /// If no node restored a copy, the first member of the replica set is chosen.
     fn is_last_copy(&self, slot: Slot) -> bool {
         let view = self.known.view;
         let mut set = view.replica_set(slot);
@@ -182,8 +185,8 @@ impl<'a> ReportSummary<'a> {
             && !self.known.peers.values().any(|peer| peer.report.in_sync.contains(slot))
     }
 
-    /// Returns the node with the newest of the slot's copies that were kept over a restart. A node
-    /// that is still loading its snapshot counts as the newest.
+    /// Returns the node with the newest of the slot's copies that were restored after a restart. A
+    /// node that is still loading its snapshot counts as the newest.
     fn newest_kept(&self, slot: Slot) -> Option<NodeId> {
         let peers = self.known.peers.iter().map(|(node, peer)| (*node, &peer.report));
         let reports = peers.chain(std::iter::once((self.known.view.me, self.known.own)));
@@ -192,9 +195,9 @@ impl<'a> ReportSummary<'a> {
         kept.max_by_key(|(node, peer)| (peer.kept, *node)).map(|(node, _)| node)
     }
 
-    /// Returns whether this node should take a slot although it has left the replica set. That is
-    /// so if the slot has no primary, no member of the set is in sync, and this node has the lowest
-    /// id among those with an in-sync copy. The set then syncs from this node.
+    /// Returns whether this node should take a slot although this node has left the replica set.
+    /// That is so if the slot has no primary, no member of the set is in sync, and this node has
+    /// the lowest id among the nodes with an in-sync copy. The set then syncs from this node.
     fn is_only_stray_copy(&self, slot: Slot) -> bool {
         let PlanInput { view, peers, .. } = *self.known;
         self.is_free(slot)
@@ -213,7 +216,7 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
     // Slots in custody do not count towards the sync progress, so they never make this node
-    // unready. Their handover may not happen.
+    // unready. They may never be handed over to this node.
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);

@@ -1,4 +1,4 @@
-//! The claim of slots without a primary, up to the moment at which this node takes them.
+//! The claim of slots without a primary: the steps that precede taking the primary role.
 //!
 //! One in-sync copy may have acknowledged a write that was still in flight to another. And after a
 //! partition, no node can tell which copy has the acknowledged writes. So the claimant merges all
@@ -31,8 +31,8 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Claims slots: `takes`, of which this node has a copy in sync, and `promotes`, of which no
-    /// node has one.
+    /// Creates a claim. This node has an in-sync copy of the slots in `takes`. No node has an
+    /// in-sync copy of the slots in `promotes`.
     pub(super) fn new(attempt: ClaimAttempt, takes: SlotSet, promotes: SlotSet) -> Self {
         let copies = BTreeMap::new();
         let lone = SlotSet::full();
@@ -90,8 +90,8 @@ impl Claim {
         Some((node, digests))
     }
 
-    /// Limits the slots of one pull, because the round waits for them. Returns whether any were
-    /// left to the next round.
+    /// Limits the number of slots in one pull, because the round waits for the pull. Returns
+    /// whether any slots were deferred to the next round.
     pub(super) fn defer_excess(&mut self, differing: &mut Vec<Slot>) -> bool {
         let later = differing.split_off(differing.len().min(PULLS_PER_ROUND_MAX));
         if !later.is_empty() {
@@ -106,7 +106,7 @@ impl Claim {
         Action::Pull { from, slots, lone: self.lone.clone() }
     }
 
-    /// Ends the claim, and returns the slots that are left of it.
+    /// Ends the claim, and returns the slots that were not given up.
     pub(super) fn into_roles(self) -> ClaimedRoles {
         ClaimedRoles { attempt: self.attempt, takes: self.takes, promotes: self.promotes }
     }

@@ -14,7 +14,8 @@ use crate::types::{NodeId, Slot, SlotSet, WallMillis};
 
 /// A read or a change of this node's own state. It never waits.
 ///
-/// The result of an effect goes to the method of [`Round`](super::Round) that its variant names.
+/// The result of an effect goes to the method of [`Round`](super::Round) that is named in the
+/// variant's documentation.
 #[derive(Debug)]
 pub(in crate::cluster) enum Effect {
     /// Record that a member answered a ping.
@@ -35,16 +36,18 @@ pub(in crate::cluster) enum Effect {
     ReviewReports,
     /// List the copies that were in sync at the last fence, for `handle_fenced_slots`.
     ListFencedSlots,
-    /// Judge those copies by the terms of the others, and end the fence of this number.
+    /// Check this node's copies of `slots` against the other members' terms, and lift fence number
+    /// `count`.
     LiftFence { count: u64, slots: SlotSet, terms: BTreeMap<NodeId, Terms> },
     /// Make a plan from these slot reports, for `handle_plan`.
     MakePlan(BTreeMap<NodeId, PeerReport>),
     /// Carry out the local part of a plan, for `handle_plan_started`.
     StartPlan(Box<RoundPlan>),
-    /// Record the terms of these copies and compare them with the own ones, for
+    /// Record the terms of these copies and compare them with this node's copies, for
     /// `handle_comparisons`.
     CompareCopies(Vec<PeerCopy>),
-    /// Find the slots whose own digest differs from that of a node, for `handle_differing_slots`.
+    /// Find the slots in which this node's digest differs from the given node's, for
+    /// `handle_differing_slots`.
     CompareDigests(NodeId, Vec<(Slot, u64)>),
     /// Ask the reconciler for another round.
     RequestRound,
@@ -115,7 +118,7 @@ pub(in crate::cluster) struct CopyComparison {
 #[derive(Debug)]
 pub(in crate::cluster) struct ClaimedRoles {
     pub(in crate::cluster) attempt: ClaimAttempt,
-    /// The slots of which it has a copy in sync.
+    /// The slots of which this node has a copy in sync.
     pub(in crate::cluster) takes: SlotSet,
     /// The slots of which no copy is in sync.
     pub(in crate::cluster) promotes: SlotSet,

@@ -1,7 +1,8 @@
 //! One round of the reconciler, as a state machine without I/O.
 //!
 //! 1. The node pings unresponsive members, directly and through others.
-//! 2. It collects the slot reports of all members, from which `plan` decides the next moves.
+//! 2. It collects the slot reports of all members, from which `plan` decides the syncs and role
+//!    changes.
 //! 3. It claims slots without a primary, and the other members describe their copies. After a fence
 //!    it requests the same descriptions, to find out which of its own copies are still valid.
 //! 4. It merges the other copies into its own, and becomes the primary.
@@ -15,8 +16,8 @@
 //!   (`reconcile`).
 //!
 //! The round is abandoned if the members change while it waits for answers: a slot may look free
-//! although its primary has returned. The next round starts from scratch, so a lost message costs a
-//! round, never a slot.
+//! although its primary has returned. The next round starts from scratch, so a lost message only
+//! causes a delay of one round, and never loses a slot.
 
 mod claim;
 pub(super) mod effect;
@@ -102,7 +103,8 @@ enum Step {
     Pings(BTreeMap<NodeId, PingState>),
     /// Waiting for the slot reports requested at this time.
     Reports(WallMillis),
-    /// Waiting for the terms of the slots that were in sync here at the fence with this number.
+    /// Waiting for the terms of the given slots, which were in sync on this node when it was
+    /// fenced. The number identifies that fence.
     Fence(u64, SlotSet),
     /// Waiting for the terms of the claimed slots, and then for their records.
     Claim(Claim),
@@ -122,7 +124,7 @@ pub(in crate::cluster) struct Round {
     terms: BTreeMap<NodeId, Terms>,
     /// The members' answer counts at the time of their pings.
     answers: BTreeMap<NodeId, u64>,
-    /// Members that answered no node's pings.
+    /// Members that answered neither direct nor indirect pings.
     unreachable: BTreeSet<NodeId>,
     is_idle: bool,
 }
@@ -172,7 +174,7 @@ impl Round {
         &self.view
     }
 
-    /// Returns the members that answered no node's pings.
+    /// Returns the members that answered neither direct nor indirect pings.
     pub(super) const fn unreachable(&self) -> &BTreeSet<NodeId> {
         &self.unreachable
     }
@@ -329,8 +331,8 @@ impl Round {
         if !is_fenced {
             self.effects.push_back(Effect::MakePlan(peers));
         } else if any_sees_more_members(&peers) {
-            // A member that only others see alive may be the primary of this node's former slots,
-            // so the fence stays.
+            // A member that only other nodes see as alive may be the primary of this node's former
+            // slots, so this node stays fenced.
             self.end();
         } else {
             self.effects.push_back(Effect::ListFencedSlots);
@@ -395,8 +397,9 @@ impl Round {
         }
     }
 
-    /// Asks for the terms of the slots that were in sync at the fence of this number. `fenced` is
-    /// `None` while another thread is still dropping roles.
+    /// Asks for the terms of the slots that were in sync when this node was fenced. `fenced` has
+    /// the number of the fence and those slots. It is `None` while another thread is still dropping
+    /// roles.
     pub(super) fn handle_fenced_slots(&mut self, fenced: Option<(u64, SlotSet)>) {
         let Some((count, slots)) = fenced else { return self.end() };
         self.step = Step::Fence(count, slots.clone());
@@ -404,7 +407,7 @@ impl Round {
         self.end_step();
     }
 
-    /// Begins to pull from the nodes whose copies may have more than this node's.
+    /// Begins to pull from the nodes whose copies may have records that this node lacks.
     pub(super) fn handle_comparisons(&mut self, comparisons: &[CopyComparison]) {
         let Step::Claim(claim) = &mut self.step else { return };
         claim.handle_comparisons(comparisons);
@@ -424,7 +427,8 @@ impl Round {
         }
     }
 
-    /// Handles the end of a pull. The slots that are not in `done` are given up.
+    /// Handles the end of a pull. The claim is abandoned for the pulled slots that are not in
+    /// `done`.
     pub(super) fn handle_pulled(&mut self, done: &SlotSet) {
         let Step::Claim(claim) = &mut self.step else { return };
         claim.handle_pulled(done);

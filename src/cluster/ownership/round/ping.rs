@@ -5,11 +5,13 @@
 pub(super) struct PingState {
     /// Whether the member answered the direct ping; `None` while that is in flight.
     own: Option<bool>,
-    /// The number of witnesses that have not answered yet.
+    /// The number of witnesses (the members that ping on this node's behalf) that have not answered
+    /// yet.
     left: usize,
     /// Whether the member answered a witness.
     answered_witness: bool,
-    /// Whether silence is conclusive: a witness got no answer either, or there can be no witness.
+    /// Whether a failed direct ping proves the member unreachable: a witness got no answer either,
+    /// or there can be no witness.
     is_conclusive: bool,
 }
 
@@ -48,7 +50,8 @@ impl PingState {
         }
     }
 
-    /// Returns whether the member answered no ping, and this node is not the isolated one.
+    /// Returns whether the member answered no ping, and the cause is not that this node is
+    /// isolated.
     pub(super) fn is_unreachable(&self) -> bool {
         self.own == Some(false) && !self.answered_witness && self.is_conclusive
     }

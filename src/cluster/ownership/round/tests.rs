@@ -239,7 +239,8 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     for seed in 0..10 {
         let mut sim = Simulation::new(seed);
         let slots = slots_of(&sim, [0, 1]);
-        // The second of the set has the role, and the first one asks for it.
+        // The second member of the replica set is the primary, and the first member asks for the
+        // role.
         for slot in &slots {
             sim.of(NodeId(1)).store.lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
         }
@@ -261,7 +262,8 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     }
 }
 
-/// A ping may wait behind other calls on its lane. That must not cost a live primary its slots.
+/// A ping may wait behind other calls on its lane. A live primary must not lose its slots because
+/// of that delay.
 #[test]
 fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     for has_answered in [false, true] {
@@ -281,7 +283,8 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     }
 }
 
-/// Otherwise an eviction on an isolated node would remove writes that two others acknowledged.
+/// Without this distinction, an eviction on an isolated node would remove writes that two other
+/// nodes acknowledged.
 #[test]
 fn a_copy_is_lone_only_if_no_other_equals_it() {
     let sim = Simulation::new(0);

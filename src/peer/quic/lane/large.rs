@@ -55,8 +55,8 @@ impl Lane {
         }
     }
 
-    /// Reads an answer from a dedicated stream. Once it has begun, the call's deadline no longer
-    /// applies.
+    /// Reads an answer from a dedicated stream. Once the answer has begun to arrive, the call's
+    /// deadline no longer applies.
     async fn read_large_answer(&self, header: FrameHeader, mut recv: RecvStream) {
         let waiter = {
             let mut state = self.lock();

@@ -9,9 +9,10 @@
 //!               sweep: one timer for all deadlines
 //! ```
 //!
-//! One task per lane does all of this. It runs while the lane is dialling, up, or in backoff after
-//! a failure. A call is framed only when it is written, so that the frame carries its remaining
-//! budget. A call that times out before it is written is *certainly* not executed.
+//! One task per lane dials, writes the requests and reads the answers. It runs while the lane is
+//! dialling, up, or in backoff after a failure. A call is framed only when it is written, so that
+//! the frame carries its remaining budget. A call that times out before it is written is
+//! *certainly* not executed.
 
 mod large;
 
@@ -258,8 +259,9 @@ impl Lane {
         self.dialer.dial_lane(address, self.node).await
     }
 
-    /// Dials again once the peer has dialled this node. A dial that began while the peer was down
-    /// retransmits ever more slowly, while writes are already waiting for the peer.
+    /// Dials again once the peer has dialled this node, which shows that it is back. A dial that
+    /// began while the peer was down would take too long: it retransmits at growing intervals,
+    /// while writes are already waiting for the peer.
     async fn dial_back(&self, first: u64) -> Result<OutgoingConnection, CallError> {
         tokio::time::sleep(BACKOFF_MIN).await;
         self.context.connections.arrival(self.node, first).await;
@@ -293,7 +295,8 @@ impl Lane {
         }
         tokio::select! {
             biased;
-            // The peer may be reachable again. A node that is asked to probe it must really try.
+            // The peer may be reachable again. End the backoff, so that a probe on behalf of
+            // another node makes a real attempt to connect.
             () = self.context.connections.arrival(self.node, first) => self.lock().failures = 0,
             () = sleep_until(&*self.context.clock, until) => {}
         }
