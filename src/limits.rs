@@ -30,8 +30,8 @@ pub(crate) const BULK_MESSAGE_MAX: usize = CALL_PAYLOAD_MAX;
 /// The age at which a request is stale: its caller has long since timed out.
 pub(crate) const REQUEST_STALE: Duration = Duration::from_secs(10);
 
-/// The time after it was read at which a bulk stream message is stale. Several messages queue up
-/// when the receiver is slow.
+/// The age at which a bulk stream message is stale, counted from when its sender read the content.
+/// Several messages queue up when the receiver is slow.
 pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 
 /// Maximum scripts waiting for other scripts or for the script thread. Further ones fail as *busy*.
@@ -93,7 +93,8 @@ pub(crate) const WALK_STEP: usize = 256;
 /// Maximum entries in one `List` response.
 pub(crate) const LIST_MAX: usize = 2048;
 
-/// The number of members above which joins are collected, and new nodes avoid calling each other.
+/// The number of members above which joins are batched into one placement change, and joining nodes
+/// avoid calling each other.
 pub(crate) const SMALL_CLUSTER: usize = 8;
 
 /// Maximum syncs that a node receives at once, and that it sends at once. Others wait their turn.
@@ -102,16 +103,16 @@ pub(crate) const SYNCS_MAX: usize = 8;
 /// How long nodes wait for each other's slot reports.
 pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The age of its own last tick above which a node assumes that it, or its machine, was suspended.
-/// Other nodes may have taken its primary roles meanwhile.
+/// If a node's periodic timer last ticked longer ago than this, the node assumes that it, or its
+/// machine, was suspended. Other nodes may have taken its primary roles meanwhile.
 pub(crate) const TICK_LATE: Duration = Duration::from_secs(1);
 
 /// How long a member has to answer a ping before it counts as unreachable. This includes indirect
 /// pings through other members.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long a member has to answer a witness's ping. The witness must still report back within
-/// [`PROBE_TIMEOUT`].
+/// How long a member has to answer an indirect ping. The member that sends that ping, the
+/// *witness*, must still report back within [`PROBE_TIMEOUT`].
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// The number of members that are asked to ping an unresponsive member.
@@ -146,8 +147,8 @@ pub(crate) const FAN_OUT_MAX: usize = 512;
 /// Keys of one command that are processed without yielding, or each time a shard is locked.
 pub(crate) const FAN_OUT_STEP: usize = 4096;
 
-/// Maximum keys for which a read-only transaction gets a consistent view. A larger one is a
-/// pipeline used for speed, and would rarely find all of its keys unchanged.
+/// Maximum keys for which a read-only transaction gets a consistent view. A larger transaction is
+/// usually a pipeline that is used for speed, and would rarely find all of its keys unchanged.
 pub(crate) const CONSISTENT_READ_KEYS_MAX: usize = 128;
 
 /// Maximum attempts of such a transaction while others change its keys. After that, the replies of
@@ -312,8 +313,8 @@ pub(crate) const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long large responses of one kind may be generated without a pause. After that, the last
-/// response is reused for an equal time, so a flood of readers takes at most half of the admin
-/// thread.
+/// response is reused for the same length of time, so a flood of readers takes at most half of the
+/// admin thread.
 pub(crate) const ADMIN_RESPONSE_BURST: Duration = Duration::from_secs(1);
 
 /// Maximum unread bytes of large responses of one kind. Above it, no new one is generated.
@@ -487,8 +488,8 @@ pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 /// The initial limit on a connection's pending replies, used until their size is known.
 pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 
-/// Maximum requests parsed ahead of the running one. In measurements, 16 let the processor prefetch
-/// memory for all of them at once, and more gain nothing.
+/// Maximum requests parsed ahead of the running one. In measurements, the processor could prefetch
+/// memory for 16 requests at once, and a larger number gained nothing.
 pub(crate) const READ_AHEAD_MAX: usize = 16;
 
 /// The size in bytes of buffered replies at which a connection stops starting requests and writes.
@@ -542,7 +543,7 @@ pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
 /// The client limit divided by this number gives the number of displaced connections that may still
-/// be closing while their successors are already admitted.
+/// be closing while the connections that displaced them are already admitted.
 pub(crate) const CLOSING_CLIENTS_DIVISOR: usize = 8;
 
 /// The longest certificate file that is read, in bytes.
@@ -581,8 +582,8 @@ pub(crate) const AUTH_FAILURE_SOURCES_MAX: usize = 1024;
 /// Maximum sources of wrong passwords that are logged at a time.
 pub(crate) const AUTH_FAILURE_LINES_MAX: usize = 8;
 
-/// Maximum selectors of one user. A request may be checked against each, and all travel with each
-/// script.
+/// Maximum selectors of one user. A request may be checked against each, and all are sent along
+/// with each script.
 pub(crate) const SELECTORS_MAX: usize = 128;
 
 /// Maximum users in one file.

@@ -1,4 +1,5 @@
-//! The released paths of types that are reachable from the crate root, and whose module has moved.
+//! The module paths under which earlier releases exported types that have since moved. The types
+//! are reachable from the crate root, so these paths must keep working.
 
 pub use crate::runtime::clock;
 pub use crate::runtime::net;

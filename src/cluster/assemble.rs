@@ -46,7 +46,7 @@ pub struct ClusterParts {
     pub table: Arc<MemberTable>,
     /// The executor for long-running scripts.
     pub scripts: Executor,
-    /// The executor for those that come while the first is busy.
+    /// The executor for long-running scripts that start while `scripts` is busy.
     pub spare_scripts: Executor,
 }
 

@@ -1,11 +1,11 @@
 //! Keeps the node's wall clock in agreement with the cluster.
 //!
 //! Expiry times and write timestamps are wall-clock times. A node therefore keeps its own clock,
-//! which a step of the system clock does not move. In each reconciler round, every member reports
-//! both its node clock and its system clock. The node then adjusts its own:
+//! which does not move when the system clock jumps (a *step*). In each reconciler round, every
+//! member reports both its node clock and its system clock. The node then adjusts its own clock:
 //!
-//! - A node that is not serving yet, or is not sure of its copies, adopts the time of the serving
-//!   nodes.
+//! - A node that is not serving yet, or does not know yet whether its copies are in sync, adopts
+//!   the time of the serving nodes.
 //! - A serving node follows its system clock. It follows a step of a second or more only after the
 //!   step has persisted for [`STEP_DELAY`], and only if the median of all members' system clocks
 //!   shows it too.
@@ -41,11 +41,12 @@ const ROUND_TRIP_MAX_MILLIS: u64 = 1_000;
 pub(super) struct Clocks {
     own: Arc<SteadyClock>,
     samples: Mutex<BTreeMap<NodeId, ClockSample>>,
-    /// The step to follow if it persists, and the time at which it was first seen.
+    /// The step of the system clock that the node clock will follow if the step persists, and the
+    /// time at which it was first seen.
     step: Mutex<Option<(i64, Instant)>>,
     /// Whether the last log message reported the system clock as wrong.
     is_off: AtomicBool,
-    /// Opens once the clock has been compared with those of all members.
+    /// A latch that opens once the node clock has been compared with those of all members.
     set: Latch,
 }
 
@@ -89,8 +90,8 @@ impl Clocks {
         self.set.is_open()
     }
 
-    /// Records a peer's node clock (`wall`) and the `lead` of its system clock over that. `sent_at`
-    /// and `now` are this node's times before and after the request.
+    /// Records a peer's node clock (`wall`) and `lead`, the time by which its system clock is ahead
+    /// of its node clock. `sent_at` and `now` are this node's times before and after the request.
     pub(super) fn record_sample(
         &self,
         node: NodeId,
@@ -248,8 +249,8 @@ impl ClusterState {
 
 impl Clocks {
     /// Returns whether every member, including former members, has answered in this round or the
-    /// wait for it has timed out. After a full shutdown a cluster starts node by node, and the
-    /// first node may be the one with the wrong clock.
+    /// wait for that member has timed out. After a full shutdown a cluster starts node by node, and
+    /// the first node may be the one with the wrong clock.
     fn has_all_samples(&self, recovery: &Recovery, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
         let samples = lock(&self.samples);

@@ -39,13 +39,13 @@ pub struct MoveCounts {
 /// The number of slots in which this node has each role.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SlotCounts {
-    /// Slots of which it is the preferred primary.
+    /// Slots of which this node is the preferred primary.
     pub preferred: usize,
-    /// Slots of which it is another member of the replica set.
+    /// Slots for which this node is in the replica set, but is not the preferred primary.
     pub replica: usize,
-    /// Slots of which it is the primary.
+    /// Slots of which this node is the primary.
     pub primary: usize,
-    /// Slots of its replica sets that are not in sync here.
+    /// Slots that are assigned to this node and are not in sync on it.
     pub out_of_sync: usize,
     /// Deprecated alias of `preferred`.
     #[deprecated(note = "use `preferred`")]
@@ -150,7 +150,8 @@ impl ClusterState {
         self.own_report().primary
     }
 
-    /// Returns how often a replica lacked a write although none was known to be missing.
+    /// Returns the number of times that a replica reported a missing write of which this node was
+    /// not aware.
     pub fn gaps(&self) -> usize {
         self.replication.gaps()
     }
@@ -160,9 +161,9 @@ impl ClusterState {
         self.ownership.has_pending_handovers()
     }
 
-    /// Counts the `slots` that no peer reports as its primary slots. Returns the number that
-    /// another node may still take over, and the number that no node can. If there are any,
-    /// requests a reconciler round to refresh the peers' reports.
+    /// Counts the `slots` that no peer reports as its primary slots. Returns how many of them
+    /// another node may still take over, and how many no node can take over. If there are any such
+    /// slots, requests a reconciler round to refresh the peers' reports.
     pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
         for peer in self.ownership.reports().peers().values() {

@@ -14,7 +14,7 @@ pub enum Rule {
     Fence,
     /// A node that stalled executes no write that may have been sent before the stall.
     StaleCommands,
-    /// A write is answered when the replicas have it.
+    /// A write is answered only after the replicas have it.
     Acks,
     /// A write that may have been executed is retried only if that is harmless.
     RepeatOnlyHarmless,
@@ -56,13 +56,14 @@ pub enum Rule {
     Intents,
     /// Every step of a transaction needs the locks that it began with.
     StillHeld,
-    /// A home that reports a transaction as aborted never commits it.
+    /// A transaction's home slot never commits a transaction that it has reported as aborted.
     ResolveDropsLock,
-    /// The outcome of a transaction is reported when the replicas have it.
+    /// The outcome of a transaction is reported only after the replicas have it.
     ResolveIsAcknowledged,
-    /// An intent counts as applied when the replicas have its writes.
+    /// An intent counts as applied only after the replicas have its writes.
     FinishIsAcknowledged,
-    /// A home finishes the participants only when its replicas have the commit record.
+    /// A transaction's home slot tells the other slots to apply their intents only after its
+    /// replicas have the commit record.
     RecordIsAcknowledged,
     /// A transaction whose commit was not answered is not repeated.
     CommitOnce,
@@ -72,7 +73,8 @@ pub enum Rule {
     WritesWait,
     /// A read over several slots is repeated under locks if a ledger changed meanwhile.
     MgetAge,
-    /// A transaction waits only for slots above those that it holds.
+    /// A transaction waits only for slots with higher numbers than the slots in which it holds
+    /// locks.
     WaitUpward,
     /// Intents without a coordinator are resolved.
     Recovery,

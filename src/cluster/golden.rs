@@ -69,7 +69,7 @@ fn small_samples() -> Vec<Sample> {
     ]
 }
 
-/// Values of more than one leaf, which have tables.
+/// Values that span more than one leaf block, and therefore have table blocks.
 fn large_samples() -> Vec<Sample> {
     let many = |command: &str, item: fn(usize) -> String| {
         format!("{command} {}", (0..24).map(item).collect::<Vec<_>>().join(" "))

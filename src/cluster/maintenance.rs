@@ -106,7 +106,8 @@ impl ClusterState {
         let mut expired = 0;
         let has_readers = self.events.are_wanted();
         shard.sweep_promptly(has_readers);
-        // Waiting must not cause the eviction of live entries.
+        // The sweep waits for slow event readers, except under memory pressure: keeping expired
+        // entries must not cause the eviction of live ones.
         let waits = has_readers && (!self.store.evicts() || self.store.pressure() == 0);
         let step = if waits { SWEEP_STEP_WITH_EVENTS } else { SWEEP_STEP };
         let moment = self.clock.now();
@@ -129,7 +130,8 @@ impl ClusterState {
     ///   minute after the delete.
     /// - Otherwise it is removed after `tombstone_grace`, or after a minute while tombstones exceed
     ///   their share of the memory limit. A replica that was unreachable may then still have the
-    ///   deleted entry. That replica drops it, because this copy lacks it.
+    ///   deleted entry. A later repair makes that replica drop the entry, because this copy lacks
+    ///   it.
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
         let is_incomplete = !self.is_fully_replicated();
@@ -182,7 +184,8 @@ impl ClusterState {
 }
 
 impl EventLog {
-    /// Counts and logs the expiries that this node left to a former primary.
+    /// Counts and logs the expiry events that this node did not publish, because a former primary
+    /// may have published them.
     fn count_withheld_events(&self, metrics: &Metrics) {
         let events = self.take_withheld();
         if events > 0 {

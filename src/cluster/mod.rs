@@ -131,10 +131,10 @@ pub use transaction::multi::{Queued, Transaction};
 pub use transaction::watch::WatchedKey;
 pub use view::{Liveness, Placed, View};
 
-/// The released name of [`Liveness`].
+/// The name under which earlier releases exported [`Liveness`].
 #[doc(hidden)]
 pub use self::Liveness as Standing;
-/// The released name of [`ClusterState`].
+/// The name under which earlier releases exported [`ClusterState`].
 #[doc(hidden)]
 pub use state::ClusterState as Shared;
 

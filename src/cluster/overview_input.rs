@@ -1,5 +1,5 @@
-//! Collects the input of the cluster overview: the members, the figures that they reported, and the
-//! locations of the copies according to their slot reports.
+//! Collects the input of the cluster overview: the members, the statistics (*figures*) that they
+//! reported, and the locations of the copies according to their slot reports.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -46,7 +46,7 @@ impl PeerService {
         }
     }
 
-    /// Runs a script that takes longer than a call.
+    /// Runs a script that takes longer than the timeout of a normal call.
     fn run_long(&self, request: Bytes) -> ServerAnswer {
         let cache = self.cache.clone();
         ServerAnswer::Later(Box::pin(async move {

@@ -1,7 +1,7 @@
 //! Snapshots on request, for `SAVE` and `BGSAVE`.
 //!
-//! A request gets a ticket. The node writes one snapshot for all tickets that were issued before it
-//! began, and reports the result here. A coordinator polls each node with its ticket.
+//! A request gets a ticket. The node writes one snapshot for all tickets that were issued before
+//! the snapshot began, and reports the result here. A coordinator polls each node with its ticket.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ struct Tickets {
 pub(crate) struct SnapshotRequests(watch::Sender<Tickets>);
 
 impl SnapshotRequests {
-    /// Waits for a request, and returns the last ticket that the next snapshot serves.
+    /// Waits for a request, and returns the highest ticket that the next snapshot will cover.
     pub(crate) async fn next(&self) -> u64 {
         let mut tickets = self.0.subscribe();
         tickets.wait_for(|it| it.issued > it.finished).await.map_or(0, |it| it.issued)
@@ -82,8 +82,8 @@ impl SnapshotRequests {
 }
 
 impl ClusterHandle {
-    /// Has all live members write their snapshots or, for the cluster port, this node. The error is
-    /// the text of the reply.
+    /// Asks all live members to write their snapshots. On the cluster port, only this node writes
+    /// one. The error is the text of the reply.
     pub(crate) async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
         let view = self.view();
         let mut nodes = vec![view.me];

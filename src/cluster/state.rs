@@ -97,8 +97,8 @@ impl MemberPort for Members {
 
 /// The state that all threads of a node share.
 ///
-/// It holds the services that every part uses, and one owner for the state of each subject. The
-/// fields of an owner are private to its module.
+/// It holds the services that every part uses, and one struct for the state of each subsystem, such
+/// as ownership or replication. The fields of such a struct are private to its module.
 pub struct ClusterState {
     pub(super) options: ClusterOptions,
     pub(super) store: Arc<Store>,
@@ -136,7 +136,7 @@ pub struct ClusterState {
 pub struct ClusterHandle {
     pub(super) shared: Arc<ClusterState>,
     pub(super) peers: Arc<dyn Peers>,
-    /// The replication queues that this thread has yet to drive.
+    /// The replication queues that this thread has yet to start sending.
     pub(super) pending_queues: Arc<Mutex<ToDrive>>,
 }
 
@@ -151,7 +151,7 @@ impl ClusterState {
         self.scripts.set_time_limit(limit);
     }
 
-    /// Returns the state that all nodes share.
+    /// Returns the registry: the settings and function libraries that all nodes share.
     pub(crate) const fn registry(&self) -> &Registry {
         &self.registry
     }

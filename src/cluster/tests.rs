@@ -153,8 +153,8 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
 }
 
 /// A joining node is synced by one primary, and the slot then moves to a node that does not know
-/// the joining node yet. The new primary's writes do not reach it. Without a repair it would count
-/// as in sync although it lacks them.
+/// the joining node yet. The new primary's writes do not reach the joining node. Without a repair,
+/// that node would count as in sync although it lacks them.
 #[tokio::test(start_paused = true)]
 async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     use Phase::{Active, Joining};
@@ -184,7 +184,8 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     assert!(!link.dirty_slots().all().contains(slot), "a node that was heard all the time is not");
 }
 
-/// Otherwise a former replica could drop its copy while the repair of the new one is still queued.
+/// Without the restart, a former replica could drop its copy while the repair of the new replica is
+/// still queued.
 #[test]
 fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let link = Link::new(NodeId(1), 1);
@@ -210,8 +211,8 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     assert!(link.dirty_slots().contains(slot));
 }
 
-/// Otherwise a deleted key could come back, because the next primary merges the former replica's
-/// records.
+/// If a former replica got no writes, a deleted key could come back, because the next primary
+/// merges the former replica's records.
 #[test]
 fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     use Phase::Active;
@@ -335,7 +336,8 @@ fn a_replica_that_was_fenced_is_repaired() {
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
 }
 
-/// Otherwise a fetch of many large values would exceed the call timeout on every retry.
+/// If it were answered at once, a fetch of many large values would exceed the call timeout on every
+/// retry.
 #[test]
 fn a_fetch_of_large_values_is_answered_in_parts() {
     use crate::types::{BodyRef, RecordRef, Version};
@@ -504,8 +506,8 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     assert_eq!(applied(&batch), Response::Unsupported);
 }
 
-/// Otherwise one of three copies could acknowledge such a write after another node has taken the
-/// slot over without it.
+/// Without this rule, one of three copies could acknowledge a write in flight after another node
+/// has taken over the slot without that write.
 #[test]
 fn a_fenced_node_acknowledges_no_write_in_flight() {
     use Phase::Active;
@@ -533,7 +535,8 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 
-/// Otherwise slots without a primary would keep their keys although the client got a success reply.
+/// If the flush ended earlier, slots without a primary would keep their keys although the client
+/// got a success reply.
 #[tokio::test(start_paused = true)]
 async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
     let clock = clock();
@@ -546,7 +549,7 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
         header.copy = SlotCopy::PRIMARY;
     };
     Slot::all().filter(|slot| *slot != late).for_each(make_primary);
-    // Merged after a split, it has a higher term than this node's.
+    // This record was merged after a network partition, so it has a higher term than this node's.
     put(&shared, late, b"\0key", Version { term: 7, clock: 5, origin: 1 });
     let keys = || shared.store.lock(late).header(late).keys();
     let refused = cache.flush(None, Port::Client).await;
@@ -597,8 +600,8 @@ async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     assert_eq!(shared.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
-/// Otherwise a node that was synced under the hollow term would follow it until the next periodic
-/// repair.
+/// Without the repair, a node that was synced under the hollow term would follow that term until
+/// the next periodic repair.
 #[test]
 fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     use Phase::Active;
@@ -628,7 +631,8 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     }
 }
 
-/// Otherwise the node would serve flushed keys, and its copy would differ permanently.
+/// If it did not learn of the flush, the node would serve flushed keys, and its copy would differ
+/// permanently.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
     let source = NodeId(1);

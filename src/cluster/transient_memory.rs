@@ -26,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The factor by which a command's timeout grows while a node has no memory for it.
 pub(super) const MEMORY_WAIT_FACTOR: u32 = 4;
 
-/// While others use at most the limit divided by this number, a reservation of any size succeeds.
+/// A reservation of any size succeeds while other commands use at most the limit divided by this
+/// number.
 const LOW_USAGE_DIVISOR: usize = 4;
 
 /// The error text for a command that got no memory in time.
@@ -113,8 +114,8 @@ impl TransientMemory {
         bytes <= LANE_PAYLOAD_MAX || self.fits(bytes, self.reserved.load(Ordering::Relaxed))
     }
 
-    /// Returns whether `bytes` may be reserved while other permits hold `others`. If those hold
-    /// little, any size is allowed, so that even the largest value makes progress.
+    /// Returns whether `bytes` may be reserved while other permits hold `others`. If those permits
+    /// hold little, any size is allowed, so that even the largest value makes progress.
     const fn fits(&self, bytes: usize, others: usize) -> bool {
         others <= self.limit / LOW_USAGE_DIVISOR || bytes.saturating_add(others) <= self.limit
     }
@@ -275,8 +276,8 @@ mod tests {
         assert!(shared.transient_memory.is_empty());
     }
 
-    /// Otherwise a pipeline of reads of one large value would make its primary hold one copy per
-    /// read.
+    /// Without this accounting, a pipeline of reads of one large value would make its primary hold
+    /// one copy per read.
     #[test]
     fn replies_to_a_peer_hold_memory_until_they_are_sent() {
         let shared = primary();

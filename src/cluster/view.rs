@@ -83,8 +83,8 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 /// The cluster level from which nodes agree on custodians.
 const CUSTODY_LEVEL: u16 = 2;
 
-/// Gives a custodian to each slot whose replicas are all paused or dead, unless all are dead: then
-/// there is no copy to hand over.
+/// Assigns a custodian to each slot whose replicas are all paused or dead. A slot whose replicas
+/// are all dead gets none, because there is no copy to hand over.
 fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =
@@ -232,8 +232,8 @@ impl View {
     }
 
     /// Returns the other joining members, if this node is joining a large cluster that has an
-    /// active member. It needs nothing from them, and in a mass join the calls between them would
-    /// starve the few nodes that serve the syncs.
+    /// active member. This node needs nothing from those members, and in a mass join the calls
+    /// between them would starve the few nodes that serve the syncs.
     pub(super) fn fellow_joiners(&self) -> BTreeSet<NodeId> {
         let in_phase = |phase| self.others().filter(move |it| it.identity.phase == phase);
         let is_mass_join = self.phase == Phase::Joining

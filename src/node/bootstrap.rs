@@ -52,7 +52,7 @@ impl Bootstrap {
     /// Reads the files that the settings name, and starts a new generation in the node file. This
     /// blocks the thread, which is harmless because nothing else runs yet.
     ///
-    /// A file that is read here needs a group in `file_check`.
+    /// Every file that is read here must also belong to a `FileGroup` in `file_check`.
     pub(super) fn load(config: Config, mut seams: Seams) -> Result<Self, Error> {
         let clock = Arc::new(SteadyClock::new(seams.clock));
         seams.clock = Arc::clone(&clock) as SharedClock;

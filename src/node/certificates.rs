@@ -95,7 +95,7 @@ impl NodeState {
         let inner = Arc::clone(self);
         let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "certificate", async move {
-            // The first check happened when they were read.
+            // The first check happened when the certificates were read.
             let mut next = inner.clock.now() + CERTIFICATE_WARNING_INTERVAL;
             while stop.sleep(CHECK_INTERVAL).await {
                 let now = inner.clock.now();

@@ -11,7 +11,8 @@ use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR};
 
 use super::shards::shards_of;
 
-/// Descriptors reserved for files, ports, the control and admin threads, and inherited ones.
+/// Descriptors reserved for files, ports, the control and admin threads, and descriptors inherited
+/// from the parent process.
 const RESERVED: u64 = 80;
 /// Descriptors reserved for each shard thread: its wakers and its sockets to peers.
 const RESERVED_PER_SHARD: u64 = 8;

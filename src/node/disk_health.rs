@@ -102,7 +102,8 @@ impl NodeState {
     }
 
     async fn measure_disk(&self) {
-        // A snapshot in progress uses space that replacing the old file is about to free.
+        // Wait for a snapshot in progress: it temporarily uses space that is freed when it replaces
+        // the old file.
         let _no_snapshot = self.disk.snapshot_lock.acquire().await;
         let measured = |storage: &dyn Storage| Ok::<_, StorageError>(measure(storage));
         match self.disk.files.run(measured).await {

@@ -85,7 +85,8 @@ fn the_snapshot_file_keeps_its_bytes() {
     golden.finish();
 }
 
-/// The nonce of the file is random. So the written file is opened, and sealed with a fixed one.
+/// The nonce of the file is random. So the test decrypts the written file, and encrypts it again
+/// with a fixed nonce.
 #[tokio::test]
 async fn the_key_ring_file_keeps_its_bytes() {
     let mut golden = Golden::open("key_file");

@@ -1,9 +1,9 @@
 //! The file that stores the gossip key ring, once the ring differs from the key that is derived
 //! from the secret.
 //!
-//! The file is sealed under the secret, and is ignored if it was written under another one. Such a
-//! file stays in place, because the next start may have the right secret. It is set aside only when
-//! a new ring has to be written.
+//! The file is encrypted with the cluster secret, and is ignored if it was written under another
+//! secret. Such a file stays in place, because the next start may have the right secret. It is set
+//! aside only when a new ring has to be written.
 
 use std::sync::Arc;
 

@@ -7,7 +7,8 @@ use crate::config::MinorityPolicy;
 use crate::overview::Minority;
 use crate::runtime::tasks::lock;
 
-/// The latest count of the voters, and the policy that applies to it.
+/// The latest count of the voters (the members that count towards a majority), and the policy that
+/// applies in a minority.
 #[derive(Debug)]
 pub(super) struct MinorityGuard {
     state: Mutex<GuardState>,

@@ -108,7 +108,8 @@ pub struct Seams {
     pub rng: Randomness,
     /// The data folder.
     pub storage: Arc<dyn Storage>,
-    /// The supported versions of the peer protocol. Only upgrade tests differ from this build's.
+    /// The supported versions of the peer protocol. Only upgrade tests use other versions than this
+    /// build's.
     pub protocols: Protocols,
 }
 
@@ -168,7 +169,7 @@ pub(crate) struct NodeState {
     tasks: TaskGroup,
     /// The tasks that accept clients. They stop before the other tasks.
     listeners: TaskGroup,
-    /// The past that the overview and its verdict depend on.
+    /// The state and history from which the overview and its verdict are computed.
     observer: Mutex<Observer>,
     /// The latest overview of the cluster.
     overview: watch::Sender<Arc<OverviewSnapshot>>,

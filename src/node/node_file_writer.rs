@@ -13,7 +13,7 @@ use crate::persist::{Files, NodeFile, NodeFileError, Seed};
 use crate::runtime::tasks::lock;
 use crate::types::{Generation, NodeId};
 
-/// How far ahead of the newest timestamp the hybrid clock is reserved in the node file, in
+/// How far the clock's high-water mark in the node file is set ahead of the newest timestamp, in
 /// milliseconds. The reservation is renewed when half of it is used, which leaves a slow disk
 /// several seconds. After a crash, timestamps start at the reserved value.
 const CLOCK_RESERVE_MILLIS: u64 = 10_000;

@@ -149,7 +149,7 @@ impl NodeState {
         self.shared.channels().set_notices(values.notices);
         self.shared.set_script_time_limit(values.script_time);
         self.server.set_idle_timeout(values.idle_timeout);
-        // The policy comes first: a lower limit must not evict what the new policy keeps.
+        // Set the policy before the limit: a lower limit must not evict what the new policy keeps.
         self.shared.store().set_policy(store_policy(values.memory_policy));
         self.shared.store().set_limit(values.memory_limit);
         sources.effective = values;

@@ -166,8 +166,8 @@ impl NodeState {
         (sample, figures)
     }
 
-    /// Returns the verdict of the latest overview. If the node is ready but was not well then, that
-    /// verdict may be about its start, and a new one is made.
+    /// Returns the verdict of the latest overview. If the node is ready but that verdict was not
+    /// healthy, the verdict may still describe the node's startup, so a new one is computed.
     pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
         let latest = Arc::clone(&self.overview.borrow());
         let present = &latest.overview.present;

@@ -82,13 +82,15 @@ impl NodeState {
 
     /// Writes the snapshot of a pausing node that could not hand over `slots` slots.
     async fn save_final_snapshot(&self, slots: usize, deadline: Instant) -> Result<(), PauseError> {
-        // Slots that were not handed over survive only in the snapshot, so it gets its own time.
+        // Slots that were not handed over survive only in the snapshot, so writing it gets a
+        // timeout of its own.
         let left = match slots {
             0 => deadline.saturating_since(self.clock.now()),
             _ => self.config.cluster.leave_timeout,
         };
         let saved = async {
-            // The level comes first: it keeps an older release from reading the snapshot.
+            // Write the cluster level to the node file first: that keeps an older release from
+            // reading the snapshot.
             self.update_node_file().await;
             self.save_snapshot().await
         };
@@ -163,7 +165,7 @@ impl NodeState {
             return Ok(self.withdraw(timeout).await);
         }
         tracing::warn!(slots = held, "slots were not handed over in time: this node stays");
-        // It may have dropped some of its copies, and is active again once it has them back.
+        // The node may have dropped some of its copies, and is active again once it has them back.
         self.members.set_phase(Phase::Returning).await;
         self.is_leaving.store(false, Ordering::SeqCst);
         Err(format!(
@@ -172,7 +174,7 @@ impl NodeState {
     }
 
     /// Takes the node off the ring and waits until the others have its slots, or until `abort`.
-    /// Returns how many it still holds.
+    /// Returns how many slots it still holds.
     async fn hand_everything_over(
         &self,
         timeout: Option<Duration>,

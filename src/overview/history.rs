@@ -6,7 +6,7 @@ use crate::types::{NodeId, SPAN_SECONDS, Span, WallMillis};
 
 use super::scene::Scene;
 
-/// The number of spans that are kept: ten minutes.
+/// The number of spans (five-second intervals) that are kept: ten minutes.
 pub const SPANS: u64 = 120;
 /// The number of spans in one data point of a single node's history.
 const SPANS_OF_POINT: u64 = 3;
@@ -28,7 +28,8 @@ impl History {
         let oldest = Span::number_at(scene.now).saturating_sub(SPANS);
         for member in &scene.members {
             let Some(last) = member.figures.as_ref().map(|figures| figures.last) else { continue };
-            // A clock may be wrong until the node has agreed with the others.
+            // A node's clock may be wrong until the node has compared it with those of the other
+            // members.
             let is_known = self.added.get(&member.node).is_some_and(|added| *added >= last.number);
             if is_known || last.number < oldest || last.number >= oldest + SPANS {
                 continue;

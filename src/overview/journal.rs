@@ -1,4 +1,5 @@
-//! The journal of cluster events, derived by comparing each scene with the previous one.
+//! The journal of cluster events, derived by comparing each scene (a snapshot of the cluster's
+//! state) with the previous one.
 
 use std::collections::{BTreeMap, VecDeque};
 

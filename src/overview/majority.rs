@@ -2,15 +2,16 @@
 //!
 //! The *voters* are the members that are meant to serve: those that are active or returning. A node
 //! has a majority while more than half of them answer it, itself included. Nothing is elected by
-//! this count. It only tells a node that it may be on the small side of a split.
+//! this count. It only tells a node that it may be on the smaller side of a network split.
 //!
-//! A node cannot tell a dead member from one behind a split, so a silent voter counts against it.
-//! Only a node that has a majority stops counting a silent voter:
+//! A node cannot tell a dead member from one behind a split, so a silent voter counts against its
+//! majority. Only a node that has a majority stops counting a silent voter:
 //!
 //! - when that voter is dead and off the ring, so that crashes do not add up over time;
-//! - when another voter stops in order, and the majority would end with it.
+//! - when another voter shuts down gracefully, and the majority would otherwise be lost.
 //!
-//! A node in a minority therefore stays in it until members answer again, or are forgotten.
+//! A node in a minority therefore stays in it until members answer again, or an operator tells the
+//! cluster to forget them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +21,8 @@ use super::scene::{Member, Minority, Scene};
 
 /// How long a voter may be silent and still count as seen. One lost call must not end a majority.
 const SILENCE_MILLIS: u64 = 3_000;
-/// How long a voter must be silent before it is discounted. By then, every other voter behind the
-/// same split has been found silent too.
+/// How long a voter must be silent before it may stop being counted. By then, every other voter
+/// behind the same split has been found silent too.
 const DISCOUNT_MILLIS: u64 = 10_000;
 
 /// A node's knowledge of one voter.

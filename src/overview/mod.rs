@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Every node builds its own overview from the slot reports of all members. So any node can be
-//! asked, even about nodes that are gone. The overview depends only on the scenes.
+//! asked, even about nodes that are gone. The overview is computed only from *scenes*: snapshots of
+//! what this node knows about the cluster at one moment.
 //!
 //! `scene` defines the input, and `majority` counts the members that answer. `disk` and `upgrade`
 //! hold rules of the verdict, and `words` formats numbers, names and times.
@@ -40,11 +41,13 @@ use history::History;
 use journal::Journal;
 use verdict::{Observations, verdict_on};
 
-/// How long placements may differ. They do so briefly whenever a member joins or leaves.
+/// How long the nodes' placements may differ before that is reported. They do so briefly whenever a
+/// member joins or leaves.
 const DISAGREE_MILLIS: u64 = 10_000;
-/// How long slots may lack a primary. A failover takes less than a second.
+/// How long slots may lack a primary before that is reported. A failover takes less than a second.
 const UNSERVED_MILLIS: u64 = 2_000;
-/// How long a node may look for its cluster. If there is one, that takes seconds.
+/// How long a node may look for its cluster before that is reported. Finding an existing cluster
+/// takes seconds.
 const LOST_MILLIS: u64 = 10_000;
 /// How long a dead member is shown: as long as the history covers its death.
 const SHOWN_MILLIS: u64 = SPANS * SPAN_SECONDS * 1_000;
@@ -357,8 +360,8 @@ fn row(member: &Member) -> Row {
     }
 }
 
-/// Returns whether a member gets a row. One that left does not. A dead one does while it is on the
-/// ring, or while the plots cover its death.
+/// Returns whether a member is listed in the overview. A member that left is not. A dead member is
+/// listed while it is on the ring, or while the history covers its death.
 fn is_shown(member: &Member, now: WallMillis) -> bool {
     match member.state {
         MemberState::Left => false,

@@ -38,7 +38,7 @@ pub struct Scene {
 pub struct Minority {
     /// The number of voters that answer, including the node itself.
     pub seen: usize,
-    /// The names of the voters that do not.
+    /// The names of the voters that do not answer.
     pub silent: Vec<String>,
     /// Whether the node refuses commands because of this.
     pub is_refusing: bool,
@@ -87,7 +87,7 @@ pub struct SlotsShort {
     pub gone: u32,
     /// Slots with one copy, where there should be more.
     pub single: u32,
-    /// Slots with fewer copies than they should have, those above included.
+    /// Slots with fewer copies than they should have, including those counted in the fields above.
     pub short: u32,
 }
 

@@ -125,8 +125,8 @@ fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
     Some(verdict(Level::Bad, said, cost.to_owned(), advice))
 }
 
-/// Outranks the rules on data, which assume that the silent members are down. It repeats their
-/// findings.
+/// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
+/// data, which assume that the silent members are down. Its text includes what those rules found.
 fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let minority = scene.minority.as_ref()?;
     let own = named(&of(scene, |it| it.is_self));
@@ -345,7 +345,7 @@ fn refuses_writes(scene: &Scene, _: Observations) -> Option<Verdict> {
 }
 
 fn moves(scene: &Scene, observations: Observations) -> Option<Verdict> {
-    // A member that died while joining or leaving counts as dead. A paused one is expected back.
+    // A member that died while joining or leaving counts as dead. A paused member is expected back.
     let is = |phase| {
         let is_there = move |it: &Member| it.state != MemberState::Left && !it.is_dead();
         of(scene, move |member| member.phase == phase && is_there(member))

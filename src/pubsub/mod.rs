@@ -137,8 +137,8 @@ impl Channels {
         self.tracked.set_tag(client, tag);
     }
 
-    /// Records that a client is about to read and cache a key. Returns whether the key is new to
-    /// it.
+    /// Records that a client is about to read and cache a key. Returns whether the key was not yet
+    /// tracked for that client.
     pub fn keeps(&self, client: u64, name: &[u8]) -> bool {
         self.tracked.record_read(client, name, &|other, names| self.send_redirected(other, names))
     }
@@ -148,8 +148,8 @@ impl Channels {
         self.tracked.forget(client, name);
     }
 
-    /// Invalidates keys at the tracking client that changes them. As in Redis, the invalidation
-    /// arrives with the reply; the key event would come later.
+    /// Sends a tracking client the invalidations for keys that it changes itself. As in Redis, the
+    /// invalidation arrives with the reply; the key event would come later.
     pub fn writes(&self, client: u64, names: &[&[u8]]) {
         self.tracked.invalidate_at(client, names, &|to, names| self.send_redirected(to, names));
     }

@@ -5,8 +5,8 @@
 //! invalidation to its clients and ends the tracking. In broadcast mode, the keys of the events
 //! that arrive together are sent in one message for each prefix.
 //!
-//! The event of a write that carries a client's tag passes that client by. It has been told with
-//! the reply, or does not want to be told (`NOLOOP`).
+//! If a write carries a client's tag, its event causes no invalidation for that client. The client
+//! has already received one with the reply, or does not want one (`NOLOOP`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -153,7 +153,7 @@ impl TrackingTable {
     }
 
     /// Records that a client is about to read a key. If the table exceeds its memory limit, other
-    /// keys are invalidated. Returns whether the key is new to the client.
+    /// keys are invalidated. Returns whether the key was not yet tracked for that client.
     pub(super) fn record_read(
         &self,
         client: u64,
@@ -260,7 +260,7 @@ impl TrackingTable {
         state.bytes = 0;
         self.update_counts(&state);
         drop(state);
-        // Freeing them takes a while, so do it outside the lock.
+        // Freeing the keys takes a while, so do it outside the lock.
         drop((keys, forgotten));
     }
 }
@@ -278,7 +278,7 @@ impl TrackingState {
         self.bytes = self.bytes.saturating_sub(name.len() + ENTRY_OVERHEAD * (clients.len() + 1));
         for client in clients {
             match self.clients.get_mut(&client) {
-                // It may have read the key again since its write.
+                // The writer may have read the key again since its write.
                 Some(keeper) if keeper.is(writer) => {
                     self.keys.insert(name.clone(), BTreeSet::from([client]));
                     self.bytes += name.len() + 2 * ENTRY_OVERHEAD;

@@ -11,8 +11,8 @@
 //! If no member satisfies all three, the zone rule is dropped, and then the others: a slot always
 //! gets its copies if there are enough members.
 //!
-//! The load bound ignores earlier placements. Otherwise it would starve new members, and differ
-//! between nodes with different histories.
+//! The load bound ignores earlier placements. Otherwise new members would get too few slots, and
+//! the result would differ between nodes with different histories.
 
 use std::fmt;
 
@@ -92,7 +92,8 @@ pub struct Placement {
     stride: usize,
     sharing_zone: usize,
     id: PlacementId,
-    /// The slots of each member, followed by the empty set of all other nodes.
+    /// The slots of each member, followed by one empty set that stands for every node that is not
+    /// on the ring.
     slots: Vec<SlotSet>,
 }
 
@@ -330,8 +331,8 @@ impl<'a> Walk<'a> {
         let rules: &[Rule] = if chosen.len() < self.zones {
             &[Rule::BoundAndZones, Rule::Bound, Rule::Neither]
         } else {
-            // There are as many copies as zones, so a search for another zone would walk the whole
-            // ring in vain.
+            // There are already as many copies as zones, so a search for another zone would walk
+            // the whole ring in vain.
             &[Rule::Bound, Rule::Neither]
         };
         rules.iter().find_map(|rule| self.first(*rule, chosen))
@@ -414,7 +415,7 @@ fn caps(members: &[RingMember], copies: usize) -> Vec<u32> {
     for index in by_weight {
         let weight = weight_of(index);
         if remaining * weight >= slots * weights {
-            // Its share is a copy of every slot; the others divide the rest.
+            // This member's share is one copy of every slot. The other members divide the rest.
             remaining -= slots;
             weights -= weight;
         } else {

@@ -29,11 +29,12 @@ struct Inner {
 #[derive(Debug)]
 struct Tasks {
     handles: Vec<(&'static str, JoinHandle<()>)>,
-    /// The number of handles at which those of finished tasks are removed.
+    /// The number of handles at which the handles of finished tasks are removed.
     sweep_at: usize,
 }
 
-/// The minimum number of handles for a sweep. Each closed client connection leaves one behind.
+/// The minimum number of handles before those of finished tasks are removed. Each closed client
+/// connection leaves a handle behind.
 const SWEEP_ABOVE: usize = 256;
 
 impl Tasks {

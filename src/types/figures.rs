@@ -67,8 +67,8 @@ pub struct Figures {
     pub databases: Vec<(Db, u64, u64)>,
     /// The last completed span.
     pub last: Span,
-    /// Figures added after the first release. This is the last field of a slot report, so older
-    /// nodes skip it.
+    /// Figures added after the first release. This is the last field of the message that carries a
+    /// slot report, so older nodes skip it.
     pub more: Trailer<BTreeMap<FigureId, u64>>,
 }
 
@@ -81,7 +81,8 @@ impl FigureId {
     pub const UPTIME_SECONDS: Self = Self(1);
     /// The id of the last placement under which the node had no memory for custody.
     pub const CUSTODY_DECLINED: Self = Self(2);
-    /// Keys without an expiry that the node has evicted since it last evicted none for ten minutes.
+    /// The number of keys without an expiry that the node has evicted. The count restarts after ten
+    /// minutes without such an eviction.
     pub const PERSISTENT_EVICTIONS: Self = Self(3);
     /// Snapshots that failed since the last one that was written.
     pub const FAILED_SNAPSHOTS: Self = Self(4);

@@ -57,9 +57,9 @@ impl fmt::Display for Phase {
 pub enum MemberState {
     /// Answers probes.
     Alive,
-    /// Missed a probe; has not refuted it yet.
+    /// Missed a probe, and has not refuted the suspicion yet.
     Suspect,
-    /// Did not refute in time.
+    /// Did not refute the suspicion in time.
     Dead,
     /// Announced that it is leaving permanently.
     Left,
@@ -133,8 +133,8 @@ pub struct NodeMeta {
     pub cluster_tls: Option<SocketAddr>,
 }
 
-/// The addresses of a node that [`NodeMeta`] lacks, because its encoding is fixed. Each is `None`
-/// if the node does not listen there.
+/// The addresses of a node that [`NodeMeta`] lacks, because the encoding of that type cannot
+/// change. Each is `None` if the node does not listen there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OptionalPorts {
     /// The TLS address for plain clients.

@@ -120,8 +120,8 @@ pub struct PartRef<'a> {
 }
 
 impl<'a> PartRef<'a> {
-    /// Creates a chunk that follows no other chunk. Only a node that already has this version
-    /// accepts it.
+    /// Creates a chunk that only names a version, and continues no earlier chunk. Only a node that
+    /// already has this version accepts it.
     pub const fn naming(record: RecordRef<'a>) -> Self {
         Self {
             record: RecordRef { body: BodyRef::Tombstone, ..record },

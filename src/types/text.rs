@@ -30,7 +30,7 @@ pub fn escape_and_truncate(words: &impl fmt::Display) -> String {
     }
 }
 
-/// The released name of [`escape_and_truncate`].
+/// The name under which earlier releases exported [`escape_and_truncate`].
 #[doc(hidden)]
 pub use escape_and_truncate as heard;
 

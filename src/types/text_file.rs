@@ -42,7 +42,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(EncodingError::Utf32),
         [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
         [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
-        // Such a file is valid UTF-8 too. Its last line, a zero byte, would be a password.
+        // Such a file may also be valid UTF-8. Read that way, its last line would be a zero byte,
+        // which would become a password.
         _ if is_wide(bytes) => Err(EncodingError::Utf16),
         _ => match str::from_utf8(bytes) {
             Ok(text) => Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned()),
@@ -56,20 +57,22 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
 
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, []) = bytes.as_chunks::<2>() else { return Err(EncodingError::Utf16) };
-    // A unit takes at most three bytes. Reallocation would leave copies of a secret in memory.
+    // A UTF-16 code unit takes at most three bytes in UTF-8. Reserve them all, because reallocation
+    // would leave copies of a secret in memory.
     let mut text = String::with_capacity(pairs.len().saturating_mul(3));
     for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
         text.push(character.map_err(|_| EncodingError::Utf16)?);
     }
-    // `echo >>` in a shell appends bytes to such a file. They would turn into other characters.
+    // `echo >>` in a shell appends single-byte text to a UTF-16 file. Decoding those bytes as
+    // UTF-16 would yield wrong characters.
     if text.ends_with(|last| matches!(u32::from(last), 0x0a0d | 0x0a20..=0x0a7e)) {
         return Err(EncodingError::Utf16);
     }
     Ok(text)
 }
 
-/// Describes a character of a line that an editor does not show, or shows as a space or a line
-/// break, although it is none here.
+/// Describes a misleading character in a line: one that an editor does not show, or shows as a
+/// space or a line break although the parser does not treat it as one.
 pub fn hidden_character(line: &str) -> Option<&'static str> {
     line.chars().find_map(|character| match character {
         '\r' => Some("it has a carriage return, which ends no line: save the file with LF or CRLF"),

@@ -110,7 +110,7 @@ fn sum_of_parts(mut text: &str) -> Option<u64> {
 
 fn nanos_of(unit: &str) -> Option<u64> {
     Some(match unit.to_ascii_lowercase().as_str() {
-        // Other programs read it as months.
+        // Other programs read `M` as months, so reject it as ambiguous.
         _ if unit == "M" => return None,
         "us" | "\u{b5}s" => 1_000,
         "ms" => 1_000_000,

@@ -89,7 +89,8 @@ impl ClusterHandle {
         let from = out.len();
         let mut first: Option<BoxFuture<'static, Bytes>> = None;
         let is_over = until.is_some_and(|until| until <= shared.clock.now());
-        // The last id of a stream changes, so it must be resolved before the first attempt.
+        // A stream's last id changes over time, so references to it must be resolved before the
+        // first attempt.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
             match self.resolve_slot(&call, out) {
@@ -159,7 +160,8 @@ impl ClusterState {
         response.encode()
     }
 
-    /// Queues a waiter, unless one of the keys already has data for its mark.
+    /// Queues a waiter, unless one of the keys already has data that satisfies its *mark*, the
+    /// condition that the command waits for on that key.
     fn join(&self, ticket: Ticket, slot: Slot, kind: Kind, keys: &[(&[u8], &[u8])]) -> JoinResult {
         let limit = if ticket.node == self.options.me { BLOCKED_MAX } else { BLOCKED_REMOTE_MAX };
         let now = self.clock.wall();
@@ -271,8 +273,8 @@ impl BlockingCommand {
         let mut room = self.command.reply_limit;
         for args in parts {
             let reply = self.reply_to(row, &args, room).await;
-            // A group consumer must learn that its stream is gone, and a move that its target is
-            // not a list.
+            // These errors are not skipped: a group consumer must learn that its stream is gone,
+            // and a list move must learn that its destination is not a list.
             let is_skipped = has_waited
                 && blocking::may_split(row)
                 && row.id != Id::XReadGroup

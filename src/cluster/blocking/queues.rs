@@ -2,15 +2,15 @@
 //!
 //! A waiter is *woken* when one of its keys receives data, and then runs its command again like any
 //! other. Waiters are woken in the order in which their commands reached the cluster, one at a time
-//! for each key. The next is woken when the previous one has taken an item, has come back
-//! empty-handed, or has not returned in time.
+//! for each key. The next is woken when the previous one has taken an item, has found no data, or
+//! has not returned in time.
 //!
-//! While a waiter has its *turn*, a pop that does not block waits in the slot's lock queue, so that
-//! it does not take the waiter's item.
+//! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
+//! non-blocking pop waits in the slot's lock queue, so that it does not take the waiter's item.
 //!
-//! Plain stream readers take nothing from each other, so they are woken together. The consumers of
-//! a group are woken one at a time. When this node loses a primary role, it wakes all waiters of
-//! that slot, and they move to the next primary.
+//! Plain stream readers do not consume entries, so they are woken together. The consumers of a
+//! group are woken one at a time. When this node loses a primary role, it wakes all waiters of that
+//! slot, and they move to the next primary.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -64,7 +64,8 @@ struct QueueName {
 }
 
 impl WaitCondition {
-    /// Creates the condition that any of these stored keys has data of type `kind` for its mark.
+    /// Creates the condition that any of these stored keys has data of type `kind` that satisfies
+    /// the key's mark, the condition that the command waits for.
     pub(in crate::cluster) fn new<'k>(
         slot: Slot,
         kind: Kind,
@@ -112,11 +113,13 @@ struct Queue {
 #[derive(Debug)]
 struct Turn {
     ticket: Ticket,
-    /// Dropped when the turn ends, which tells the task that resumes the pops behind it.
+    /// Dropped when the turn ends, which wakes the task that resumes the pops that were queued
+    /// during the turn.
     end: Option<oneshot::Sender<()>>,
 }
 
-/// A waiter's handle. Dropping it before the wake-up is received leaves the queues.
+/// A waiter's handle. If it is dropped before the wake-up is received, the waiter is removed from
+/// the queues.
 pub(in crate::cluster) struct WaiterHandle {
     waits: Arc<WaitQueues>,
     id: WaiterId,
@@ -164,7 +167,7 @@ impl WaitQueues {
             let queue = queues.by_name.entry(name.clone()).or_default();
             queue.waiting.insert(ticket);
             if queue.woken.take_if(|turn| turn.ticket == ticket).is_some() {
-                // It was woken, but found no data.
+                // The waiter was woken, but found no data.
                 queue.has_data = false;
             }
         }
@@ -196,7 +199,7 @@ impl WaitQueues {
             }
             queue.has_data = current == Some(name.kind) && !Rule::WakeBlocked.is_broken();
             if !name.group.is_empty() && !queue.has_data {
-                // All of them must learn that their group is gone.
+                // All waiters of this queue must learn that their group is gone.
                 orphaned.extend(queue.waiting.iter().copied());
             }
             names.push(name.clone());
@@ -298,7 +301,8 @@ impl WaitQueues {
 }
 
 impl Queues {
-    /// Returns the turn of a waiter for whose type a stored key has data.
+    /// Returns the turn of a woken waiter at a stored key, if the key has data of the type that the
+    /// waiter needs.
     fn turn_at(&mut self, key: &[u8]) -> Option<&mut Turn> {
         let [kind, ..] = Kind::ALL;
         let first = QueueName { key: key.into(), kind, group: Arc::default() };
@@ -327,8 +331,8 @@ impl Queues {
         call.send(why).is_ok()
     }
 
-    /// Wakes the first waiter of a queue if there is data, unless a woken one is still pending.
-    /// Wakes all waiters if they take nothing from each other.
+    /// Wakes the first waiter of a queue if there is data, unless a woken waiter has not run yet.
+    /// Wakes all waiters if they only read and do not consume the data.
     fn wake_next(&mut self, name: &QueueName, now: Instant) {
         let slot = slot_of(name.key.get(1..).unwrap_or_default());
         let takes_turns = name.kind != Kind::Stream || !name.group.is_empty();

@@ -1,8 +1,8 @@
 //! Bundles the commands of one connection that go to the same node into one call.
 //!
-//! A connection starts all commands of a batch before it waits for any. Those for other nodes are
-//! collected here. They are sent when the connection waits, or before a request that must not
-//! overtake them. One future returns all replies of a bundle.
+//! A connection starts all commands of a batch before it waits for any. The commands for other
+//! nodes are collected here. They are sent when the connection waits, or before a request that must
+//! not overtake them. One future returns all replies of a bundle.
 //!
 //! A command that was not executed is retried on its own, as if it had been sent alone.
 
@@ -28,7 +28,8 @@ use super::outcome::not_sent;
 use super::retry::AttemptResult;
 use super::route::Target;
 
-/// The first byte of each part of an answer: it says whether a reply or a response follows.
+/// The first byte of each part of an answer: it says whether a reply for the client or a protocol
+/// `Response` follows.
 pub(in crate::cluster) const REPLY: u8 = 0;
 pub(in crate::cluster) const RESPONSE: u8 = 1;
 
@@ -152,7 +153,7 @@ impl ClusterHandle {
         SentBundle { number, replies }
     }
 
-    /// Splits a bundle's answer into replies, and retries for the commands that got none.
+    /// Splits a bundle's answer into one result per command: its reply, or a retry if it got none.
     fn split_answer(
         &self,
         to: NodeId,

@@ -101,7 +101,8 @@ pub(in crate::cluster) struct ReplyOptions {
     pub(in crate::cluster) reply_limit: usize,
 }
 
-/// The function that starts a command. It is passed to multi-slot scripts, which can run any.
+/// The function that starts a command. It is passed to multi-slot scripts, which can run any
+/// command.
 pub(in crate::cluster) type StartFn =
     fn(&ClusterHandle, &CommandCall<'_>, &mut Vec<u8>) -> StartResult;
 

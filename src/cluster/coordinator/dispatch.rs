@@ -21,7 +21,7 @@ impl ClusterHandle {
             return call.refuse(&errors::try_again(MEMORY_BUSY), out);
         }
         if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {
-            // Its parts must not overtake earlier commands that are still in a bundle.
+            // This command's parts must not overtake earlier commands that are still in a bundle.
             self.send_open(bundles);
         }
         if let Some(kind) = blocking::awaited_kind(call.row) {

@@ -36,7 +36,8 @@ struct FanOut {
     written: Vec<PendingWrite>,
     /// The command that the parts run.
     row: &'static CommandSpec,
-    /// The start time of a read that must not see half of a transaction.
+    /// The start time, if the command is a read that must not see only some of a transaction's
+    /// writes.
     began: Option<Instant>,
 }
 
@@ -104,7 +105,7 @@ impl ClusterHandle {
         self.end_fan_out(call, FanOut { parts, guards, merged, in_flight, written, row, began })
     }
 
-    /// Returns whether the parts of a read may have seen half of a transaction.
+    /// Returns whether the parts of a read may have seen only some of a transaction's writes.
     fn is_torn(&self, began: Option<Instant>, merged: &ReplyMerger) -> bool {
         began
             .zip(merged.ledger_age())
@@ -118,7 +119,7 @@ impl ClusterHandle {
             (self.clone(), *call);
         let later = (!guards.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
         let connection = Arc::clone(call.order);
-        // Each part's arguments stay charged until the part starts.
+        // Each part's arguments stay charged to the transient memory until the part starts.
         let mut permit =
             later.as_ref().and_then(|_| self.shared.transient_memory.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {

@@ -1,8 +1,8 @@
 //! `FLUSHDB` and `FLUSHALL`: sets a floor in each slot. Versions at or below it count as deleted.
 //!
-//! A slot that has not been written since its last floor needs no new one, provided that no node
-//! can hold more of it than its primary: every member is present and in sync. An empty cluster is
-//! therefore flushed immediately.
+//! A slot that has not been written since its last floor needs no new floor, provided that no node
+//! can hold entries of the slot that the primary lacks. That is so if every member is present and
+//! in sync. An empty cluster is therefore flushed immediately.
 
 use std::time::Duration;
 

@@ -10,8 +10,8 @@
 //! | `execute_locally` | `primary::local` | runs it, if this node is the primary |
 //! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone (`retry`) |
 //!
-//! The module `primary` continues the path. Keys of several slots leave it in `resolve_slot`, for
-//! the module `transaction`.
+//! The module `primary` continues the path. If a command has keys in several slots, `resolve_slot`
+//! passes it to the module `transaction` instead.
 //!
 //! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which client
 //! libraries retry); or `outcome unknown`, for a write that was sent, was not answered, and is not

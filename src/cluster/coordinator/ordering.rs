@@ -4,7 +4,8 @@
 //! A local command runs immediately. A command for another node is queued behind the connection's
 //! earlier commands on the same slot. It may be sent while those are still in flight on one
 //! condition: it goes to the same node, in the same lane, under the same term. A node never regains
-//! a term that it has lost, so if it refuses the first command it also refuses the later ones.
+//! a term that it has lost, so if that node refuses the first command, it also refuses the later
+//! ones.
 //!
 //! In every other case, and before any retry, a command waits for its *turn*: until all earlier
 //! commands on the slot have finished.
@@ -79,11 +80,12 @@ pub(in crate::cluster) enum SendDecision {
     Overtaken,
 }
 
-/// The in-flight commands of one connection, and the state that they share with it.
+/// The in-flight commands of one connection, and the state that they share with the connection.
 #[derive(Debug, Default)]
 pub struct CommandOrder {
     entries: Mutex<OrderEntries>,
-    /// The number of unfinished entries. Written under the lock; every command reads it without.
+    /// The number of unfinished entries. It is written under the lock, and every command reads it
+    /// without the lock.
     open: AtomicUsize,
     /// Whether the connection watches keys.
     watches: AtomicBool,
@@ -231,7 +233,8 @@ impl CommandOrder {
         if waited < LOCK_WAIT_MIN {
             return;
         }
-        // The name may carry a user's rights, and the arguments of `EXEC` are encoded commands.
+        // Log the name from the command table, because the first argument may also carry a user's
+        // ACL rights. Omit the arguments of `EXEC`, which are encoded commands.
         let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| row.id != Id::Exec);
         let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
         let mut waits = lock(&self.lock_waits);

@@ -24,8 +24,8 @@ impl ClusterHandle {
 
     /// Records whether a node answered. `answers` is its answer count when the call was made.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
-        // A node that answers other calls is alive. It is waiting for a dead replica to acknowledge
-        // this write.
+        // A node that answers other calls is alive. It has not answered this write because it is
+        // waiting for a dead replica's acknowledgement.
         if answer.is_ok() || self.shared.replication.answers_of(node) == answers {
             self.shared.note_answer(node, answer);
         }
@@ -35,7 +35,7 @@ impl ClusterHandle {
     ///
     /// A write that requests a failover may take a second and cannot be cancelled, so it is sent
     /// only to a live node. The primary may be healthy, and silent only because it is waiting for
-    /// that node.
+    /// the very node that would be asked to take over.
     pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
         let answers = self.shared.replication.answers_of(node);
         let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
@@ -43,8 +43,8 @@ impl ClusterHandle {
         answer.is_ok()
     }
 
-    /// Fetches the response to a request that is parked at another node. After any error the
-    /// request may have been executed.
+    /// Fetches the response to a request that is parked (queued for a lock) at another node. After
+    /// any error the request may have been executed.
     pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
         let request = Request::Collect(ticket).encode();
         loop {

@@ -271,7 +271,8 @@ impl ProxiedCommand {
     }
 
     /// Returns whether only the primary may answer. A replica may lack the version that the
-    /// connection watches or, with `acks = quorum`, a write that was just acknowledged to it.
+    /// connection watches or, with `acks = quorum`, a write that was just acknowledged to the
+    /// client.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
         !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
@@ -497,7 +498,8 @@ mod tests {
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
     }
 
-    /// Otherwise `EXEC` could find the watched version although the client had read an older value.
+    /// If a replica answered, `EXEC` could find the watched version although the client had read an
+    /// older value.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
         let network = MemoryNetwork::new();

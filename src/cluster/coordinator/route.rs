@@ -94,7 +94,8 @@ mod tests {
     use crate::peer::wire::message::SlotReport;
     use crate::types::SlotSet;
 
-    /// A node without a copy of the slot must not keep sending writes to a primary until it exits.
+    /// A node without a copy of the slot must not keep sending writes to a primary until that
+    /// primary exits.
     #[tokio::test]
     async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
         let primary = NodeId(1);

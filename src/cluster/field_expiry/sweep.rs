@@ -1,7 +1,8 @@
 //! Removes expired hash fields at the primary.
 //!
 //! The sweep checks the hashes that the index reports as due. It also scans all entries, a few each
-//! second, for hashes that the index lacks: those that came from another node, or did not fit.
+//! second, for hashes that the index lacks: those that came from another node, or did not fit into
+//! the index.
 
 use crate::cluster::ClusterHandle;
 use crate::cluster::field_expiry::index::FieldExpiryIndex;
@@ -21,7 +22,7 @@ const HASHES_PER_ROUND: usize = 64;
 const STEP: usize = 500;
 /// The minimum interval between two checks of a hash, in milliseconds.
 const PAUSE: u64 = 1_000;
-/// The interval grows by one millisecond for each this many fields.
+/// The interval grows by one millisecond for every `FIELDS_PER_MILLI` fields of the hash.
 const FIELDS_PER_MILLI: u64 = 10;
 /// The number of entries after which a round of the background scan ends.
 const ENTRIES_PER_ROUND: usize = 5_000;

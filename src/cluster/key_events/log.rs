@@ -34,7 +34,8 @@ const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 /// The overhead of an event beyond its key, in bytes.
 const EVENT_OVERHEAD: usize = 32;
 
-/// The first byte of an encoded event that has a writer. The tag follows, and then the event.
+/// The first byte of an encoded event that was caused by a caching client's write. That client's
+/// tag follows, and then the event.
 const TAGGED: u8 = u8::MAX;
 
 /// Splits an encoded event into its writer, if it has one, and the rest.
@@ -53,7 +54,8 @@ pub(in crate::cluster) struct EventLog {
     filled: Notify,
     /// For each slot, the wall time at which this node last became its primary.
     taken_at: Box<[AtomicU64]>,
-    /// Expiries that were left to a former primary, since [`EventLog::take_withheld`].
+    /// The number of expiries since [`EventLog::take_withheld`] that were not logged, because a
+    /// former primary may have reported them.
     withheld: AtomicU64,
 }
 
@@ -149,7 +151,7 @@ impl EventLog {
     }
 
     /// Records that a stored key expired at time `at`, unless the slot had another primary then,
-    /// which may have reported it. Call this under the lock of its shard.
+    /// which may have reported the expiry. Call this under the lock of its shard.
     pub(in crate::cluster) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
         if !self.are_wanted() {
             return;
@@ -210,8 +212,7 @@ impl EventLog {
         from: EventCursor,
         now: Instant,
     ) -> EventBatch {
-        // Set before the log is read, so that any event that was not logged is older than the
-        // answer.
+        // Enable logging before the log is read, so that every event after this answer is logged.
         self.is_wanted.store(true, Ordering::SeqCst);
         let mut log = lock(&self.log);
         log.last_read = now;

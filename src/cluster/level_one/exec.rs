@@ -120,7 +120,7 @@ impl Execution {
         }
         let mut commands = commands.into_iter().peekable();
         loop {
-            // Up to the next command over the whole keyspace.
+            // Take the commands up to the next one that covers the whole keyspace.
             while let Some(command) = commands.next_if(|it| !it.row().is_some_and(splits)) {
                 self.add_command(command);
                 self.maybe_yield().await;
@@ -410,8 +410,8 @@ impl Execution {
     }
 }
 
-/// Returns the keys of a transaction, if it only reads, and at most [`CONSISTENT_READ_KEYS_MAX`]
-/// keys.
+/// Returns the keys of a transaction that is read-only and reads at most
+/// [`CONSISTENT_READ_KEYS_MAX`] keys. Returns `None` for any other transaction.
 fn keys_read(commands: &[Queued]) -> Option<KeysBySlot> {
     if commands.iter().filter_map(Queued::row).any(|row| row.is_write() || row.is_wide()) {
         return None;
@@ -494,7 +494,8 @@ mod tests {
         cache.transact_by_slot(transaction).await
     }
 
-    /// Clients repeat a transaction that answers null: the first counter could rise twice.
+    /// Clients repeat a transaction whose reply is null. If the first part had run, its counter
+    /// would then be incremented twice.
     #[tokio::test]
     async fn null_says_that_certainly_nothing_ran() {
         assert!(is_null(&reply_after("-NOREPLICAS too few\r\n").await));

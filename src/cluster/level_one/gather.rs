@@ -18,7 +18,8 @@ use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
 
-/// The most bytes of values to process on a client thread. More go to the script thread.
+/// The most bytes of values to process on a client thread. Larger inputs are processed on the
+/// script thread.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
 
 /// A value that is being fetched.
@@ -48,7 +49,7 @@ impl ClusterHandle {
             let words = [Bytes::from_static(b"dump"), key.clone()];
             transaction::put(&mut args, Id::Dump.row(), call.db, words.into_iter());
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-            // Ordered after the client's earlier commands.
+            // The read is ordered after the client's earlier commands.
             let one = CommandCall::standalone(Id::Exec.row(), &args, call.order, call.now);
             let one = CommandCall { reply_limit: room, ..one };
             let mut out = Vec::new();
@@ -79,7 +80,7 @@ impl ClusterHandle {
                 return dump;
             }
             bytes += dump.len();
-            // Counted twice: as a dump, and as the restored value.
+            // Reserve twice the size: the value is held both as a dump and in restored form.
             if !room.grow(dump.len() * 2) && bytes > INLINE_BYTES_MAX {
                 return error_reply(proto, &errors::try_again(MEMORY_BUSY));
             }

@@ -2,7 +2,7 @@
 //! 1.
 //!
 //! Nodes of that level know neither key locks nor ledgers, so nothing here is atomic across slots.
-//! This folder goes away with the support for level 1.
+//! This folder will be removed when level 1 is no longer supported.
 
 mod exec;
 mod gather;

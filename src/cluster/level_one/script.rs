@@ -7,9 +7,10 @@
 //! script restarts. The comparison and the write are atomic only within one slot. A script that is
 //! stopped keeps its earlier writes.
 //!
-//! A script does not hold its thread while a command is in flight. Instead it is replayed for each
-//! command, with the replies so far. After many commands, replaying costs more than waiting, so the
-//! script then waits for prompt replies, for a bounded time slice.
+//! A script does not hold its thread while a command is in flight. Instead it is *replayed* after
+//! each reply: it runs again from its start, and its earlier commands get their recorded replies.
+//! After many commands, replaying costs more than waiting, so the script then waits for prompt
+//! replies, for a bounded time slice.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -103,8 +104,8 @@ fn may_scan_keyspace(text: &[u8]) -> bool {
     quoted.any(|word| names().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// Waits until a script may run. A few scripts over all keys finish in time; many concurrent ones
-/// would not.
+/// Waits until a script may run. Concurrency is limited, because many concurrent scripts over all
+/// keys would not finish in time.
 async fn wait_for_permit<'s>(
     scripts: &'s Scripts,
     call: &OwnedCall,
@@ -232,7 +233,8 @@ impl ClusterHandle {
         let Some(slot) = slot else {
             looked.has_written |= step.row.is_write();
             if is_at_slots && !looked.has_written {
-                // Watch before reading: a change in between then restarts the script.
+                // Watch the keys before reading them, so that a change in between restarts the
+                // script.
                 let seen = self.watch(script.port, step.db, step.proto, names);
                 for key in within(self.shared.scripts.time_limit(), seen).await?.ok()? {
                     looked.by_slot.entry(slot_of(&key.key)).or_default().push(key);

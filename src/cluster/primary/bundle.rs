@@ -24,8 +24,8 @@ use crate::types::{Slot, WallMillis};
 struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
     out: Vec<u8>,
-    /// The transient memory of long replies. Each has its own permit. A shared one could grow
-    /// without bound, because a permit may exceed the limit while all others hold little.
+    /// The transient memory of long replies. Each has its own permit. A shared permit could grow
+    /// without bound, because a permit may exceed the limit while all other permits hold little.
     permits: Vec<MemoryPermit>,
     /// Writes that await acknowledgements, and the numbers of their parts.
     written: Vec<PendingWrite>,

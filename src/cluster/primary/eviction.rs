@@ -1,9 +1,10 @@
 //! Frees memory in the store: the primary evicts, and the replicas follow.
 //!
-//! Before a write takes its lock, it evicts entries whose primary is this node. Its own keys are
-//! pinned. Each eviction reaches the replicas through the ordered queues. A node that receives more
-//! records than it has capacity for evicts in the same way. It drops replica entries in only two
-//! cases: it is well over its budget, or it would otherwise have to refuse a write.
+//! Before a write takes its lock, it evicts entries whose primary is this node. The keys of that
+//! write are *pinned*: they are not evicted for it. Each eviction reaches the replicas through the
+//! ordered queues. A node that receives more records than it has capacity for evicts in the same
+//! way. It drops replica entries in only two cases: it is well over its budget, or it would
+//! otherwise have to refuse a write.
 
 use crate::cluster::ClusterOptions;
 use crate::cluster::replication::group::Group;
@@ -94,8 +95,9 @@ pub(in crate::cluster) fn needs_memory(row: &CommandSpec, run: &SlotOperation<'_
     row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
 }
 
-/// Returns the bytes of the value that an operation replaces whole. That value is pinned, so
-/// without this a value of half the budget could never be written again.
+/// Returns the bytes of the value that an operation replaces whole. That value is pinned, so it
+/// cannot be evicted. Unless its bytes count as free, a value of half the budget could never be
+/// overwritten.
 fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> usize {
     let replaces = matches!(row.id, Id::Set | Id::SetEx | Id::PSetEx | Id::GetSet);
     let name = run.args.get(1).filter(|_| replaces);
@@ -161,8 +163,8 @@ impl ClusterState {
         Notifier { shared: self, to_drive, notices: Vec::new(), count: 0 }
     }
 
-    /// Drops replicas while the node is far over its budget, except those that `items` change.
-    /// No lock may be held.
+    /// Drops entries of replica slots while the node is far over its budget, except those that
+    /// `items` change. No lock may be held.
     pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
         if !self.store.evicts() || !self.store.is_far_over() {
             return;
@@ -228,7 +230,8 @@ impl EvictionSink for ShedCounter<'_> {
 }
 
 impl ClusterHandle {
-    /// Evicts entries of this node's own slots if records from other nodes took it over its limit.
+    /// Evicts entries of this node's own slots if records from other nodes pushed the store over
+    /// its limit.
     pub(in crate::cluster) fn evict_after_replication(&self) {
         let shared = &self.shared;
         if shared.store.is_over_limit() {
@@ -439,7 +442,8 @@ mod tests {
         assert!(shared.removals.evicted() > 0);
     }
 
-    /// With a single copy a removal leaves no record, but it must still prevent a second run.
+    /// With a single copy of each slot, a removal leaves no tombstone. It must still count as a
+    /// write, so that the operation is not run again.
     #[test]
     fn an_operation_that_removed_something_runs_once() {
         let alone = || {

@@ -225,7 +225,8 @@ impl ClusterState {
         }
         // A replica has no queue. It refuses a read, which then waits for the next primary.
         let is_primary = header.copy.is_primary();
-        // The queue may be waiting for this very command. Its client has nothing else in flight.
+        // This command may bypass the slot's queue, because the queue may be waiting for it. That
+        // reorders nothing, because its client has no other command in flight.
         let passes_queue =
             row.flags.has(Flags::BLOCKING.with(Flags::WRITE)) && self.waits.has_waiters();
         self.transactions.is_blocked(&self.store, shard, run.slot, keys(), passes_queue).then(
@@ -240,7 +241,8 @@ impl ClusterState {
     }
 
     /// Returns a refusal if this node is not the primary, or if its term differs from the
-    /// coordinator's. Under the coordinator's term it may have refused an earlier command.
+    /// coordinator's. In the second case, this node may have refused an earlier command of the same
+    /// connection, which this command must not overtake.
     #[inline]
     fn check_role(
         &self,

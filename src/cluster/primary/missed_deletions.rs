@@ -38,7 +38,8 @@ impl MissedDeletions {
             Some(Absence { key_hash, first: earlier.map_or(before, |it| it.first), last: after });
     }
 
-    /// Returns whether only such deletions took a key from the version `before` to `after`.
+    /// Returns whether only deletions that found no value took a key from the version `before` to
+    /// `after`.
     pub(super) fn explain(&self, key_hash: u64, before: Version, after: Version) -> bool {
         lock(self.cell(key_hash)).is_some_and(|it| {
             it.key_hash == key_hash && it.last == after && (it.first..=it.last).contains(&before)

@@ -52,8 +52,8 @@ impl ClusterHandle {
         let mut is_busy = false;
         let mut grows = |more| {
             if is_exec {
-                // Some of its commands have already run, so only the client's reply limit bounds
-                // the reply.
+                // Some of the operation's commands have already run, so only the client's reply
+                // limit bounds the reply.
                 *permit = permit
                     .take()
                     .or_else(|| self.shared.transient_memory.charge(more + LANE_PAYLOAD_MAX));

@@ -34,7 +34,7 @@ impl ActiveSyncs {
         slots.iter().filter(|slot| in_progress.insert(*slot)).collect()
     }
 
-    /// Ends the sync of a slot. If it failed, a later round requests the slot again.
+    /// Ends the sync of a slot. If the sync failed, a later round requests the slot again.
     pub(in crate::cluster) fn end(&self, slot: Slot, is_synced: bool) {
         if is_synced {
             lock(&self.tries).remove(&slot);

@@ -1,7 +1,7 @@
 //! Limits the syncs that run at once, and delays those from a source that keeps failing.
 //!
-//! A sync that waits for its turn costs nothing. Without the limits, all syncs of a mass join share
-//! the same processors, run into their timeouts together, and start again.
+//! A sync that waits for its turn costs nothing. Without the limits, the syncs of many nodes that
+//! join at once would compete for the same processors, time out together, and start again.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -21,10 +21,11 @@ const DELAY_MIN_MILLIS: u64 = 200;
 /// The number of times that the delay doubles.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// The turns of this node's syncs, in both directions.
+/// Limits the number of concurrent syncs to and from this node. A running sync holds a permit, its
+/// *turn*.
 ///
-/// A target takes its turn before it dials, and a source after that. No source waits while it has a
-/// turn, so the two limits cannot deadlock.
+/// The target of a sync takes its turn before it connects, and the source takes its own afterwards.
+/// A source that has its turn waits for no other turn, so the two limits cannot deadlock.
 #[derive(Debug)]
 pub(super) struct SyncAdmission {
     receiving: Semaphore,

@@ -52,7 +52,8 @@ impl ClusterHandle {
     ) -> bool {
         let mut have_arrived = true;
         for key in keys {
-            // In sequence, a second transfer of the same value only finds that it has arrived.
+            // Repairs transfer one value at a time, so a second transfer of the same value finds
+            // that it has already arrived.
             let _one_at_a_time = match purpose {
                 TransferPurpose::Repair => link.transfers.acquire().await.ok(),
                 TransferPurpose::Sync => None,

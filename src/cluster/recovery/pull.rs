@@ -3,8 +3,8 @@
 //!
 //! Deletions arrive as tombstones, but those expire. If the member's eviction watermark is newer
 //! than this copy's last write, this node drops the entries that the member lacks, as a replica
-//! would. It does so only for a *lone* copy, because an entry on two copies may have been
-//! acknowledged.
+//! would. It does so only for a *lone* copy, one that equals no other node's copy, because an entry
+//! on two copies may have been acknowledged.
 
 use futures_util::{StreamExt, stream};
 
@@ -41,7 +41,8 @@ impl ClusterHandle {
                 Ok(()) => {
                     done.insert(slot);
                 }
-                // The round is waiting, so do not call a member again that stopped answering.
+                // The round is waiting, so make no further calls to a member that has stopped
+                // answering.
                 Err(CallError::TimedOut | CallError::Lost | CallError::Unreachable(_)) => {
                     return (done, pulled);
                 }

@@ -143,7 +143,8 @@ impl ClusterHandle {
             .collect();
         let mut divergent = 0;
         for chunk in due.chunks(DIGESTS_AT_ONCE) {
-            // Before the slots are read, so that a write missed from now on makes them dirty again.
+            // Begin the repair before the slots are read, so that a write missed from now on makes
+            // them dirty again.
             let dirty = link.dirty_slots().begin_repair(chunk);
             let mut left = dirty.clone();
             let outcome = self.repair_chunk(&link, chunk, &mut left).await;
@@ -188,7 +189,8 @@ impl ClusterHandle {
                 && repairs.len() < REPAIRS_AT_ONCE
                 && let Some((slot, digest, term)) = theirs.next()
             {
-                // Otherwise the higher term would show only with the next write.
+                // Give up the role now. Otherwise this node would learn of the higher term only
+                // with the next write.
                 shared.deposed(slot, term, None);
                 let Some(own) = self.assert_term(link, slot, term) else { continue };
                 if own == digest {
@@ -263,7 +265,8 @@ impl ClusterHandle {
             let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
             let has_sent =
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
-            // A replica that gets a ledger without an intent must already have the intent's writes.
+            // Handle the ledger separately: before a replica gets a ledger from which an applied
+            // intent was removed, it must have that intent's writes.
             let ledger = difference.send.extract_if(.., |hash| *hash == LEDGER_HASH).collect();
             let ledger = Difference { send: ledger, ..Difference::default() };
             let mut large = vec![];
@@ -496,8 +499,8 @@ pub(in crate::cluster) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, 
     store.lock(slot).header(slot).floors().collect()
 }
 
-/// Returns all of this node's entries of a slot, and the clock up to which an entry that only
-/// `replica` has counts as removed.
+/// Returns all of this node's entries of a slot, and a clock. If only `replica` has an entry, and
+/// the entry is not newer than that clock, this node has removed it.
 pub(in crate::cluster) fn list_all(
     store: &Store,
     slot: Slot,

@@ -38,7 +38,7 @@ pub(crate) const UNKNOWN_CLOCK: u64 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OutdatedState {
     No,
-    /// It is not decided yet whether they may be used.
+    /// It is not decided yet whether the copies may be used.
     Pending,
     Accepted,
 }
@@ -99,8 +99,9 @@ impl WarmRestart {
         &self.former
     }
 
-    /// Returns the clock for this node's slot report: that of its kept copies, or else that of its
-    /// last run. A peer with an outdated snapshot needs it until every slot has a primary.
+    /// Returns the clock for this node's slot report: the clock of the copies kept over the
+    /// restart, or else the clock of its last run. A peer with an outdated snapshot needs this
+    /// value until every slot has a primary.
     pub(in crate::cluster) fn reported_clock(&self) -> u64 {
         match self.until() {
             0 => self.last_run.load(Ordering::SeqCst),
@@ -108,7 +109,7 @@ impl WarmRestart {
         }
     }
 
-    /// Returns whether the copies are from an outdated snapshot that is not judged yet.
+    /// Returns whether the copies are from an outdated snapshot whose use has not been decided yet.
     pub(in crate::cluster) fn is_pending(&self) -> bool {
         *lock(&self.outdated) == OutdatedState::Pending
     }
@@ -169,8 +170,8 @@ impl Loaded {
 }
 
 impl ClusterState {
-    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded or
-    /// judged.
+    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or its
+    /// use is undecided.
     pub fn snapshot_clock(&self) -> Option<u64> {
         match self.recovery.warm_restart.until() {
             _ if self.recovery.warm_restart.is_pending() => None,
@@ -185,7 +186,7 @@ impl ClusterState {
     /// Returns their number, and the hash at which to continue.
     ///
     /// Writes nothing for an empty slot, or for a copy that is neither in sync nor kept over a
-    /// restart: the remains of an interrupted sync must not pass for a recent copy.
+    /// restart: the remains of an interrupted sync must not be mistaken for a recent copy.
     pub fn snapshot_piece(&self, slot: Slot, from: u64, body: &mut Vec<u8>) -> (u64, Option<u64>) {
         let wall = self.clock.wall();
         let shard = self.store.lock(slot);
@@ -258,8 +259,8 @@ impl ClusterState {
     /// before [`settle_outdated`](Self::settle_outdated).
     pub fn begin_loading_outdated(&self) {
         *lock(&self.recovery.warm_restart.outdated) = OutdatedState::Pending;
-        // The clock was corrected before anything expired by it, and the others need the true time
-        // of the snapshot.
+        // The clock was corrected before any entry expired because of it, and the other nodes need
+        // the true time of the snapshot.
         self.recovery.warm_restart.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 
@@ -329,8 +330,8 @@ impl ClusterState {
 }
 
 impl Recovery {
-    /// Records that this node's copies are confirmed, unless an outdated snapshot is not judged
-    /// yet.
+    /// Records that this node's copies are confirmed, unless the use of an outdated snapshot is
+    /// still undecided.
     pub(in crate::cluster) fn confirm_kept_copies(&self, ownership: &Ownership) {
         if self.warm_restart.is_pending() {
             return;

@@ -13,11 +13,11 @@ fn among(watermarks: &[(NodeId, u64)], replica: NodeId) -> u64 {
     watermarks.iter().find(|(node, _)| *node == replica).map_or(0, |(_, watermark)| *watermark)
 }
 
-/// Returns the clock up to which an entry that only the replica has is dropped, because this node
-/// had it and removed it.
+/// Returns the clock up to which this node must once have had every entry of the replica. If only
+/// the replica has such an entry, this node has removed it, and the replica must drop it.
 ///
-/// This is the replica's watermark, or the eviction watermark if that is higher: tombstones may be
-/// gone that the replica never saw.
+/// This is the replica's watermark, or the eviction watermark if that is higher: this node may have
+/// removed tombstones that the replica never saw.
 pub(in crate::cluster) fn dropped_up_to(header: &SlotHeader, replica: NodeId) -> u64 {
     get(header, replica).max(header.forgotten)
 }

@@ -2,8 +2,8 @@
 //!
 //! A node sends some entries and its digest. The receiver merges the entries, and answers with all
 //! of its own if the digests still differ. The sender merges those, and sends what the receiver
-//! lacks. Each node remembers the digest at which it last agreed with each run of each member, so
-//! nothing is sent while nothing changes.
+//! lacks. Each node remembers the digest at which it last agreed with each member's current
+//! generation, so nothing is sent while nothing changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -137,7 +137,8 @@ impl ClusterHandle {
         let registry = &self.shared.registry;
         let view = self.view();
         let digest = registry.digest();
-        // A node without entries has nothing to offer. Members that have some come to it.
+        // A node without entries has nothing to offer. Members that have entries start the exchange
+        // themselves.
         if !view.table.formed || digest == 0 && registry.has_caught_up() {
             return;
         }

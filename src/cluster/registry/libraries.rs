@@ -68,7 +68,7 @@ pub(in crate::cluster) enum InstallPolicy {
 pub(in crate::cluster) struct Libraries {
     by_name: BTreeMap<String, Arc<FunctionLibrary>>,
     /// The library of each function, by its name in lower case. If libraries that were loaded at
-    /// the same time register the same name, it is that of the first library by name.
+    /// the same time register the same name, the library whose name sorts first wins.
     by_function: BTreeMap<Vec<u8>, (Arc<FunctionLibrary>, usize)>,
     deleted: BTreeSet<String>,
 }

@@ -4,8 +4,9 @@
 //! The last writer wins for each subject (`table`). The node that makes a change sends it to all
 //! live members before it replies. A member that missed it catches up by `exchange`.
 //!
-//! The registry itself has no effects. The node follows its [`Revisions`], applies the settings,
-//! writes the libraries to disk, and reports both back. A change is confirmed only after that.
+//! The registry itself has no effects. The `node` module watches the registry's [`Revisions`],
+//! applies the settings, writes the libraries to disk, and reports back when each is done. A change
+//! is confirmed only after that.
 
 mod exchange;
 mod libraries;
@@ -32,7 +33,7 @@ pub(crate) struct Revisions {
     pub(crate) libraries: u64,
 }
 
-/// The revisions that the node has carried out.
+/// The revisions that the node has applied or written to disk.
 #[derive(Clone, Copy, Debug, Default)]
 struct Effects {
     revisions: Revisions,
@@ -44,7 +45,7 @@ struct Effects {
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     table: Mutex<RegistryTable>,
-    /// An index of the libraries in `table`. It is replaced under that lock.
+    /// An index of the libraries in `table`. It is replaced under the lock of `table`.
     libraries: ArcSwap<Libraries>,
     revisions: watch::Sender<Revisions>,
     effects: watch::Sender<Effects>,
@@ -116,7 +117,7 @@ impl Registry {
         lock(&self.table).entries().filter(is_library).cloned().collect()
     }
 
-    /// Adopts the entries from this node's disk, before any other.
+    /// Adopts the entries from this node's disk, before any entries from other nodes.
     pub(crate) fn restore(&self, entries: &[RegistryEntry]) {
         self.merge(entries);
         let revision = self.revisions.borrow().libraries;

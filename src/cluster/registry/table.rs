@@ -70,7 +70,8 @@ impl RegistryTable {
         self.digest
     }
 
-    /// Bounds the tombstones. The choice depends only on the entries, so all nodes make the same.
+    /// Bounds the tombstones. The choice depends only on the entries, so all nodes drop the same
+    /// tombstones.
     fn drop_oldest_tombstones(&mut self) {
         let tombstones = self.entries().filter(|entry| entry.value.is_none());
         let mut tombstones: Vec<_> = tombstones.map(|it| (it.version, &it.subject)).collect();
@@ -111,7 +112,7 @@ mod tests {
 
     fn change(table: &mut RegistryTable, subject: Subject, value: Option<Bytes>, node: usize) {
         let changes = Changes::from([(subject, value)]);
-        // The clocks of the nodes differ widely, and stand still.
+        // The clocks of the nodes differ widely, and do not advance.
         let now = WallMillis(1_000 * node as u64);
         table.merge(&table.stamp(changes, NodeId(node as u128), now));
     }

@@ -232,8 +232,9 @@ impl ClusterHandle {
         }
     }
 
-    /// Returns the slot of the first key that a script without declared keys has touched, or else
-    /// its reply. Returns `None` if it needs more time.
+    /// Interprets the result of a script that declares no keys: returns the slot of the first key
+    /// that it touched, or its reply if it touched none. Returns `None` if the script needs more
+    /// time.
     fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<Result<Slot, Bytes>> {
         Some(match result {
             RunResult::Complete(completion) => {

@@ -1,7 +1,7 @@
 //! The subcommands of `FUNCTION`. The libraries are in the registry, so every node has them.
 //!
-//! A cluster client sends a change to every node, although the first one already makes it for all.
-//! On the cluster port it is therefore no error to repeat a change.
+//! A cluster client sends a change to every node, although the first node already applies the
+//! change to the whole cluster. On the cluster port it is therefore no error to repeat a change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,8 @@ use super::{NODE_STOPPING, SCRIPTS_BUSY};
 
 /// The time that the top-level code of a library may take, as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
-/// The work that bounds that code where no time passes, as in a simulation.
+/// The work limit of a library's top-level code. It applies where the clock does not advance, as in
+/// a simulation.
 const LOAD_WORK_MAX: usize = 500_000_000;
 
 /// The limits of a library's top-level code.
@@ -46,7 +47,7 @@ impl Commands for LoadLimits<'_> {
         if now >= deadline || self.work > LOAD_WORK_MAX { Err(Stop::Time) } else { Ok(()) }
     }
 
-    /// The code has no `redis.call`.
+    /// A library's top-level code cannot use `redis.call`.
     fn run(
         &mut self,
         _: &'static CommandSpec,

@@ -3,8 +3,8 @@
 //! 1. The coordinator (`coordinator`) finds the source (`sources`) and the slot, and sends the
 //!    script to the slot's primary like any operation. A script that declares no keys runs at the
 //!    coordinator until it touches one.
-//! 2. The primary (`primary`) runs the script on a draft, without locks. A slow script runs on the
-//!    script thread (`long`).
+//! 2. The primary (`primary`) runs the script without locks on a *draft*, a private view of the
+//!    keyspace that buffers its writes. A slow script runs on the script thread (`long`).
 //! 3. The writes are applied atomically if nothing that the script read has changed. After a
 //!    conflict the script runs again under key locks, which block other writers.
 //!
@@ -56,7 +56,8 @@ const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
 /// An upper bound on the work that any machine does in a microsecond.
 const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 
-/// A script on the spare thread may take the memory of one on the main thread, divided by this.
+/// The memory limit of a script on the spare thread is the limit on the main script thread divided
+/// by this number.
 const SPARE_MEMORY_DIVISOR: usize = 4;
 
 /// A node's state for running scripts.
@@ -135,7 +136,7 @@ impl Scripts {
         !matches!(self.thread, Executor::Caller)
     }
 
-    /// Lists a function as running, given the words of its call.
+    /// Lists a function as running, given the arguments of its call.
     pub(super) fn enter_function<'w>(
         &self,
         words: impl Iterator<Item = &'w [u8]>,
@@ -149,7 +150,7 @@ impl Scripts {
         self.functions.describe(proto, now)
     }
 
-    /// Waits until a script thread is free that the work may use.
+    /// Waits until a script thread is free. The spare thread counts only if `may_use_spare` is set.
     pub(super) async fn wait_for_turn(&self, may_use_spare: bool) -> ThreadPermit<'_> {
         if may_use_spare { self.wait_for_any_thread().await } else { self.wait_for_thread().await }
     }

@@ -16,10 +16,10 @@ use crate::types::{Key, WallMillis};
 
 use super::NEEDS_MANY_SLOTS;
 
-/// The number of conflicts after which a brief script is treated as a long one.
+/// The number of conflicts after which a short script is treated as a long one.
 const CONFLICTS_MAX: usize = 4;
 
-/// The store of a slot's primary, as the source of a draft without locks.
+/// The primary's store as the source of values for a draft that runs without locks.
 struct StoreSource<'s, 'a> {
     shared: &'s ClusterState,
     row: &'s CommandSpec,

@@ -21,7 +21,7 @@ const BLOCKS_AHEAD_MAX: usize = 8;
 /// Bytes that an entry takes apart from its key and value, at most.
 const ENTRY_OVERHEAD: usize = 160;
 
-/// The ledger's part of a write.
+/// The change that a write makes to the slot's ledger.
 #[derive(Clone, Copy)]
 pub(super) enum LedgerUpdate<'a> {
     Keep,
@@ -161,8 +161,8 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Commits a draft of one slot that was made without locks, if nothing that it read has
-    /// changed. Returns `None` otherwise, and the error for the client if the writes are refused.
+    /// Commits a single-slot draft that was built without locks. Returns `None` if anything that
+    /// the draft read has changed, and the error for the client if the writes are refused.
     pub(in crate::cluster) fn commit_unlocked(
         &self,
         row: &CommandSpec,

@@ -1,8 +1,9 @@
 //! One attempt of a transaction at its coordinator: the locks that it holds, and their values.
 //!
 //! Locks are requested from all slots at once, without waiting. If a slot is busy, the attempt
-//! releases that slot and all higher ones, waits there, and requests the rest again. So no
-//! transaction waits below a slot that it holds, and there is no deadlock.
+//! releases that slot and all higher ones, waits for the busy slot, and requests the rest again. So
+//! a transaction never waits for a slot while it holds locks in a higher one, which rules out
+//! deadlocks.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,7 +29,7 @@ use super::base::BaseValue;
 use super::queue::LOCKED;
 use super::rounds::{Envelope, Messenger};
 
-/// The base values of the locked keys.
+/// The base values of the locked keys: their stored values when the locks were granted.
 pub(super) type LockedValues = BTreeMap<Key, Arc<BaseValue>>;
 
 /// The keys that a program needs, and whether it needs their values.
@@ -37,8 +38,8 @@ pub(super) type WantedKeys = BTreeMap<Key, bool>;
 /// The reason why an attempt has ended without a commit.
 #[derive(Debug)]
 pub(super) enum Interruption {
-    /// Nothing was written, and another attempt may succeed. The text is for the client if none
-    /// does.
+    /// Nothing was written, and another attempt may succeed. The text is the client's error if no
+    /// attempt succeeds.
     Retry(&'static str),
     /// Nothing was written. The text is the client's error.
     Refused(String),
@@ -60,7 +61,8 @@ pub(super) struct Attempt<'a, 'c> {
     pub(super) id: TransactionId,
     leases: &'a Leases,
     mode: LockMode,
-    /// Whether only this node may be asked. That needs no message of cluster level 2.
+    /// Whether only this node may be asked. Such an attempt sends no messages, so it does not need
+    /// cluster level 2.
     is_local: bool,
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
@@ -84,7 +86,8 @@ impl Leases {
         lock(&self.0).iter().map(envelope).collect()
     }
 
-    /// Renews the leases for as long as it is polled. A lost lease shows at the next step.
+    /// Renews the leases for as long as it is polled. A lost lease is detected at the attempt's
+    /// next step.
     pub(super) async fn keep(&self, cache: &ClusterHandle, id: TransactionId) -> Infallible {
         loop {
             tokio::time::sleep(LEASE / 4).await;
@@ -139,8 +142,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let mut pending = self.pending(wanted.iter());
             let now = shared.clock.wall();
             let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
-            // Waiting costs no further round if the slot is the only one. A slot that is probably
-            // busy is worth one, unless the attempt has passed such a slot already.
+            // If only one slot is left, waiting in its queue costs no extra round trip. For a slot
+            // that is probably busy, the extra round trip is worthwhile as long as the attempt
+            // holds no locks yet.
             let is_worth_waiting = |slot: &Slot| {
                 pending.len() == 1 || highest.is_none() && contention.is_busy(*slot, now)
             };
@@ -256,7 +260,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         })
     }
 
-    /// Processes the response to a request for locks. Returns it if they were not granted.
+    /// Processes the response to a request for locks. Returns the response if the locks were not
+    /// granted.
     fn note_lock(
         &mut self,
         slot: Slot,
@@ -300,7 +305,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         Ok(())
     }
 
-    /// Fetches the missing blocks of locked values, and those that the traced commands read.
+    /// Fetches the missing blocks of locked values, and all blocks that the *traced* commands read:
+    /// the commands that missed a block.
     pub(super) async fn fetch(
         &mut self,
         missing: Vec<(Key, Vec<Bytes>)>,
@@ -325,7 +331,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         if !self.permit.grow(bytes) {
             return Err(Interruption::Retry(MEMORY_BUSY));
         }
-        // A traced command may read the whole value.
+        // A command that missed a block may read the whole value.
         let max_bytes = bases.iter().map(|base| base.bytes()).sum();
         let round = self.cache.send_round(
             self.id,

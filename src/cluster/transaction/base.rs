@@ -19,15 +19,17 @@ use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMil
 
 /// Bytes of the largest value that is always copied whole.
 const SMALL_MAX: usize = 4 * 1024;
-/// Bytes of a larger value that travel with its lock.
+/// The maximum bytes of a larger value that are sent in the response that grants its lock.
 const PREFIX_MAX: usize = 12 * 1024;
-/// The blocks at the start of a large collection that hold its tables. Every command reads some.
+/// The blocks at the start of a large collection that hold its tables. Every command reads some of
+/// them.
 const TABLE_BLOCKS: usize = 7;
-/// Blocks whose cells are allocated together.
+/// The number of blocks whose cache cells are allocated together.
 const PAGE: usize = 64;
 /// The most blocks that a value can have: each takes at least four bytes of a message.
 const BLOCKS_MAX: usize = 1 << 27;
-/// Fetches of one value after which each further one also asks for the neighbouring blocks.
+/// The number of fetches for one value that ask only for the missing blocks. Later fetches also ask
+/// for the neighbouring blocks.
 const EXACT_FETCHES: u32 = 3;
 
 type Page = Box<[OnceLock<Bytes>; PAGE]>;
@@ -36,9 +38,10 @@ type Page = Box<[OnceLock<Bytes>; PAGE]>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Prefetch {
     Nothing,
-    /// A small value. The reader has a store with the blocks of a large one.
+    /// Copies the value only if it is small. The reader can load the blocks of a large value from
+    /// its own store.
     Small,
-    /// A small value, or the first blocks of a large one.
+    /// Copies a small value entirely, and the first blocks of a large one.
     Prefix,
 }
 
@@ -46,7 +49,7 @@ pub(super) enum Prefetch {
 pub(in crate::cluster) struct BaseValue {
     version: Version,
     head: Option<ValueHead>,
-    /// `None` if the head has all blocks.
+    /// The blocks that are loaded on demand; `None` if the head has all blocks.
     rest: Option<Box<LazyBlocks>>,
 }
 
@@ -71,7 +74,8 @@ fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
     }
 }
 
-/// Reads the value of a key from a shard. Unless nothing is copied, it counts as a hit or a miss.
+/// Reads the value of a key from a shard. The read counts as a hit or a miss, unless `prefetch` is
+/// `Nothing`.
 pub(super) fn read(
     shard: &mut Shard,
     slot: Slot,

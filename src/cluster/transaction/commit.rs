@@ -1,7 +1,7 @@
 //! The commit of an attempt: prepare, commit, finish and forget.
 //!
-//! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the outcome is the
-//! one that the home reports, or unknown. So no clock decides what is stored.
+//! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the outcome is
+//! whatever the home slot reports, or unknown. So the stored result never depends on a timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use super::attempt::{Attempt, Interruption, NO_PRIMARY};
 use super::draft::SlotWrites;
 use super::rounds::Envelope;
 
-/// Bytes by which the writes to two slots must differ to decide which of them is the home.
+/// The size difference, in bytes, from which the slot with the larger writes is preferred as the
+/// home.
 const HOME_SIZE_STEP: usize = 16 * 1024;
 /// The pause before a primary is asked again for the outcome, or to finish.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -25,8 +26,8 @@ const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
 
 impl Attempt<'_, '_> {
     /// Commits the writes of a complete run and releases all locks. After an error the caller
-    /// aborts the attempt, unless its outcome is unknown. `locks` are those that the attempt has
-    /// yet to get.
+    /// aborts the attempt, unless its outcome is unknown. `locks` are the lock requests that the
+    /// attempt has not sent yet.
     pub(super) async fn commit(
         &mut self,
         mut writes: BTreeMap<Slot, SlotWrites>,
@@ -37,7 +38,8 @@ impl Attempt<'_, '_> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
         let _room = shared.transient_memory.charge(2 * bytes);
-        // Large writes are applied sooner at the home, and a local home saves a round trip.
+        // Choose the home: large writes are applied sooner there, and a home on this node saves a
+        // round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
             (writes.len() / HOME_SIZE_STEP, leases.get(*slot) == Some(&shared.options.me))
         };
@@ -117,8 +119,8 @@ impl Attempt<'_, '_> {
         while has_record && shared.clock.now() < deadline {
             match self.messenger.resolve(self.id, home).await {
                 Some(true) => return Ok(()),
-                // Either it has not committed, or recovery has finished and forgotten it. In both
-                // cases no intent is left that has to be applied.
+                // Either the transaction has not committed, or recovery has finished and forgotten
+                // it. In both cases no intent is left that has to be applied.
                 Some(false) => {
                     self.abort();
                     break;

@@ -1,7 +1,7 @@
 //! The slots in which this node's transactions recently had to wait.
 //!
-//! A transaction that meets a busy slot has to release its locks in higher slots, which have
-//! blocked others in the meantime. So later transactions queue at that slot first.
+//! A transaction that meets a busy slot has to release its locks in higher slots, after those locks
+//! have needlessly blocked other transactions. So later transactions queue at that slot first.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -29,13 +29,16 @@ use super::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
 
 /// The first pause before another attempt, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
-/// Runs keep the time of the previous one for this long, so that they touch the same keys.
+/// For this long, a new run of a program uses the same current time as the previous run, so that
+/// both touch the same keys.
 const TIME_KEPT_MILLIS: u64 = 50;
-/// Runs in a row that find only one or two missing keys, after which a script waits for each key.
+/// The number of consecutive runs that may each find only one or two missing keys. After that, a
+/// script waits for each missing key instead of being run again.
 const SHORT_RUNS_MAX: usize = 8;
-/// Bytes of values from which a command that reads them whole runs on the thread of scripts.
+/// The total size of values, in bytes, from which a command that reads them entirely runs on the
+/// script thread.
 const HEAVY_BYTES: usize = 256 * 1024;
-/// How long the thread of scripts waits for one key.
+/// How long the script thread waits for one key.
 const KEY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The reason why a program has no reply of its own.
@@ -61,9 +64,10 @@ struct Coordinator<'c> {
     now: WallMillis,
     wanted: WantedKeys,
     history: Arc<History>,
-    /// Whether a checkpoint has stored anything.
+    /// Whether the script has already committed writes at a checkpoint (see `history`).
     has_written: bool,
-    /// Whether the program may only replace values, so that it can run before it has its locks.
+    /// Whether the program may be *blind*: it only replaces values and reads none, so it can run
+    /// before it has its locks.
     is_blind: bool,
     /// Whether a program without scripts is too slow for a thread that serves clients.
     is_heavy: bool,
@@ -80,7 +84,7 @@ struct LockedSource {
     line: Option<KeyChannel>,
 }
 
-/// The channels by which the thread of scripts asks for a key and gets it.
+/// The channels by which the script thread asks for a key and gets it.
 struct KeyChannel {
     requests: tokio::sync::mpsc::Sender<(Key, bool)>,
     values: mpsc::Receiver<Option<Arc<BaseValue>>>,
@@ -275,7 +279,7 @@ impl<'c> Coordinator<'c> {
         &mut self,
         attempt: &mut Attempt<'_, 'c>,
     ) -> Result<(Completion, bool), Interruption> {
-        // Only the first attempt is blind: its locks cannot wait.
+        // Only the first attempt runs blind, because a blind attempt cannot wait for busy locks.
         let blind = std::mem::take(&mut self.is_blind).then(|| self.run_blind()).flatten();
         let (mut completion, locks) = if let Some(completion) = blind {
             (completion, attempt.blind_locks(&self.wanted).await)
@@ -400,7 +404,7 @@ impl<'c> Coordinator<'c> {
         let Some(thread) = thread else {
             let since = shared.clock.now();
             let result = run(shared, &mut source);
-            // No lease is renewed during a run on this thread.
+            // Leases are not renewed while a program runs on this thread.
             let is_slow = shared.clock.now().saturating_since(since) > super::LEASE / 4;
             self.is_heavy = is_slow && matches!(pace, Pace::Plain);
             return Ok(result);
@@ -437,7 +441,7 @@ impl<'c> Coordinator<'c> {
             .cache
             .run_standalone(row, db, &sent, options, ClusterHandle::start_keyspace_command)
             .await;
-        // The script cannot handle these errors: it may have written, or not.
+        // The script cannot handle these errors: the command may or may not have written.
         if errors::is_outcome_unknown(&reply) {
             return Err(Interruption::Unknown("a flush of the script was not acknowledged"));
         }

@@ -1,8 +1,8 @@
 //! The keyspace that a program sees before it commits.
 //!
-//! Reads go to the base values of a [`Source`]. Writes stay in the draft, and are recorded as
-//! effects that the primaries apply later. The effects are the changed bytes, not the commands, so
-//! the stored result equals the draft even for `SPOP` or `XADD *`.
+//! Reads go to the *base values*, the stored values that a [`Source`] supplies. Writes stay in the
+//! draft, and are recorded as effects that the primaries apply later. The effects are the changed
+//! bytes, not the commands, so the stored result equals the draft even for `SPOP` or `XADD *`.
 //!
 //! A key that the source cannot supply reads as absent, and a missing block as empty. From then on
 //! the draft is *incomplete*: it serves only to collect the other keys and blocks that the program
@@ -66,7 +66,7 @@ pub(super) struct Draft<'d> {
     /// The stored form of the key that is being looked up.
     scratch: Vec<u8>,
     writes: BTreeMap<Slot, SlotWrites>,
-    /// The entries with a partial base that the current command has read.
+    /// The entries that the current command has read and whose base value is only partly loaded.
     partial: SmallVec<[usize; 2]>,
     /// Keys that the source could not supply, and commands that missed a block.
     misses: usize,
@@ -79,12 +79,12 @@ pub(super) struct Draft<'d> {
 /// One key of a draft.
 struct Entry {
     key: Key,
-    /// `None` if the source could not supply it.
+    /// The base value; `None` if the source could not supply it.
     base: Option<Arc<BaseValue>>,
     content: Content,
     /// Whether the program depends on the base value.
     is_read: bool,
-    /// The slot and the position among its written keys.
+    /// If the key was written: its slot, and its position among that slot's written keys.
     written: Option<(Slot, u32)>,
     /// The commands that missed a block of the base value.
     traced: Vec<Bytes>,
@@ -233,7 +233,7 @@ impl<'d> Draft<'d> {
         self.misses
     }
 
-    /// Returns the state that `WATCH` compares; `None` if the key is missing.
+    /// Returns the state that `WATCH` compares; `None` if the source could not supply the key.
     pub(super) fn watched(&mut self, name: &[u8]) -> Option<WatchedState> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
@@ -257,7 +257,7 @@ impl<'d> Draft<'d> {
                 let args = args.iter().map(|arg| Bytes::copy_from_slice(arg));
                 transaction::put(&mut entry.traced, row, self.db, args);
             }
-            // Changes that were made without the block have left garbage.
+            // Changes that were made without the missing block are invalid, so discard them.
             entry.content = Content::Unread;
         }
     }
@@ -347,7 +347,7 @@ impl<'d> Draft<'d> {
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         writes.needs_memory |= self.command.row().needs_memory();
         self.changes += 1;
-        // Once as an effect, and once in the value.
+        // The bytes are held twice: once as an effect, and once in the value.
         self.bytes += 2 * (writes.effects.len() - length);
     }
 
@@ -404,7 +404,7 @@ impl Keyspace for Draft<'_> {
     }
 
     fn seen(&self, _name: &[u8]) -> WatchedState {
-        // Only `WATCH` and `EXEC` ask, and no program runs them as commands.
+        // Only `WATCH` and `EXEC` ask for this state, and no program runs them as commands.
         WatchedState::default()
     }
 

@@ -1,7 +1,8 @@
 //! `EXEC`: the commands that a client has queued since `MULTI`.
 //!
-//! They run as one *piece*, which is atomic. A piece within one slot is one operation at that
-//! slot's primary, and any other is a transaction under key locks.
+//! The commands normally run as one *piece*: a sequence of commands that executes atomically. A
+//! piece within one slot is one operation at that slot's primary, and any other piece is a
+//! transaction under key locks.
 //!
 //! A new piece begins after a command that no lock can cover, such as `KEYS` or `FLUSHDB`. A
 //! `MULTI` without `WATCH` is also split when it grows too large, so that bulk loads work.
@@ -29,17 +30,18 @@ use crate::types::{Db, Slot};
 use super::multi::{Queued, Transaction, is_message, splits};
 use super::watch::{WatchedKey, are_equal, watches};
 
-/// The arguments of one piece may take this part of the transient memory.
+/// The arguments of one piece may take the transient memory limit divided by this number.
 const WORKSPACE_PART: usize = 4;
 
-/// How often a piece is sent again because a watched key was deleted while it was missing.
+/// The maximum number of times that a piece is sent again because a deletion changed the version of
+/// a watched key that did not exist.
 const RENEWALS_MAX: usize = 3;
 
 /// Commands that run as one.
 struct Piece {
     /// The arguments of an `EXEC` operation.
     args: Vec<Bytes>,
-    /// The watched keys, whose comparison begins the arguments.
+    /// The watched keys. The arguments begin with the commands that compare them.
     watched: Vec<WatchedKey>,
     /// The positions of its commands in the transaction.
     positions: Vec<usize>,
@@ -49,7 +51,7 @@ struct Piece {
     is_spread: bool,
     keys: usize,
     bytes: usize,
-    /// The scripts whose texts are among the arguments.
+    /// The scripts whose full source is already among the arguments.
     spelled: BTreeSet<Sha>,
     /// The commands that publish, with their positions. They run after the piece.
     messages: Vec<(usize, &'static CommandSpec, Vec<Bytes>)>,
@@ -135,7 +137,8 @@ impl Execution {
         if self.port == Port::Cluster && !are_equal(slots(&commands, watched)) {
             return Err(error_reply(self.proto, errors::CROSSSLOT));
         }
-        // A script without keys finds its slot by itself. On the cluster port it cannot use locks.
+        // A script that declares no keys determines its slot when it runs. On the cluster port it
+        // cannot use locks.
         let scripts_split =
             self.port == Port::Cluster && slots(&commands, watched).next().is_none();
         let bytes_max = self.cache.shared.transient_memory.limit() / WORKSPACE_PART;

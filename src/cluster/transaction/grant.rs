@@ -11,7 +11,8 @@ use crate::types::Slot;
 use super::base::{self, Prefetch};
 use super::locks::KeyHashes;
 
-/// Bytes of values in one answer to `Lock` after which no more are included.
+/// The size limit, in bytes, of the values in one answer to `Lock`. Once it is reached, no further
+/// values are included.
 const PREFETCH_MAX: usize = 4 * 1024 * 1024;
 
 impl ClusterState {
@@ -35,7 +36,8 @@ impl ClusterState {
             if *extends && !locks.renew(id, now) {
                 return Some(SlotResponse::Lost);
             }
-            // A holder passes the queue: those in it may be waiting for this very transaction.
+            // A transaction that already holds locks bypasses the queue, because the queued
+            // requests may be waiting for this very transaction.
             let is_busy = has_intent
                 || !extends && locks.must_queue()
                 || hashes.iter().any(|key| locks.conflicts(Some(id), *mode, *key));

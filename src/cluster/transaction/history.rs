@@ -1,8 +1,9 @@
 //! The committed part of a script that uses commands over the whole keyspace.
 //!
 //! No lock covers `KEYS`, `SCAN`, `DBSIZE` or a flush. So a script commits its writes when it
-//! reaches one, and continues in a new transaction. The Lua machine cannot be suspended: the script
-//! starts again from its beginning, and the commands of its history get their recorded replies.
+//! reaches such a command, and continues in a new transaction. The Lua machine cannot be suspended:
+//! the script starts again from its beginning, and the commands of its history get their recorded
+//! replies.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
@@ -43,7 +44,7 @@ struct ScanPage {
     db: Db,
     pattern: Option<Vec<u8>>,
     kind: Option<Vec<u8>>,
-    /// The number of keys that were looked at for it.
+    /// The number of keys that were examined for this page.
     count: u64,
     /// The cursor at which the page begins, and the one after it; 0 at the end of the keyspace.
     cursors: (u64, u64),

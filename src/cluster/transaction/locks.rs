@@ -49,7 +49,8 @@ pub(super) struct SlotLocks<W> {
     term: Term,
     holders: Vec<Holder>,
     queue: VecDeque<W>,
-    /// The thread that executes the first waiter. Only that thread may pass the queue.
+    /// The thread that is draining the queue by executing its first waiter. Only that thread may
+    /// bypass the queue.
     drainer: Option<ThreadId>,
     /// Whether a lock may have ended while the first waiter was being executed.
     has_changed: bool,
@@ -187,8 +188,8 @@ impl<W> SlotLocks<W> {
         self.continue_drain(None)
     }
 
-    /// Ends the drain although waiters may be left, and returns none. The caller must start
-    /// another.
+    /// Ends the drain although waiters may be left, and returns `None`. The caller must start
+    /// another drain.
     pub(super) const fn end_drain(&mut self) -> Option<W> {
         self.drainer = None;
         None

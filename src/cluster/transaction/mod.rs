@@ -5,9 +5,10 @@
 //!
 //! 1. **Lock** the declared keys at their primaries. The answers carry the values, or the first
 //!    blocks of large ones (`attempt`).
-//! 2. **Run** the program on a local `draft` of those values. If it touches a key or a block that
-//!    is missing, the run only serves to find the other missing ones: the coordinator locks and
-//!    fetches all of them in one round, and runs the program again (`coordinator`).
+//! 2. **Run** the program on a local `draft` of those values. If the program touches a key or a
+//!    block that the draft lacks, the run's result is discarded, but it continues in order to find
+//!    what else is missing. The coordinator then locks and fetches all of them in one round, and
+//!    runs the program again (`coordinator`).
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
 //!    *intent* in the slot's `ledger`, which is replicated like any entry.
 //! 4. **Commit** at the home, which stores its own intent and the *commit record*.

@@ -53,7 +53,8 @@ pub struct Transaction {
     pub order: Arc<CommandOrder>,
 }
 
-/// Returns whether a command publishes. It waits until the commands around it have run.
+/// Returns whether a command publishes a message. Such a command is deferred until the commands
+/// around it have run.
 pub(in crate::cluster) const fn is_message(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Publish | Id::SPublish)
 }

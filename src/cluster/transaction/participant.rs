@@ -1,11 +1,11 @@
 //! The requests of a transaction, at the primary of a slot.
 //!
 //! The requests from `Lock` to `Commit` need the lease. `Finish`, `Abort`, `Resolve` and `Forget`
-//! do not, because recovery sends them after it has expired.
+//! do not, because recovery sends them after the lease has expired.
 //!
-//! An answer that decides an outcome waits for a write of the ledger, even an unchanged one, to be
-//! acknowledged like any other write. A replica's acknowledgement shows that this node is still the
-//! primary, and that the next one would give the same answer.
+//! Before the primary gives an answer that decides an outcome, it writes the ledger, even if
+//! unchanged, and waits for the replicas to acknowledge that write. A replica's acknowledgement
+//! shows that this node is still the primary, and that the next primary would give the same answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use super::apply::{LedgerUpdate, is_intact};
 use super::base::BaseValue;
 use super::ledger;
 
-/// The responses to a round. Some count only when their writes are acknowledged.
+/// The responses to a round. Some are valid only once the replicas have acknowledged their writes.
 #[derive(Default)]
 pub(super) struct PendingRound {
     responses: Vec<SlotResponse>,
     awaited: Vec<PendingWrite>,
-    /// For each of `awaited` its position among the responses, and its slot.
+    /// For each write in `awaited`: the position of its response, and its slot.
     positions: Vec<(usize, Slot)>,
 }
 
@@ -44,7 +44,7 @@ struct Participant<'p> {
     slot: Slot,
     to_drive: &'p mut ToDrive,
     awaited: Option<PendingWrite>,
-    /// Whether locks or intents have ended while others wait.
+    /// Whether locks or intents were released while other requests wait for them.
     wakes_waiters: bool,
 }
 
@@ -105,16 +105,17 @@ impl ClusterHandle {
     }
 }
 
-/// Returns whether the writes to a key are applied when an intent of this clock is finished.
+/// Returns whether finishing an intent that was stored at this clock should apply its writes to a
+/// key.
 fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bool {
     let db = written.key.0.first().copied().and_then(Db::new).unwrap_or_default();
     if shard.header(slot).floor(db).clock >= clock {
-        // The key was flushed since then, and stays so.
+        // The key was flushed after the intent was stored, and must stay deleted.
         return false;
     }
     // The successor of a primary may still have an expired value or a tombstone that the primary
     // had removed. A version that is newer than the intent can only come from the other side of a
-    // split.
+    // network partition.
     let is_due = if written.needs_base {
         is_intact(shard, slot, written)
     } else {
@@ -180,7 +181,7 @@ impl<'p> Participant<'p> {
         if self.end_lease(shard) { Ok(SlotResponse::Done) } else { Err(SlotResponse::Lost) }
     }
 
-    /// Releases the locks and the lease. Returns whether there was one.
+    /// Releases the locks and the lease. Returns whether there was a lease.
     fn end_lease(&mut self, shard: &mut Shard) -> bool {
         self.shared.transactions.with_locks(&self.shared.store, shard, self.slot, |locks| {
             self.wakes_waiters = locks.has_waiters();
@@ -188,7 +189,7 @@ impl<'p> Participant<'p> {
         })
     }
 
-    /// Returns the wanted blocks of a value, and those that the traced commands read.
+    /// Returns the wanted blocks of a value, and the blocks that the request's commands read.
     fn fetch(&mut self, request: &FetchRequest) -> Result<SlotResponse, SlotResponse> {
         let FetchRequest { key, version, now, wanted, known, commands } = request;
         let shared = self.shared;
@@ -338,8 +339,9 @@ impl<'p> Participant<'p> {
         Ok(SlotResponse::Outcome { is_committed })
     }
 
-    /// Refuses to write the ledger while a replica lacks an earlier write of a transaction. The
-    /// replica would get a ledger without an intent whose writes it does not have.
+    /// Refuses to write the ledger while a replica lacks an earlier write of a transaction.
+    /// Otherwise the replica could get a ledger from which an intent was removed, although it lacks
+    /// that intent's writes.
     fn check_replicas(&self, shard: &Shard) -> Result<(), SlotResponse> {
         if self.shared.awaits_repair(shard, self.slot) { Err(SlotResponse::Busy) } else { Ok(()) }
     }

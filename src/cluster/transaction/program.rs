@@ -21,7 +21,7 @@ use super::runner::Runner;
 const STEP_WORK: usize = 200;
 
 /// A program that outlives its request. `args` has the form of an operation on one slot, with the
-/// texts of its scripts spelled out.
+/// full source of its scripts instead of their hashes.
 #[derive(Debug)]
 pub(in crate::cluster) struct Program {
     pub(in crate::cluster) row: &'static CommandSpec,
@@ -116,7 +116,7 @@ pub(super) fn run(
     }
     let commands = || all().filter(|step| step.compared().is_none());
     reply.array(commands().count());
-    // A text travels once: later steps name it by its hash.
+    // A script's source is sent only once: later steps refer to it by its hash.
     let mut texts = BTreeMap::new();
     for step in commands() {
         let row = step.row.id.row();

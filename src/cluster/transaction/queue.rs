@@ -132,8 +132,8 @@ impl ClusterHandle {
         })
     }
 
-    /// Executes the requests at the head of a slot's queue, up to the first that has to wait.
-    /// After a moment it leaves the rest to a new task, so that the thread's other work goes on.
+    /// Executes the requests at the head of a slot's queue, up to the first that has to wait. After
+    /// `DRAIN_TIME` it leaves the rest to a new task, so that the thread's other work goes on.
     pub(super) fn drain(&self, slot: Slot) {
         let shared = &self.shared;
         let mut next = shared.transactions.with_locks(
@@ -201,8 +201,9 @@ impl ClusterHandle {
         }
     }
 
-    /// Fails the waiters of a slot that have waited too long. Behind a lease they wait for as long
-    /// as a script may run. Behind an intent without one they wait as for a failover.
+    /// Fails the waiters of a slot that have waited too long. If a transaction with a lease blocks
+    /// them, they may wait as long as a script may run. If an intent without a lease blocks them,
+    /// they may wait as long as for a failover.
     pub(super) fn expire_waiters(&self, slot: Slot) {
         let shared = &self.shared;
         let now = self.shared.clock.now();
@@ -235,7 +236,7 @@ impl ClusterHandle {
     }
 
     /// Calls `park` and returns the ticket for its response; `None` if no ticket can be given. A
-    /// node of cluster level 1 could not collect it.
+    /// node of cluster level 1 could not collect the response.
     pub(in crate::cluster) fn issue_ticket(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
@@ -260,8 +261,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Answers with the response of a ticket, or with the ticket again after a part of the call's
-    /// timeout.
+    /// Answers with the response for a ticket. If that is not ready within a fraction of the call's
+    /// timeout, answers with the ticket again.
     pub(in crate::cluster) fn serve_ticket(&self, number: u64) -> ServerAnswer {
         let shared = std::sync::Arc::clone(&self.shared);
         let Some(mut response) = shared.transactions.tickets.remove(number) else {

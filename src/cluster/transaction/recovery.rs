@@ -1,9 +1,9 @@
 //! Cleans up the locks, intents and commit records that a coordinator has left behind.
 //!
 //! A record in the ledger is an orphan when its transaction has no lease in the slot: the
-//! coordinator stopped renewing it, or this node inherited the ledger. The primary then asks the
-//! transaction's home for the outcome, and applies or discards the intent. The home of a committed
-//! transaction finishes all participants before it forgets the record.
+//! coordinator stopped renewing the lease, or this node inherited the ledger. The primary then asks
+//! the transaction's home for the outcome, and applies or discards the intent. The home of a
+//! committed transaction finishes all participants before it forgets the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -20,7 +20,8 @@ use crate::types::{Slot, SlotSet};
 use super::ledger;
 use super::rounds::Messenger;
 
-/// The age from which an orphan is reported. A failover of its home takes less.
+/// The age from which an orphan is reported. It is longer than a failover of the orphan's home slot
+/// takes.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of recovery at one node.
@@ -114,8 +115,9 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Ends expired leases, waits and tickets, and starts to resolve orphans. Ledgers that came
-    /// with a new role are found at once; with `searches_all` also those that a repair brought.
+    /// Ends expired leases, waits and tickets, and starts to resolve orphans. The ledgers of slots
+    /// whose primary this node has just become are always found. With `searches_all`, ledgers that
+    /// arrived through a repair are found too.
     pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {
         let shared = &self.shared;
         let recovery = &shared.transactions.intent_recovery.0;
@@ -162,7 +164,8 @@ impl ClusterHandle {
         let Orphans { home, mut intents, participants } = orphans;
         let mut messenger = Messenger::new(self);
         let is_home = !participants.is_empty();
-        // A home asks itself too: until then it may be the only copy that has the record.
+        // Even the home sends itself a `Resolve`, which replicates the commit record. Until then,
+        // it may have the only copy of that record.
         let outcome = if is_home && Rule::RecordIsAcknowledged.is_broken() {
             Some(true)
         } else {

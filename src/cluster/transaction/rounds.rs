@@ -42,7 +42,7 @@ enum BatchCall {
     Remote { call: Call, answers: u64 },
 }
 
-/// A round that was sent. Dropping it gives up the responses, not the requests.
+/// A round that was sent. Dropping it discards the responses, but does not cancel the requests.
 pub(super) struct RoundInFlight {
     cache: ClusterHandle,
     count: usize,
@@ -118,7 +118,7 @@ impl ClusterHandle {
         let me = self.shared.options.me;
         let mut batches = batches(envelopes);
         let extra_time = extra_time + transfer_time(batches.iter().map(|it| it.bytes).sum());
-        // The other nodes work while this one does.
+        // Run this node's batch last, so that the other nodes work in the meantime.
         batches.sort_by_key(|batch| batch.node == me);
         let send = |Batch { node, positions, requests, .. }| {
             let round = Round { id, requests };
@@ -221,7 +221,7 @@ impl<'c> Messenger<'c> {
                     cache.failover(*slot, FAILOVER_TIMEOUT).await;
                 } else if cache.answers_ping(node).await {
                     let request = Request::Failover(*slot).encode();
-                    // The result shows in the answer to the next request.
+                    // The result of the failover becomes visible in the answer to the next request.
                     drop(cache.call(node, &request, true, Duration::ZERO).await);
                 }
             }
@@ -236,7 +236,7 @@ impl<'c> Messenger<'c> {
         match response {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 shared.ownership.hints().set(slot, hint.node, hint.term);
-                // A node that is known to be silent is not tried again before the failover.
+                // A node that is known to be unresponsive is not tried again before the failover.
                 if shared.view().standing(hint.node) != crate::cluster::Liveness::Gone {
                     self.redirects.insert(slot, hint.node);
                 }

@@ -33,7 +33,7 @@ use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
 use super::history::{History, Record, as_scan};
 use super::program;
 
-/// The work of a brief run: about a millisecond.
+/// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
 const BRIEF_WORK: usize = 100_000;
 /// Bytes that a brief run may take.
 const BRIEF_MEMORY: usize = 1024 * 1024;
@@ -47,7 +47,7 @@ const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs o
 pub(in crate::cluster) enum Pace {
     /// A script on a thread that serves clients.
     Brief,
-    /// A script on the thread of scripts.
+    /// A script on the script thread.
     Long(ScriptLimits),
     /// A program without scripts. It takes as long as its commands do.
     Plain,
@@ -65,7 +65,7 @@ pub(in crate::cluster) enum Scope {
 #[derive(Clone, Copy)]
 pub(in crate::cluster) struct RunOptions<'o> {
     pub(in crate::cluster) now: WallMillis,
-    /// The same for all runs of a program, so that they touch the same keys.
+    /// The random seed. It is the same for all runs of a program, so that they touch the same keys.
     pub(in crate::cluster) random_seed: u64,
     pub(in crate::cluster) pace: Pace,
     pub(in crate::cluster) scope: Scope,
@@ -101,13 +101,13 @@ pub(in crate::cluster) struct Completion {
     pub(in crate::cluster) reads: Vec<(Key, WatchedState)>,
     pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
     pub(in crate::cluster) messages: Vec<Message>,
-    /// Set if the script goes on after the commit; `reply` is void then.
+    /// Set if the script continues after the commit. `reply` is then meaningless.
     pub(super) checkpoint: Option<Checkpoint>,
 }
 
 /// The point at which a script commits before its end.
 pub(super) struct Checkpoint {
-    /// The commands since the previous one.
+    /// The commands since the previous checkpoint.
     pub(super) records: Vec<Record>,
     /// The command over the whole keyspace that comes next; `None` if the transaction is full.
     pub(super) next: Option<program::Program>,
@@ -128,7 +128,7 @@ pub(super) struct Runner<'r> {
     /// Bytes of the messages and records.
     bytes: usize,
     work: usize,
-    /// The work and the number of misses when the last one happened.
+    /// The work done and the number of misses, as of the most recent miss.
     last_miss: (usize, usize),
     /// The number of commands so far.
     position: usize,
@@ -256,7 +256,8 @@ impl Runner<'_> {
         Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
     }
 
-    /// Runs a function. If that may take long, it is listed with `words` as its call.
+    /// Runs a function. If that may take long, it is listed in `FUNCTION STATS` with the arguments
+    /// `words`.
     pub(super) fn run_listed<'w>(
         &mut self,
         words: impl Iterator<Item = &'w [u8]>,
@@ -278,7 +279,8 @@ impl Runner<'_> {
         Err(Stop::Restart)
     }
 
-    /// Ends an incomplete run, unless it speculates.
+    /// Ends a run that has missed a key or a block, unless the run should continue in order to find
+    /// further missing ones.
     fn note_misses(&mut self) -> Result<(), Stop> {
         if self.draft.misses() > self.last_miss.1 {
             self.last_miss = (self.work, self.draft.misses());
@@ -408,7 +410,7 @@ impl Runner<'_> {
             return error.encode(reply);
         }
         let kind = if row.id == Id::Publish { ChannelKind::Plain } else { ChannelKind::Shard };
-        // The subscribers of this node, as in a Redis Cluster.
+        // Count only the subscribers of this node, as a Redis Cluster does.
         reply.count(self.shared.channels.hearers(kind, channel));
         self.bytes += MESSAGE_OVERHEAD + channel.len() + message.len();
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
@@ -424,7 +426,8 @@ impl Commands for Runner<'_> {
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
         let is_plain = matches!(self.options.pace, Pace::Plain);
-        // On wrong values a script may never end. It goes on only while it finds more misses.
+        // After a miss, the script runs on wrong values and might never end. So it may continue
+        // only while it keeps finding more misses.
         if self.draft.misses() > 0 && !is_plain && self.work - self.last_miss.0 > BRIEF_WORK {
             return Err(Stop::Restart);
         }
@@ -452,7 +455,8 @@ impl Commands for Runner<'_> {
             };
             reply.encoded(recorded);
         } else {
-            // A script may pass one long text many times. A command by itself may be of any size.
+            // Only scripts are limited here, because a script can pass one long string many times.
+            // A command outside a script may be of any size.
             let is_plain = matches!(self.options.pace, Pace::Plain);
             self.check_memory(if is_plain {
                 0

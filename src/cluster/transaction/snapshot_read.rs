@@ -1,9 +1,10 @@
-//! Keeps `MGET` and `EXISTS` over several slots from seeing half of a transaction.
+//! Keeps `MGET` and `EXISTS` over several slots from seeing only some of a transaction's writes.
 //!
-//! Their parts run without locks, and each reports how long ago the ledger of its slot changed. A
-//! part that has seen the writes of a transaction which another part has missed ran after a change
-//! of its ledger, and that change happened during the command. So the reply is right if all ledgers
-//! are older than the command. Otherwise it runs again under shared locks.
+//! Their parts run without locks, and each reports how long ago the ledger of its slot changed.
+//! Suppose that one part saw a transaction's writes and another part missed them. Then the ledger
+//! of the first part's slot must have changed while the command was running. So the reply is
+//! consistent if no ledger has changed since the command began. Otherwise the command runs again
+//! under shared locks.
 
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use crate::runtime::clock::SharedClock;
 use crate::store::Shard;
 use crate::types::{Instant, Slot, WallMillis, ledger_key};
 
-/// The error of the clocks that stamp a ledger and time a command.
+/// The allowance for inaccuracy of the clocks that timestamp a ledger and measure a command's
+/// duration.
 const CLOCK_MARGIN: Duration = Duration::from_millis(20);
-/// The same if another node has stamped the ledger, in milliseconds.
+/// The allowance for clock inaccuracy if another node has timestamped the ledger, in milliseconds.
 const FOREIGN_MARGIN_MILLIS: u64 = 2_000;
 
 /// Returns the milliseconds since the ledger of a slot changed; `None` if it never did, or long
@@ -32,8 +34,8 @@ pub(in crate::cluster) fn ledger_age(
     Some(now.saturating_since(hlc::wall_of(version.clock)).saturating_sub(margin))
 }
 
-/// Returns whether a read that began at `began` may have seen half of a transaction, given the
-/// youngest ledger among its slots.
+/// Returns whether a read that began at `began` may have seen only some of a transaction's writes,
+/// given the age of the most recently changed ledger among its slots.
 pub(in crate::cluster) fn may_be_torn(
     clock: &SharedClock,
     began: Instant,

@@ -27,7 +27,8 @@ impl ClusterHandle {
         let order = Arc::clone(call.order);
         StartResult::Waiting(Box::pin(async move {
             for place in &places {
-                // Nothing is sent behind these positions, so nothing can overtake them.
+                // No later command is pipelined behind these positions in the command order, so
+                // none can overtake them.
                 place.wait_for_turn(Effect::Changes, false).await;
             }
             let reply = cache.run_transaction(program, &order).await;

@@ -1,7 +1,7 @@
 //! Tests of the protocol on nodes in memory, with faults at exact messages.
 //!
-//! Each scenario returns whether the transaction was atomic. It must be, and must not be when the
-//! rule that the scenario is about is broken.
+//! Each scenario returns whether the transaction was atomic. The transaction must be atomic
+//! normally, and must not be atomic when the rule under test is broken on purpose.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -191,7 +191,8 @@ impl Cluster {
         *lock(&self.filter) = Box::new(filter);
     }
 
-    /// Delivers everything again, and makes all nodes believe it.
+    /// Restores the delivery of all messages, and makes every node consider its peers reachable
+    /// again.
     fn heal(&self) {
         self.filter(|_, _, _| Fate::Delivered);
         for cache in &self.nodes {

@@ -11,7 +11,8 @@ use crate::limits::TICKETS_MAX;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::types::Instant;
 
-/// How long a ticket outlives the last call for it, apart from the timeout of that call.
+/// How long a ticket is kept after the last call that asked for it, in addition to the timeout of
+/// that call.
 const TICKET_GRACE: Duration = Duration::from_millis(750);
 
 /// The responses that other nodes have yet to collect, by ticket number.

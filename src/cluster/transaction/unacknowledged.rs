@@ -36,7 +36,8 @@ impl ClusterState {
         if lagging.peek().is_none() {
             return false;
         }
-        // A write is noted as unacknowledged only when the wait for it has ended.
+        // A write is recorded as unacknowledged only after the wait for it has ended, so also treat
+        // any recent change of the ledger as possibly missed.
         let age =
             ledger_age(&self.options, shard, slot, self.clock.wall()).map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)

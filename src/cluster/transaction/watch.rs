@@ -63,7 +63,7 @@ impl ClusterHandle {
         })
     }
 
-    /// Updates the states of watched keys that were missing and have stayed so. Returns whether a
+    /// Updates the states of watched keys that did not exist and still do not. Returns whether a
     /// failed comparison is worth repeating: some state is new, and none of these keys has changed.
     pub(super) async fn renew_missing(&self, watched: &mut [WatchedKey], port: Port) -> bool {
         let mut is_renewed = false;

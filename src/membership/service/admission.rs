@@ -7,8 +7,8 @@ use crate::membership::swim::{Member, Membership};
 use crate::peer::wire::member::{Join, JoinRefusal, Levels};
 use crate::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
 
-/// Checks that both sides name the same cluster, at a level that all nodes support. A starter can
-/// make this check too.
+/// Checks that both sides name the same cluster, at a level that all nodes support. A *starter*, a
+/// node that is still looking for a cluster, can make this check too.
 pub(super) fn same_cluster(
     join: &Join,
     facts: &ClusterFacts,

@@ -29,7 +29,7 @@ use crate::limits::STARTERS_MAX;
 use crate::types::{Instant, NodeId};
 
 /// The time for which a node looks for a member before it may form a cluster. It also waits this
-/// long for a responder that may or may not be a member.
+/// long for a node whose answer left unclear whether it is a member.
 const FORM_DELAY: Duration = Duration::from_secs(5);
 
 /// The time for which `serve --form` waits for the names of its seeds.
@@ -56,7 +56,7 @@ pub(super) enum SeedState {
 /// The kind of node that answered without admitting this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RefuserKind {
-    /// A member. Its cluster is assumed to exist until it reports itself as a starter.
+    /// A member. Its cluster is assumed to exist until that node reports itself as a starter.
     Member,
     /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,
@@ -353,8 +353,8 @@ mod tests {
         assert_eq!(forced.decide(at(9)), Decision::Form);
     }
 
-    /// Otherwise a first seed that returns with an empty data folder would form a second cluster,
-    /// which acknowledges writes.
+    /// Without this rule, a first seed that returns with an empty data folder would form a second
+    /// cluster, which acknowledges writes.
     #[test]
     fn a_node_refused_by_a_member_forms_no_cluster() {
         for forced in [false, true] {

@@ -17,7 +17,7 @@ use crate::peer::Caller;
 use crate::peer::wire::member::{Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState};
 use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
 
-/// The interval at which a starter asks its seeds.
+/// The interval at which a starter (a node that is still looking for a cluster) asks its seeds.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before a starter logs that it is waiting. Running seeds have answered by then.
@@ -97,7 +97,8 @@ impl MembershipTask {
             self.note_closed(now, at, None, RefuserKind::Stranger, why);
         }
         for (at, why) in incompatible {
-            // It may be a member that cannot say so.
+            // The node may be a member of a cluster, but its incompatible release keeps it from
+            // saying so.
             self.note_mismatch(now, at, &why);
             self.note_closed(now, at, None, RefuserKind::Member, why);
         }
@@ -281,7 +282,8 @@ impl MembershipTask {
             let me = self.own.node;
             let first = forming.is_first();
             if join.formed {
-                // A member is looking for its absent seed, which is this node. Ask it back at once.
+                // A member is looking for its absent seed, which is this node. Send that member a
+                // join request at once.
                 let why = "a member that is looking for this node".to_owned();
                 forming.note_rejection(now, join.meta.peer, Some(node), RefuserKind::Member, why);
                 self.send_join(None, join.meta.peer.to_string());
@@ -334,7 +336,7 @@ impl MembershipTask {
     }
 
     /// Checks whether the joiner has taken over the address of a live member, which would then be
-    /// dead without the others knowing. It pings that address, so the result is known by the
+    /// dead without the others knowing. This node pings that address, so the result is known by the
     /// joiner's next request.
     fn look_for_predecessor(&mut self, join: &Join) {
         let node = join.identity.node;

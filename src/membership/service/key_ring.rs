@@ -101,7 +101,8 @@ impl VersionedKeys {
 pub(crate) struct KeyChangeOutcome {
     /// The id of the affected key.
     pub id: u8,
-    /// The live members that did not confirm the change. They get it with a later push-pull.
+    /// The live members that did not confirm the change. They get the change with a later
+    /// push-pull.
     pub late: Vec<NodeId>,
 }
 

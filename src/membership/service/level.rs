@@ -4,9 +4,9 @@
 //! travel with every join and push-pull. A member that sends neither supports only the first level.
 //!
 //! - The level only rises: of two levels the higher one wins. The one exception is a node that has
-//!   just formed a cluster alone and is found by an older one.
-//! - A range belongs to one generation of a member, because a restart may be a rollback. The range
-//!   of a paused or dead member stays valid until the member starts again.
+//!   just formed a cluster alone and is found by an older cluster.
+//! - A range is valid for one generation of a member, because the member may restart with an older
+//!   release. The range of a paused or dead member stays valid until the member starts again.
 //! - A member's optional ports travel with its range, because they also belong to one generation.
 //! - A node raises the level when every member that has not left is known to support the new one.
 
@@ -20,7 +20,7 @@ use crate::types::level::FIRST_LEVEL;
 use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts};
 
 /// The time after forming a new cluster within which a node may step down to the level of an older
-/// one. Members ask an absent seed at least every 30 seconds.
+/// cluster. Members ask an absent seed at least every 30 seconds.
 const STEP_DOWN_WITHIN: Duration = Duration::from_secs(75);
 
 /// The cluster level and its support among the members.
@@ -40,7 +40,7 @@ pub(super) struct LevelState {
     candidate: Option<(u16, Instant)>,
 }
 
-/// Returns the levels of a sender that names none: it supports `level` alone.
+/// Returns the levels of a sender that sent no range: it supports only `level`.
 pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
     let levels = Protocols { oldest: level, newest: level };
     let ports = OptionalPorts::NONE;
@@ -139,8 +139,8 @@ impl LevelState {
         adopts
     }
 
-    /// Records the levels of another starter. A cluster that this node forms must admit it, and
-    /// must not prevent its rollback.
+    /// Records the levels of another starter. A cluster that this node forms must admit that
+    /// starter, and must not prevent its rollback to an older release.
     pub(super) fn note_starter(&mut self, theirs: &Levels) {
         let newest = theirs.supports.iter().map(|support| support.levels.newest).min();
         let wanted = if theirs.level == 0 { newest.unwrap_or(FIRST_LEVEL) } else { theirs.level };
@@ -174,7 +174,7 @@ impl LevelState {
     /// `ours` and `theirs` name the nodes that count on each side.
     pub(super) fn check_join(ours: &Levels, theirs: &Levels) -> Result<(), JoinRefusal> {
         let level = ours.level.max(theirs.level);
-        // A side that has this level already loses no member by the join.
+        // A side that is already at this level cannot lose a member through the join.
         let rising = [ours, theirs].into_iter().filter(|side| side.level < level);
         let mut supports = rising.flat_map(|side| &side.supports);
         match supports.find(|support| !support.levels.speak(level)) {

@@ -16,8 +16,8 @@
 //! Invariants:
 //! - No call, queue or answer of a peer blocks the task, and each is bounded.
 //! - The table is sorted by node id, contains this node, and is replaced as a whole.
-//! - Once a node is `formed`, it publishes the facts of its cluster. Until then it publishes its
-//!   own stored or configured ones.
+//! - Once a node is `formed`, it publishes the facts (cluster-wide settings) of its cluster. Until
+//!   then it publishes its own stored or configured ones.
 //!
 //! The files, in reading order:
 //!
@@ -170,7 +170,8 @@ pub struct MemberInfo {
     pub since: WallMillis,
     /// Whether it was removed from the ring.
     pub removed: bool,
-    /// Its metadata; `None` from its first gossip until the next push-pull.
+    /// Its metadata; `None` if the member is known only from gossip, until the next push-pull
+    /// (exchange of the full state).
     pub meta: Option<Arc<NodeMeta>>,
     /// The newest cluster level that it supports, once known.
     pub newest_level: Option<u16>,
@@ -371,7 +372,7 @@ impl Members {
         change: KeyChange,
     ) -> Result<KeyChangeOutcome, KeysError> {
         let before = self.keys().await.ok_or(KeysError::Stopping)?;
-        // Adding a key needs no confirmation, because no node seals with it yet.
+        // Adding a key needs no confirmation, because no node encrypts with it yet.
         if !matches!(change, KeyChange::Add(_)) {
             let late = self.ask(Command::ConfirmKeys).await.ok_or(KeysError::Stopping)?;
             if !late.is_empty() {

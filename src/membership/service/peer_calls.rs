@@ -139,8 +139,8 @@ impl MemberClient {
     ) {
         match answer {
             Ok((who, bytes)) => match (self.codec.decode)(&bytes) {
-                // A responder with this node's id is this node, unless it refuses: then it is a
-                // copy.
+                // A responder with this node's id is this node, unless it refuses the join: then it
+                // runs on a copy of this node's data folder.
                 Some(answer)
                     if who.node != self.own || matches!(answer, MemberAnswer::Refused(_)) =>
                 {

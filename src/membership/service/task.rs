@@ -34,8 +34,8 @@ pub(super) const PUSH_PULL_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval of push-pulls with a random dead member.
 pub(super) const DEAD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The interval at which a member resolves its seeds again, and asks the addresses of no live
-/// member.
+/// The interval at which a member resolves its seeds again, and asks those addresses that belong to
+/// no live member.
 pub(super) const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The pause in receiving after an error of the gossip socket.
@@ -132,7 +132,7 @@ pub(super) struct MembershipTask {
     pub(super) has_left: bool,
     on_generation: PersistFn<Generation>,
     pub(super) on_keys: PersistFn<KeyRingRecord>,
-    /// Open once the key ring is on disk.
+    /// A latch that opens once the key ring is on disk.
     pub(super) keys_persisted: Latch,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
     pub(super) changed: bool,
@@ -435,9 +435,9 @@ impl MembershipTask {
         }
     }
 
-    /// Drains the core and publishes any changes. A new generation is persisted before the first
-    /// datagram under it. Until then the others consider this node dead, so it need not send
-    /// anything.
+    /// Takes all pending events and datagrams from the SWIM core, and publishes any changes. A new
+    /// generation is persisted before the first datagram is sent under that generation. Until then
+    /// the others consider this node dead, so the node need not send anything.
     async fn drain_core(&mut self) {
         loop {
             while let Some(event) = self.core.poll_event() {

@@ -748,7 +748,8 @@ async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_
     let old = |id| world.start(Setup { levels: FIRST_RELEASE, ..Setup::new(id, &SEEDS) });
     let pair = [old(1), old(2)];
     world.until(20, "two nodes are one cluster", || converged(&pair)).await;
-    // It has the third address of their list, no seeds, and no files.
+    // The node has the third address in the others' seed list. It has no seeds of its own, and no
+    // files.
     let seed = world.start(Setup::new(3, &[]));
     world.until(1, "it forms at the newest level", || level(&seed) == 2).await;
     let [first, second] = pair;

@@ -1,5 +1,5 @@
-//! The cluster level in the membership task: collecting the members' ranges, raising the level, and
-//! reporting progress. The rules are in [`level`](super::level).
+//! The cluster level in the membership task: collecting the ranges of levels that the members
+//! support, raising the level, and reporting progress. The rules are in [`level`](super::level).
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

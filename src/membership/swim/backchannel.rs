@@ -1,7 +1,7 @@
 //! The state through which foca's codec and broadcast handler report to the engine.
 //!
-//! foca owns both and gives no access to them, so they share this record with the engine. The lock
-//! is never contended, because one owner drives both foca and the engine.
+//! foca owns the codec and the handler, and gives no access to them. So they share this record with
+//! the engine. The lock is never contended, because one owner drives both foca and the engine.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -16,8 +16,9 @@ use crate::membership::swim::timers::TimerAction;
 use crate::metrics::level;
 use crate::types::{Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase};
 
-/// The minimum interval between renewals. Without it, two processes with the same node id would
-/// outbid each other in a tight loop.
+/// The minimum interval between renewals. A *renewal* is a switch to a higher generation. Without
+/// the interval, two processes with the same node id would keep raising their generations above
+/// each other's in a tight loop.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum interval between renew notices for one generation of a member. Without it, healing a
@@ -42,7 +43,8 @@ impl Membership {
     ///
     /// Unknown and newer records are adopted. If one side considers a generation dead and the other
     /// alive, the record is not adopted. The member is told to renew instead
-    /// ([`Event::RenewNotice`]), and if it is this node, it renews.
+    /// ([`Event::RenewNotice`]), which means to take a higher generation. If the member is this
+    /// node, it renews directly.
     pub fn apply_records(&mut self, now: Instant, records: &[MemberRecord]) {
         if self.life != Life::Member {
             return;
@@ -140,8 +142,9 @@ impl Membership {
         }
     }
 
-    /// Takes a new generation above `above`, because some members consider that one dead and death
-    /// is final. Does nothing if the generation is already higher. Renews at most once a second.
+    /// Takes a new generation above `above`, because some members consider generation `above` dead,
+    /// and a dead generation never comes back. Does nothing if the generation is already higher.
+    /// Renews at most once a second.
     pub fn renew(&mut self, now: Instant, above: Generation) {
         if self.life != Life::Member || self.swim.identity().generation > above {
             return;

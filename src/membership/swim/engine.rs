@@ -31,13 +31,14 @@ const HOUSEKEEPING: Duration = Duration::from_secs(5);
 /// The time for which a dead or left member is remembered.
 const REMEMBERED: Duration = Duration::from_hours(24);
 
-/// The extra time, beyond `ring_grace`, over which members stagger the removal of a dead member in
+/// The time after `ring_grace` over which the members spread their removals of a dead member, in
 /// the order of their node ids. The first removal notice then reaches the others before they send
 /// their own.
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
 /// The number of suspicion timeouts after which a node declares a member dead, if it learned of the
-/// suspicion by gossip. This leaves time for the accuser's verdict or the refutation to arrive.
+/// suspicion by gossip. This leaves time for the refutation to arrive, or the verdict of the node
+/// that raised the suspicion.
 const SECONDHAND_SUSPICION_FACTOR: u32 = 2;
 
 /// The options of a [`Membership`].
@@ -108,7 +109,8 @@ pub enum Event {
         /// The incarnation under which it is suspected.
         incarnation: u16,
     },
-    /// This node and another disagree on whether the member is dead. Tell it over QUIC to renew.
+    /// This node and another disagree on whether the member is dead. Tell it over QUIC to renew: to
+    /// take a higher generation.
     RenewNotice {
         /// The member.
         node: NodeId,
@@ -196,7 +198,7 @@ pub struct Membership {
     incarnation: u16,
     pub(super) refutations: u64,
     rejected: RejectedPackets,
-    /// The number of packets that opened.
+    /// The number of packets that were decrypted successfully.
     packets_opened: u64,
     /// The time at which each suspect was last notified.
     pub(super) accused: BTreeMap<NodeId, Instant>,
@@ -474,9 +476,9 @@ impl Membership {
             }
         }
         if revived {
-            // This node considered the member dead, while elsewhere it moved to a later revision,
-            // which foca treats as a new identity. Ask it to take a later generation. If it was
-            // removed from the ring, it stays off until then.
+            // This node considered the member dead, but the member has meanwhile announced a later
+            // revision, which foca treats as a new identity. Ask the member to take a later
+            // generation. If it was removed from the ring, it stays off until then.
             self.dispute(now, node, generation);
         }
     }

@@ -1,9 +1,9 @@
 //! The rule for merging a member record from another node's push-pull.
 //!
-//! When a partition heals, each half considers the other dead, so adopting the other's dead would
-//! kill both. The member itself therefore resolves a conflict between *dead* and *alive* in one
-//! generation: it is told to renew. A record is adopted only if it is unknown, newer, or announced
-//! by the member itself (*left*).
+//! When a partition heals, each half considers the other dead, so adopting each other's records
+//! would mark all members as dead. The member itself therefore resolves a conflict between *dead*
+//! and *alive* in one generation: it is told to renew, that is, to take a higher generation. A
+//! record is adopted only if it is unknown, newer, or announced by the member itself (*left*).
 
 use std::cmp::Ordering;
 

@@ -15,8 +15,8 @@
 //! - A packet that no key of the ring opens is counted and dropped, never answered.
 //! - A member's state changes only through foca. The table is a copy that adds *left*, *removed*
 //!   and *since*.
-//! - A push-pull never makes a live generation of a node dead, and only the node itself chooses its
-//!   next generation.
+//! - A push-pull (an exchange of the full state between two members) never marks a live generation
+//!   of a node as dead, and only the node itself chooses its next generation.
 //!
 //! The files, in reading order:
 //!

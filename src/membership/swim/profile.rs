@@ -36,8 +36,8 @@ pub(super) fn config_for(
     config.max_transmissions =
         config.max_transmissions.max(NonZeroU8::new(TRANSMISSIONS_MIN).unwrap_or(NonZeroU8::MIN));
     // Push-pull delivers the full state, and the engine's housekeeping forgets dead members. foca's
-    // periodic feeds would add a tenth to the idle traffic, and its cleanup a timer per dead
-    // member.
+    // periodic feeds would add a tenth to the idle traffic, and its cleanup would add a timer per
+    // dead member.
     config.periodic_announce = None;
     config.remove_down_after = None;
     if let Some(interval) = probe_interval.filter(|interval| !interval.is_zero()) {

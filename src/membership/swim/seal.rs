@@ -9,8 +9,8 @@
 //! and that salt. The counter is the nonce, so no nonce is used twice under one key. A receiver
 //! keeps a window of counters for each salt, and accepts no packet twice. After a restart of the
 //! *receiver*, an old packet may be accepted once more, which SWIM's incarnation order makes
-//! harmless. A packet that does not open is counted and dropped, never answered, so a node is
-//! neither an oracle nor an amplifier.
+//! harmless. A packet that cannot be decrypted is counted and dropped, never answered. So an
+//! attacker learns nothing from a node's reaction, and cannot use it to amplify traffic.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -102,7 +102,8 @@ pub enum KeyRingError {
     Full,
 }
 
-/// The gossip keys of a cluster. Any of them opens packets, and the primary key seals them.
+/// The gossip keys of a cluster. Any of them can open (decrypt) packets, and the primary key seals
+/// (encrypts) them.
 #[derive(Clone, Debug)]
 pub struct KeyRing {
     cluster: ClusterName,
@@ -235,7 +236,7 @@ impl Window {
     }
 }
 
-/// The state for another process whose packets have opened.
+/// The state for another process whose packets were decrypted successfully.
 struct Sender {
     keys: SmallVec<[(u8, LessSafeKey); 1]>,
     window: Window,
@@ -342,8 +343,8 @@ impl Sealer {
         if self.admit(*salt, key_id, counter) { Ok(opened) } else { Err(RejectReason::Replay) }
     }
 
-    /// Records a packet that opened, and returns whether it is new. A sender gets an entry only
-    /// here, so that forged packets cannot evict one.
+    /// Records a packet that was decrypted successfully, and returns whether it is new. A sender
+    /// gets an entry only here, so that forged packets cannot evict the entry of a real sender.
     fn admit(&mut self, salt: [u8; SALT], key_id: u8, counter: u64) -> bool {
         self.opened = self.opened.saturating_add(1);
         if !self.senders.contains_key(&salt) {

@@ -55,9 +55,9 @@ impl Membership {
         config_for(self.profile, self.probe_interval, self.sized_for).suspect_to_down_after
     }
 
-    /// Decides a suspicion that was learned by gossip. In foca only the node whose probe failed
-    /// decides. A node that misses its verdict would keep the dead member as suspect until its own
-    /// probe, a minute later in a cluster of a hundred.
+    /// Decides a suspicion that was learned by gossip. In foca, only the node whose probe failed
+    /// declares the suspect dead. A node that misses that verdict would keep the dead member as
+    /// suspect until its own probe, a minute later in a cluster of a hundred.
     pub(super) fn decide_suspicion(
         &mut self,
         now: Instant,

@@ -156,7 +156,8 @@ impl NodeState {
     /// Describes the snapshot if it is outdated, that is, if tombstones since its time may be gone.
     /// A snapshot from the future is outdated too, because one of the two clocks was wrong.
     fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
-        // Copies that were saved again before they were verified are older than their file.
+        // A file may be newer than its data: copies from an earlier snapshot may have been saved
+        // again before they were verified.
         let clock = Some(head.clock).filter(|clock| *clock > UNKNOWN_CLOCK);
         let taken_at = clock.map_or(head.taken_at, hlc::wall_of);
         let age = Duration::from_millis(self.clock.wall().0.abs_diff(taken_at.0));

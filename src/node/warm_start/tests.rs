@@ -196,8 +196,8 @@ impl Fleet {
         verdict()
     }
 
-    /// Stops node 0 of two. The other deletes the first half of the keys, and runs on until it has
-    /// forgotten that. Returns the snapshot of node 0.
+    /// Stops node 0 of two. The other deletes the first half of the keys, and runs on until the
+    /// tombstones are gone. Returns the snapshot of node 0.
     async fn go_on_without_the_first(&mut self) -> Vec<u8> {
         self.stop(&[0]).await;
         for key in 0..KEYS / 2 {

@@ -257,7 +257,7 @@ impl ClusterHandle {
             let pattern = Raw(pattern);
             let kind = options.kind_number();
             let asked = Some(KeyNameFilter { visit_limit: look_at, pattern, kind });
-            // Slots that briefly have no server must not delay the keys already found.
+            // Slots that no node serves for the moment must not delay the keys already found.
             let pages =
                 if look == 0 { walk.round(asked).await? } else { walk.try_all(asked).await };
             next = walk.position().or(behind);

@@ -106,14 +106,15 @@ impl<'a> SlotKeyspace<'a> {
         Self { first_key: place, db, command, ..Self::of_slot(shared, shard, run.slot, now) }
     }
 
-    /// Returns the slot for the writes of a transaction, at the transaction's time.
+    /// Creates the keyspace for the writes of a committed transaction. `now` is the transaction's
+    /// time.
     pub(in crate::cluster) fn for_transaction(
         shared: &'a ClusterState,
         shard: &'a mut Shard,
         slot: Slot,
         now: WallMillis,
     ) -> Self {
-        // Its versions must not lie in the past, although its time may.
+        // The transaction's time may be in the past, but the versions of its writes must not be.
         shard.clock_mut().tick(shared.clock.wall(), 0);
         Self { is_committed: true, ..Self::of_slot(shared, shard, slot, now) }
     }
@@ -251,8 +252,8 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Returns whether other nodes may have copies, which must learn of a deletion.
     fn leaves_tombstones(&self) -> bool {
-        // Even with one copy of each slot, another node may be about to receive it, or may have had
-        // it.
+        // Even with one copy of each slot, another node may be about to receive the slot, or may
+        // have held it before.
         self.view.is_some_and(|view| view.table.facts.replicas > 1 || view.table.members.len() > 1)
             && !Rule::Tombstones.is_broken()
     }
@@ -318,7 +319,7 @@ impl<'a> SlotKeyspace<'a> {
             let header = shard.header(slot);
             let floor = header.floor(db);
             let above = stored.clock.max(floor.clock).max(watermarks::highest(header));
-            // Records merged after a split may have a higher term than this node's.
+            // Records merged after a network partition may have a higher term than this node's.
             let term = own.counter.max(stored.term).max(floor.term);
             let clock = shard.clock_mut().tick(now, above);
             Version { term, clock, origin }
@@ -347,7 +348,7 @@ impl<'a> SlotKeyspace<'a> {
         if self.is_replicated && !is_change && !has_begun {
             self.reserve_transient(length)?;
         }
-        // A new expiry is refused only where nothing may be evicted.
+        // A new expiry is refused for lack of memory only if the policy allows no eviction.
         let is_light = edit.part.is_empty() && (had_expiry || edit.expires_at.is_none());
         let may_pass = has_begun || is_light || self.may_exceed_limit(edit.part.is_empty(), length);
         let stamp = self.stamp();
@@ -370,7 +371,8 @@ impl<'a> SlotKeyspace<'a> {
     /// better than refusing an operation that cannot run again.
     fn may_exceed_limit(&self, is_light: bool, bytes: usize) -> bool {
         let store = &self.shared.store;
-        // These remove their source under the same lock, so they take no memory in the end.
+        // These commands remove their source key under the same lock, so they need no additional
+        // memory in the end.
         let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move);
         self.is_committed
             || only_moves

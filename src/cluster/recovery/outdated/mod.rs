@@ -5,8 +5,8 @@
 //! cluster has not served since. The evidence is in the slot reports: a restarted node reports the
 //! clock of its last run (`kept`) until every slot has a primary again.
 //!
-//! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes wait
-//! for the slots of which it reports the newest copy.
+//! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes do
+//! not take the slots for which this node reports the newest copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,8 +46,9 @@ struct Evidence<'a> {
     /// The time of the snapshot.
     taken_at: WallMillis,
     now: WallMillis,
-    /// The time that another node may have kept running. Within it, that node's snapshot has the
-    /// tombstones of all deletions, and no slot of this node was reassigned.
+    /// How long another node may have kept running after the snapshot without making it unusable.
+    /// Within that time, that node's snapshot has the tombstones of all deletions, and no slot of
+    /// this node was reassigned.
     tolerance: Duration,
     /// The members when this node stopped.
     former: &'a BTreeSet<NodeId>,

@@ -8,7 +8,8 @@
 //!
 //! A source that is not the primary, or has dropped a write, sends `Declined`. If the stream
 //! breaks, the target keeps the records that have arrived, and the reconciler's next round asks
-//! again. A target that knows higher terms sends them at the end, which deposes the source.
+//! again. A target that knows higher terms sends them at the end, and the source then gives up its
+//! role in those slots.
 //!
 //! If the target already has entries of a slot, it sends their digest, and the clock up to which it
 //! should have every write:
@@ -65,7 +66,8 @@ struct SyncRequest {
     existing: BTreeMap<Slot, ExistingCopy>,
 }
 
-/// The slots for which the target knows a higher term. It sends them at the end, if there are any.
+/// The slots for which the target knows a higher term. The target sends them at the end of the
+/// sync, if there are any.
 type Refusals = BTreeMap<Slot, (Term, Option<PrimaryHint>)>;
 
 /// The target's existing copy of a slot.
@@ -78,11 +80,11 @@ enum ExistingCopy {
         /// The clock up to which the copy should have every write.
         as_of: u64,
     },
-    /// A copy that could not be proved equal. The source gets the entries that only the target has
-    /// from a repair, not from the sync.
+    /// A copy that could not be proved equal. If the target has entries that the source lacks, a
+    /// later repair transfers them, not the sync.
     Something {
-        /// The clock up to which the target had every write. Entries up to it that the source lacks
-        /// were deleted or evicted.
+        /// The clock up to which the target had every write. Entries up to this clock that the
+        /// source lacks were deleted or evicted.
         as_of: u64,
     },
 }
@@ -270,7 +272,8 @@ impl ClusterHandle {
         if let SyncScope::AllThenRepair(until) = part {
             link.set_dirty(slot);
             if !term.is_hollow() {
-                // A target whose clock was wrong must not push the slot's future versions ahead.
+                // Cap the watermark, so that a target whose clock was wrong cannot push the slot's
+                // future versions ahead.
                 watermarks::raise(header, target, until.min(as_of));
             }
         } else {
@@ -423,9 +426,9 @@ struct WalkPosition {
 }
 
 impl ClusterState {
-    /// Returns whether this node still replicates the slot to `target` under `term`. The target may
-    /// have answered meanwhile, about an older copy, that it does not hold the slot. It was then
-    /// sent no further writes.
+    /// Returns whether this node still replicates the slot to `target` under `term`. In the
+    /// meantime, the target may have answered an earlier write by saying that it does not hold the
+    /// slot. This node has then stopped sending it writes.
     fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
         let follows =
             header.followers.contains(&target) || self.view.load().placement.holds(target, slot);
@@ -447,7 +450,8 @@ impl ClusterState {
             if header.copy.is_stale() {
                 return Some((slot, ExistingCopy::Something { as_of }));
             }
-            // Until the repair an outdated copy would be in sync with keys that were deleted.
+            // Drop a copy from an outdated snapshot. Otherwise it would count as in sync, and
+            // contain deleted keys until the repair.
             if self.recovery.warm_restart.is_outdated() && !header.copy.is_in_sync() {
                 self.ownership.drop_copy(&mut shard, slot);
                 return None;

@@ -72,7 +72,7 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
     }
 }
 
-/// Otherwise a slot without writes would be requested and refused forever.
+/// If the source kept its role, a slot without writes would be requested and refused forever.
 #[tokio::test(start_paused = true)]
 async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     let (source, target) = source_and_target();
@@ -85,8 +85,8 @@ async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     assert!(copy(&source).is_stale() && copy(&source).term() == higher);
 }
 
-/// Otherwise a node that restarts from an old snapshot could restore an earlier value of a key that
-/// has expired everywhere.
+/// If the copy were merged, a node that restarts from an old snapshot could restore an earlier
+/// value of a key that has expired everywhere.
 #[test]
 fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     let shared = node(table(&[(0, Phase::Active)]));
@@ -111,7 +111,8 @@ fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     );
 }
 
-/// Otherwise a slow source would fill a message for seconds, and the target would abandon the sync.
+/// Without the age limit, a slow source would fill a message for seconds, and the target would
+/// abandon the sync.
 #[tokio::test(start_paused = true)]
 async fn a_message_is_sent_before_it_is_too_old() {
     let clock = clock();

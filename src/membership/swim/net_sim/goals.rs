@@ -172,8 +172,8 @@ fn two_partitioned_nodes_reunite() {
         let healed = split_and_heal(2, seed);
         assert!(healed <= 10.0, "seed {seed}: {healed:.1} s");
     }
-    // They also reunite by gossip alone. This needs the announcements of isolated nodes, which foca
-    // lacks.
+    // The nodes also reunite by gossip alone. This needs the announcements of isolated nodes, which
+    // foca lacks.
     let mut net = Network::cluster(2, 3);
     net.quic = false;
     net.hosts[0].side = 1;
