@@ -35,12 +35,12 @@ pub trait Actions: Send + Sync + 'static {
     fn largest(&self) -> ActionFuture<'_, Option<LargestValue>>;
 
     /// Adds a key derived from the contents of a secret file. Every member then accepts packets
-    /// sealed with it.
+    /// encrypted with that key.
     fn add_key(&self, contents: Bytes) -> ActionFuture<'_, KeyChanged>;
 
-    /// Makes every member seal with this key.
+    /// Makes every member encrypt its gossip packets with this key.
     fn use_key(&self, id: u8) -> ActionFuture<'_, KeyChanged>;
 
-    /// Removes a key that no member seals with.
+    /// Removes a key that no member uses for encryption.
     fn remove_key(&self, id: u8) -> ActionFuture<'_, KeyChanged>;
 }

@@ -29,8 +29,9 @@ pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> 
     out
 }
 
-/// Keeps one peer of each name, because the name is the label of its series. A host that replaces
-/// another under its name is a new member, and the old one is remembered for a day.
+/// Keeps one peer of each name, because the name is the label of its series. Names can repeat: a
+/// host that replaces another one under the same name is a new member, and the old member is
+/// remembered for a day.
 fn one_per_name(mut peers: Vec<Peer>, own_name: &str) -> Vec<Peer> {
     let is_gone = |peer: &Peer| matches!(peer.state, MemberState::Dead | MemberState::Left);
     peers.retain(|peer| peer.name != own_name || !is_gone(peer));
@@ -39,7 +40,7 @@ fn one_per_name(mut peers: Vec<Peer>, own_name: &str) -> Vec<Peer> {
     peers
 }
 
-/// The series of `metrics::rendered`.
+/// A writer of the metrics that `metrics::rendered` declares.
 struct StatusSeries<'a> {
     status: &'a Status,
     peers: &'a [Peer],

@@ -1,8 +1,9 @@
 //! The host names under which admin HTTP answers, as a defence against DNS rebinding.
 //!
 //! A web page may read from the host name that it was loaded from. An attacker who owns a name can
-//! point it at this node afterwards, and read from the node through the browser of someone who can
-//! reach it. The request still carries that name, so the node can refuse it.
+//! point that name at this node after the page has loaded, and read from the node through the
+//! browser of someone who can reach the node. The request still carries the attacker's host name,
+//! so the node can refuse the request.
 
 use std::net::{IpAddr, Ipv6Addr};
 

@@ -170,8 +170,9 @@ fn bind_socket(path: &Path) -> Result<StdUnixListener, AdminError> {
 trait Listener: Send + Sync {
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
 
-    /// The maximum lifetime of a connection. A connection with a lifetime can also be displaced by
-    /// newer ones. `None` for the Unix socket, whose actions may take any time.
+    /// The maximum lifetime of a connection. A connection with a limited lifetime can also be
+    /// closed early, to admit a newer one. `None` for the Unix socket, whose actions may take any
+    /// time.
     const LIFETIME: Option<Duration>;
 
     /// Accepts the next connection, and returns it with its remote address.
@@ -229,7 +230,8 @@ impl Connections {
         }
     }
 
-    /// Registers a connection. At the limit, displaces the oldest connection of the busiest source.
+    /// Registers a connection. At the limit, closes the oldest connection of the remote host that
+    /// has the most.
     fn take(self: &Arc<Self>, from: SocketAddr) -> ConnectionPermit {
         let from = from.into();
         let now = self.clock.now();
@@ -252,7 +254,7 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Accepts until stopped.
+/// Accepts connections until the listener is stopped.
 async fn accept_loop<L: Listener>(
     listener: L,
     router: Router,

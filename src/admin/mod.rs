@@ -6,7 +6,7 @@
 //!              └ a limited number of connections, over TCP each for a limited time
 //! ```
 //!
-//! It runs on its own thread, so no load on it delays the rest of the node. It changes state only
+//! It runs on its own thread, so its load never delays the rest of the node. It changes state only
 //! through [`Actions`], and never over TCP.
 //!
 //! In reading order:
@@ -55,7 +55,7 @@ pub trait AdminSource: Actions {
     /// Returns this node's overview of the whole cluster, which is updated every second.
     fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>>;
 
-    /// Returns every member that is not forgotten, including this node, sorted by name.
+    /// Returns every member that this node still remembers, including this node, sorted by name.
     fn members(&self) -> Vec<Member>;
 
     /// Returns every other member, sorted by name.
@@ -86,7 +86,8 @@ pub trait AdminSource: Actions {
     /// Checks whether the node is ready. The error lists every reason why it is not.
     fn ready(&self) -> Result<(), Vec<String>>;
 
-    /// Describes the minority that the node is in; `None` if it sees a majority of its cluster.
+    /// Returns a description of the problem if the node reaches only a minority of its cluster, and
+    /// `None` if it reaches a majority.
     fn minority(&self) -> Option<String> {
         None
     }

@@ -63,14 +63,14 @@ type PastMark = (u64, usize, Option<String>);
 struct Subscriber {
     snapshots: watch::Receiver<Arc<OverviewSnapshot>>,
     past: Option<PastMark>,
-    /// Whether `present` of the newest overview has been sent.
+    /// Whether the `present` event of the newest overview has been sent.
     is_sent: bool,
     until: Pin<Box<Sleep>>,
 }
 
 impl Subscriber {
-    /// Returns the next event. Each overview yields `past`, if that has changed, and then
-    /// `present`.
+    /// Returns the next event. Each overview yields a `past` event if its history has changed, and
+    /// then a `present` event.
     async fn next(&mut self) -> Option<Event> {
         if self.is_sent {
             tokio::select! {
@@ -91,8 +91,8 @@ impl Subscriber {
     }
 }
 
-/// Returns a stream of server-sent events: `past` first and whenever it changes, and `present`
-/// every second.
+/// Returns a stream of server-sent events: `past` (the history) at the start and whenever it
+/// changes, and `present` (the current state) every second.
 pub(super) fn events(snapshots: watch::Receiver<Arc<OverviewSnapshot>>) -> impl IntoResponse {
     let until = Box::pin(tokio::time::sleep(STREAM_DURATION));
     let reader = Subscriber { snapshots, past: None, is_sent: false, until };

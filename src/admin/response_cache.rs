@@ -20,15 +20,15 @@ struct CacheState {
     last: Bytes,
     /// Earlier responses that clients are still reading.
     in_use: Vec<Bytes>,
-    /// The time at which the idle time will have caught up with the time spent on building
+    /// The time by which the route will have been idle for as long as it has spent building
     /// responses.
     idle_until: Instant,
 }
 
 impl ResponseCache {
-    /// Returns the response to `query`, built by `make`. If building takes too much of the time, or
-    /// clients hold too many unread responses, returns the last response instead, or `None` if that
-    /// was for another query.
+    /// Returns the response to `query`, built by `make`. The route is overloaded if it spends too
+    /// much time building responses, or if clients hold too many unread ones. In that case, returns
+    /// the previous response if it was for the same query, and otherwise `None`.
     pub(super) fn get(
         &self,
         query: &str,

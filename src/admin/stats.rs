@@ -15,8 +15,8 @@ const ALIASES: [(&str, &str); 5] = [
     ("slots_owner", "slots_preferred"),
 ];
 
-/// The totals since the node's start, and the current levels. It has every counter and gauge of the
-/// catalog, under its name without the prefix.
+/// The value of every counter and gauge in the metric catalog, keyed by the metric's name without
+/// the `chickadee_` prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Stats(pub BTreeMap<String, f64>);
@@ -35,7 +35,8 @@ impl Stats {
         Self(stats).with_aliases()
     }
 
-    /// Returns these figures with both names for each one that has a deprecated name.
+    /// Returns these figures, with each renamed figure under both its current and its deprecated
+    /// name.
     #[must_use]
     pub(crate) fn with_aliases(mut self) -> Self {
         for (alias, name) in ALIASES {

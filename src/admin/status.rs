@@ -62,7 +62,8 @@ pub struct Status {
     /// The cluster level; `None` from a release that has no levels.
     #[serde(default)]
     pub level: Option<ClusterLevel>,
-    /// Whether it is ready: joined, in sync in all of its slots, not fenced.
+    /// Whether the node is ready: it has joined, all of its slots are in sync, and it is not fenced
+    /// (has not dropped its primary roles after a possible absence).
     pub ready: bool,
     /// Its lifecycle phase.
     pub phase: Phase,
@@ -154,7 +155,7 @@ pub struct Facts {
 pub struct KeyRow {
     /// Its id.
     pub id: u8,
-    /// Whether packets are sealed with this key.
+    /// Whether packets are encrypted with this key.
     pub primary: bool,
     /// Eight hex digits that identify the key.
     pub fingerprint: String,
@@ -206,9 +207,9 @@ pub struct MemberCounts {
     pub alive: u32,
     /// Suspect.
     pub suspect: u32,
-    /// Dead and not forgotten.
+    /// Dead, and still in the member table.
     pub dead: u32,
-    /// Left and not forgotten.
+    /// Left, and still in the member table.
     pub left: u32,
 }
 
@@ -221,13 +222,13 @@ pub struct RingStatus {
     pub nodes: u32,
     /// Slots of which the node is the preferred primary.
     pub slots_preferred: u32,
-    /// Slots of which it is replica.
+    /// Slots of which the node is a replica.
     pub slots_replica: u32,
-    /// Slots of which it is the primary now.
+    /// Slots of which the node is currently the primary.
     pub slots_primary: u32,
-    /// Slots of its replica sets in which its copy is out of sync.
+    /// Slots that the node should hold, but whose copy at the node is out of sync.
     pub slots_out_of_sync: u32,
-    /// Slots of which it is the primary and which have fewer copies in sync than configured.
+    /// Slots of which the node is the primary, and which have fewer in-sync copies than configured.
     pub slots_under_replicated: u32,
     /// Deprecated alias of `slots_preferred`.
     #[deprecated(note = "use `slots_preferred`")]
@@ -259,14 +260,14 @@ pub struct StoreStatus {
 /// The addresses of a node, with the actual ports even if the settings say 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// Plain clients.
+    /// The address for ordinary Redis clients.
     pub client: SocketAddr,
-    /// Cluster clients.
+    /// The address for Redis Cluster clients.
     pub cluster: SocketAddr,
-    /// Plain clients over TLS, if enabled.
+    /// The TLS address for ordinary Redis clients, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_tls: Option<SocketAddr>,
-    /// Cluster clients over TLS, if enabled.
+    /// The TLS address for Redis Cluster clients, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_tls: Option<SocketAddr>,
     /// Sentinel clients, if they have a port of their own.
@@ -275,9 +276,9 @@ pub struct Addresses {
     /// Sentinel clients over TLS, if they have a port of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_tls: Option<SocketAddr>,
-    /// Gossip.
+    /// The address for gossip.
     pub gossip: SocketAddr,
-    /// Peers.
+    /// The address for data traffic from other nodes.
     pub peer: SocketAddr,
     /// Admin HTTP; `None` if it is not served over TCP.
     pub admin: Option<SocketAddr>,
@@ -348,7 +349,7 @@ pub struct RingNode {
     pub weight: u8,
     /// Slots of which it is the preferred primary.
     pub slots_preferred: u32,
-    /// Slots of which it is replica.
+    /// Slots of which it is a replica.
     pub slots_replica: u32,
     /// Deprecated alias of `slots_preferred`.
     #[deprecated(note = "use `slots_preferred`")]
@@ -360,10 +361,10 @@ pub struct RingNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It runs the slot's commands now.
+    /// The node currently runs the slot's commands.
     #[serde(alias = "owner")]
     Primary,
-    /// It holds a copy, or is about to receive one.
+    /// The node holds a copy, or is about to receive one.
     Replica,
 }
 
@@ -448,7 +449,7 @@ pub struct Copy {
 /// member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Convergence {
-    /// Whether every member that is not gone is ready and has the same placement.
+    /// Whether every member that is neither dead nor left is ready and has the same placement.
     pub converged: bool,
     /// Whether every slot has all of its copies as well.
     pub replicated: bool,

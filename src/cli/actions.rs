@@ -40,7 +40,8 @@ pub(super) async fn leave(
     let mut request = pin!(admin_client.post::<Left>(&path, request_timeout));
     let left = tokio::select! {
         biased;
-        // The node is gone, refused, or left immediately: there is no progress to report.
+        // The node has exited, has refused, or has left immediately, so there is no progress to
+        // report.
         done = &mut request => done?,
         () = wait_until_leaving(admin_client) => {
             output::note("leaving: slots are handed over");
@@ -108,7 +109,7 @@ pub(super) async fn upgrade(admin_client: &AdminClient, output: Output) -> Resul
     output.page(&Page { json, head: &[], rows: vec![vec![message]] })
 }
 
-/// Runs `cluster set`, and prints the resulting facts.
+/// Runs `cluster set`, and prints the resulting cluster-wide settings.
 pub(super) async fn set_fact(
     admin_client: &AdminClient,
     key: &str,

@@ -55,8 +55,8 @@ impl fmt::Display for AdminClient {
 }
 
 impl AdminClient {
-    /// Returns the client for a read-only verb: as the flags say, else for the default admin
-    /// address.
+    /// Returns the client for a read-only verb: for the node that the flags select, or else for the
+    /// default admin address.
     pub(super) fn for_query(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
@@ -68,8 +68,9 @@ impl AdminClient {
         }
     }
 
-    /// Returns the client for an action, which needs the Unix socket: as the flags say, else the
-    /// default one. With `--addr`, the node is first asked for the path of its socket.
+    /// Returns the client for an action, which needs a Unix socket: the socket that the flags
+    /// select, or else the default socket. With `--addr`, the node is first asked for the path of
+    /// its socket.
     pub(super) async fn for_action(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),

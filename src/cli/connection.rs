@@ -18,13 +18,15 @@ use crate::runtime::clock::within;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest silence of a server. It is Redis's default for a replication link.
+/// The longest time to wait for data from a server. It equals Redis's default timeout for a
+/// replication link.
 pub(super) const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// The least number of bytes that one read asks for.
 pub(super) const READ_BYTES: usize = 256 * 1024;
 
-/// The most unconsumed input. It holds the largest strings of a few keys.
+/// The maximum size of the unconsumed input. It is enough for the largest possible strings of a few
+/// keys.
 const BUFFER_MAX: usize = 2 << 30;
 
 /// The longest line of a reply.
@@ -42,7 +44,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns another server that takes the same credentials.
+    /// Returns an endpoint at another address, with the same credentials.
     pub(super) fn sibling(&self, host: &str, port: u16) -> Self {
         Self { host: host.to_owned(), port, ..self.clone() }
     }
@@ -256,7 +258,8 @@ impl Connection {
         });
         tokio::select! {
             biased;
-            // A server that closes the connection may have said why, so the read has the last word.
+            // A server that closes the connection may have sent the reason first, so return the
+            // result of the read, not that of the write.
             _written = write => read.await,
             result = &mut read => result,
         }

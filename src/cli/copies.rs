@@ -1,8 +1,9 @@
-//! Notices that the cluster may have lost keys during an export or an import.
+//! Detects whether the cluster may have lost keys during an export or an import.
 //!
-//! A slot whose copies are all gone starts empty: after `cluster.ring_grace`, or when its nodes
-//! return without their data. No reply shows that. A file without those keys would replace a good
-//! backup, and an import would count them as copied.
+//! If all copies of a slot are lost, the slot starts again empty, either after `cluster.ring_grace`
+//! or when its nodes return without their data. No reply to a command reveals this loss. Without a
+//! check, an export that lacks those keys would replace a good backup, and an import would count
+//! them as copied.
 
 use std::time::Duration;
 
@@ -13,11 +14,11 @@ use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
 use crate::runtime::clock::{Clock, SystemClock};
 
-/// How often the members are asked while one of them is in doubt.
+/// How often the members are queried while it is unknown whether one of them is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What `/v1/converged` says of a node that has stopped, and of one that has restarted and is not
-/// admitted yet.
+/// The phrases with which `/v1/converged` describes a node that has stopped, and a node that has
+/// restarted but has not rejoined yet.
 const DOUBTS: [&str; 2] = ["does not answer", "has another placement"];
 
 /// The members and the ring at the start of an export or an import.
@@ -33,10 +34,12 @@ impl RingMembers {
         Ok(Self { members: admin_client.get("/v1/members").await?, ring })
     }
 
-    /// Fails if as many nodes of the ring have stopped or restarted as a slot has copies.
+    /// Fails if a slot may have lost all its copies, that is, if the number of nodes on the ring
+    /// that have stopped or restarted reaches the number of copies per slot.
     ///
-    /// Gossip learns of either only after seconds. So a node that does not confirm its membership
-    /// counts too, unless it does so within `timeout`. The error advises to repeat `verb`.
+    /// Gossip takes seconds to detect a stop or a restart. So a node also counts as stopped if it
+    /// does not confirm its membership within `timeout`. The error advises the user to run `verb`
+    /// again.
     pub(super) async fn check_copies(
         &self,
         admin_client: &AdminClient,
@@ -59,23 +62,24 @@ impl RingMembers {
         }
     }
 
-    /// Like `check_copies` without an admin API. Only the nodes named in `steady` are known to have
-    /// run throughout.
+    /// Like `check_copies`, but without querying the admin API. Only the nodes named in `steady`
+    /// are known to have run throughout.
     pub(super) fn check_steady(&self, steady: &[String], verb: &str) -> Result<(), Failure> {
         let names = Field(&self.ring).at("nodes").items().map(|node| node.cell("name"));
         let names: Vec<String> = names.filter(|name| !steady.contains(name)).collect();
         if self.are_few(&names) { Ok(()) } else { Err(possible_loss(&names, verb)) }
     }
 
-    /// Returns whether each slot has a copy outside these nodes.
+    /// Returns whether these nodes are fewer than the copies of a slot, so that each slot has a
+    /// copy elsewhere.
     fn are_few(&self, names: &[String]) -> bool {
         // A ring with fewer nodes than the replication factor has fewer copies.
         let nodes = Field(&self.ring).at("nodes").items().count().max(1);
         names.len() < nodes && (names.len() as u64) < self.ring["replicas"].as_u64().unwrap_or(1)
     }
 
-    /// Returns a warning if members were dead from the start. They may be running behind a network
-    /// split, with keys that this side lacks.
+    /// Returns a warning if members were dead from the start. They may be running on the other side
+    /// of a network partition, with keys that this side lacks.
     pub(super) fn note(&self) -> Option<String> {
         let dead = Field(&self.members).items().filter(|member| member.0["state"] == "dead");
         let names: Vec<String> = dead.map(|member| member.cell("name")).collect();
@@ -84,8 +88,8 @@ impl RingMembers {
         (!names.is_empty()).then_some(note)
     }
 
-    /// Returns the names of the ring's nodes that have neither run throughout nor left in order,
-    /// and of those that `convergence` leaves in doubt.
+    /// Returns the names of the nodes on the ring that neither ran without interruption nor left
+    /// gracefully, and of the nodes that may have stopped according to `convergence`.
     fn interrupted(&self, now: &Value, convergence: &Value) -> Vec<String> {
         let is_in_doubt = |name: &str| {
             let missing = Field(convergence).at("missing").items();

@@ -129,7 +129,8 @@ pub(super) struct DevNode {
     /// A client for its admin socket.
     pub(super) admin_client: AdminClient,
     child: Child,
-    /// Open as long as this process lives. The node exits when it closes.
+    /// The node's stdin, which stays open as long as this process lives. The node exits when its
+    /// stdin closes.
     _stdin: Option<tokio::process::ChildStdin>,
     /// The tasks that forward its output. They end with the process.
     logs: Vec<JoinHandle<()>>,
@@ -199,7 +200,7 @@ impl Plan<'_> {
     }
 
     /// Returns the ports of a node. Default ports that are in use are replaced. Client ports that
-    /// the user chose are not, because the user relies on them.
+    /// the user chose are never replaced, because the user relies on them.
     fn ports(&self, index: u16) -> Result<Ports, Failure> {
         let usual = Ports::of(self.base_port.unwrap_or(DEFAULT_PORT), index)?;
         let mut missing = None;

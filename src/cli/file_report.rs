@@ -27,16 +27,16 @@ pub(super) struct FileReport {
     pub(super) warnings: Vec<String>,
 }
 
-/// Whether a node starts with a group of files. Each text names the file and the cause.
+/// Whether a node would start with a group of files. Each message names the file and the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FileVerdict {
-    /// It starts.
+    /// The node would start.
     Good,
     /// This user may not read a file that the settings name.
     Denied(String),
     /// The answer is unknown, because the service does not get the file as this process sees it.
     Unchecked(String),
-    /// It does not start.
+    /// The node would not start.
     Bad(String),
 }
 
@@ -96,7 +96,8 @@ fn verdict(error: &Error, loaded: &Loaded) -> FileVerdict {
     }
 }
 
-/// Formats the error of a start. Errors in the content of a secret do not know its file.
+/// Formats the error of a start. An error about the contents of the secret does not include the
+/// path, so `secret_file` supplies it.
 pub(super) fn describe(error: &Error, secret_file: Option<&Path>) -> String {
     match (error, secret_file) {
         (Error::Secret(SecretError::TooShort(_) | SecretError::TooLong), Some(path)) => {

@@ -44,7 +44,7 @@ pub(super) async fn status(
     }
 }
 
-/// Formats the cluster's verdict as three lines.
+/// Formats the verdict on the cluster's health as three lines.
 fn verdict(verdict: Field<'_>, output: Output) -> String {
     let line = |name| printable(in_utc(verdict.at(name).text().unwrap_or_default()).as_bytes());
     if line("said").is_empty() {
@@ -84,7 +84,7 @@ pub(super) async fn cluster(admin_client: &AdminClient, output: Output) -> Resul
     output.page(&facts_page(admin_client.get("/v1/cluster").await?))
 }
 
-/// Returns the page of the cluster facts. Durations are formatted as in the settings.
+/// Returns the page of the cluster-wide settings. Durations are formatted as in the settings.
 pub(super) fn facts_page(json: Value) -> Page {
     let facts = Field(&json);
     let span = |name| facts.at(name).duration().map_or_else(|| ABSENT.to_owned(), format_span);

@@ -1,4 +1,4 @@
-//! Reads a struct from the JSON of another release, which need not fit it.
+//! Deserializes a struct from JSON that another release has produced, and whose fields may differ.
 //!
 //! A missing field gets a blank value (zero, empty, false), and an unknown value of an enum becomes
 //! its first variant. Each such field is returned as a *gap*. The caller must report the gaps to
@@ -50,7 +50,7 @@ impl<'a> IntoDeserializer<'a, Error> for Lenient<'a> {
     }
 }
 
-/// Defines methods that pass the visitor this blank where the value is missing.
+/// Defines methods that pass the given blank value to the visitor if the JSON value is missing.
 macro_rules! or_blank {
     ($($($method:ident)+ => $blank:expr;)+) => {$($(
         fn $method<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {

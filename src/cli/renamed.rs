@@ -13,7 +13,8 @@ const SLOT_COUNTS: Names = &[
 
 const COPY: Names = &[("complete", "in_sync")];
 
-/// Adds the current names to the answer to `path`. Fields that have one already stay as they are.
+/// Adds the current field names to the response to `path`. A field that is already present under
+/// its current name is left unchanged.
 pub(super) fn translate(path: &str, answer: &mut Value) {
     let route = path.split_once('?').map_or(path, |(route, _)| route);
     let (part, names) = match route {

@@ -46,7 +46,8 @@ fn sum(stats: &Stats, names: &[&str]) -> Option<f64> {
         names.iter().any(|meant| name == *meant || meant.ends_with('_') && name.starts_with(meant))
     };
     let values = stats.0.iter().filter(|(name, _)| is_meant(name)).map(|(_, value)| *value);
-    // A series of a family may appear only with its first count.
+    // A labelled series may be absent until it is first incremented, so a prefix without a match
+    // counts as zero.
     let is_family = names.iter().any(|name| name.ends_with('_'));
     values.reduce(|sum, value| sum + value).or_else(|| is_family.then_some(0.0))
 }

@@ -20,7 +20,8 @@ pub(super) enum NodeFailure {
 }
 
 impl NodeFailure {
-    /// Classifies the error of a start with this secret file.
+    /// Classifies an error that occurred while the node started. `secret_file` is the path for the
+    /// error message.
     fn of(error: &Error, secret_file: Option<&Path>) -> Self {
         let text = file_report::describe(error, secret_file);
         match error {

@@ -52,8 +52,8 @@ pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
             }),
             number = signals.twice(&stop) => Err(Failure::Signal(number)),
             folder = orphaned(args.throwaway.as_deref()) => {
-                // Only in this case: the nodes share the folder, so one that stops alone must keep
-                // it.
+                // Remove the folder only when the parent has exited. The nodes share the folder, so
+                // a node that stops alone must keep it.
                 remove_throwaway(folder);
                 Err(Failure::Unhealthy)
             }

@@ -24,7 +24,8 @@ const EXTENSION: Duration = Duration::from_secs(30);
 /// A new node that has not found its cluster counts as started after this time, because hosts may
 /// be installed one after the other.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how many ticks beyond its timeout a stop that makes no progress keeps requesting extensions.
+/// The number of ticks beyond the stop timeout during which a stopping node keeps requesting
+/// extensions without making progress.
 const STOP_EXTRA_TICKS: u32 = 60;
 
 /// The service manager.
@@ -91,7 +92,8 @@ struct Notifier<'a> {
     manager: &'a ServiceManager,
     /// For how many ticks a stop may request extensions.
     stop_ticks: u32,
-    /// Ticks since the stop began. A change of status resets the part beyond the stop's timeout.
+    /// Ticks since the stop began. A change of status counts as progress, and discards the ticks
+    /// beyond the stop timeout.
     ticks: u32,
     has_waited: bool,
     is_stuck: bool,
@@ -127,7 +129,8 @@ impl<'a> Notifier<'a> {
         if starts && !stops && (reasons.is_empty() || waits) {
             self.manager.is_ready.store(true, Ordering::Relaxed);
             states.push(NotifyState::Ready);
-            // An extension would now apply to the watchdog as well.
+            // Request no more extensions: after `Ready`, they would extend the watchdog's timeout
+            // as well.
             starts = false;
         }
         let line = line(&status, &reasons, stops);

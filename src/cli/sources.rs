@@ -67,8 +67,8 @@ fn load_on(
         None => None,
     };
     let mut environment = environment();
-    // Release 0.1.0 takes `~/data` as a relative path, and creates the folder `~`. A node must find
-    // its files there again.
+    // Release 0.1.0 takes `~/data` as a relative path, and creates the folder `~`. If that folder
+    // exists, a node must keep finding its files there.
     if Path::new("~").is_dir() {
         environment.insert(HOME_VARIABLE.to_owned(), "./~".to_owned());
     }

@@ -2,7 +2,7 @@
 //!
 //! A field may have an expiry, stored before its value. A flag in the first byte of the hash marks
 //! that such fields may exist. An expired field is invisible; its bytes are reclaimed by the next
-//! change to its leaf.
+//! change to the leaf (the block) that holds it.
 
 use crate::types::{BlocksMut, BlocksRef, WallMillis};
 
@@ -131,7 +131,7 @@ impl<'a> HashRef<'a> {
 }
 
 impl<'b> HashMut<'b> {
-    /// Interprets `blocks` as a hash. No blocks are an empty hash.
+    /// Interprets `blocks` as a hash. An empty `blocks` is an empty hash.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64, now: WallMillis) -> Self {
         Self { items: Leaves { blocks, shape: shape(seed) }, now }
     }

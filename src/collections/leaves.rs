@@ -20,7 +20,7 @@ pub(super) struct Leaves<'b> {
 
 /// The two parts of a leaf that is being split.
 struct Halves {
-    /// The items that stay; `None` if they are a prefix of the leaf.
+    /// The items that stay in the leaf; `None` if they are simply the leaf's first bytes.
     low: Option<Vec<u8>>,
     high: Vec<u8>,
     moved: usize,
@@ -213,8 +213,8 @@ impl Leaves<'_> {
         if leaf.len() <= LEAF_MAX && count <= self.shape.leaf_items() {
             return;
         }
-        // A leaf of equal hashes cannot be split. Retry only now and then, or every insert would
-        // sort it.
+        // A leaf whose items all have the same hash cannot be split. Retry only occasionally,
+        // because each attempt sorts the leaf.
         let is_due =
             count <= 2 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
         let halves = match self.shape.is_hashed() {
@@ -267,8 +267,8 @@ impl Leaves<'_> {
         });
         let highest = keys.last().map(|(key, _)| *key).filter(|key| *key > lowest);
         let border = border.or(highest)?;
-        // Clients see borders as cursors, so choose the one that reveals the fewest bits of the
-        // hashes.
+        // Clients see the borders between leaves as scan cursors, so choose the border that reveals
+        // the fewest bits of the hashes.
         let below = keys.iter().rev().find(|(key, _)| *key < border)?.0;
         let shift = (below ^ border).ilog2();
         let border = border >> shift << shift;
@@ -351,7 +351,8 @@ impl Leaves<'_> {
     }
 
     /// Converts a large collection back to one block if it is short enough. The threshold is half
-    /// of that for growing, so that the layout does not oscillate.
+    /// the size at which a collection becomes large, so that it does not keep switching between the
+    /// two layouts.
     pub(super) fn shrink(&mut self) {
         let view = self.view();
         if view.is_small() || view.leaves() > 1 || view.leaf(0).len() > SMALL_MAX / 2 {

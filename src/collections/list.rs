@@ -58,7 +58,7 @@ impl<'a> ListRef<'a> {
 }
 
 impl<'b> ListMut<'b> {
-    /// Interprets `blocks` as a list. No blocks are an empty list.
+    /// Interprets `blocks` as a list. An empty `blocks` is an empty list.
     pub fn new(blocks: &'b mut dyn BlocksMut) -> Self {
         Self(Leaves { blocks, shape: ELEMENTS })
     }

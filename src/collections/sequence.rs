@@ -43,8 +43,9 @@ impl SequenceShape {
         matches!(self.order, ItemOrder::Hashed(_))
     }
 
-    /// Returns the maximum number of items in a leaf. A search by name walks the leaf, so such
-    /// leaves are shorter. Lists are accessed by position, and longer leaves keep queues dense.
+    /// Returns the maximum number of items in a leaf. A search by name reads a leaf item by item,
+    /// so leaves that are searched by name are shorter. Lists are accessed by position, and longer
+    /// leaves keep queues dense.
     pub(super) const fn leaf_items(self) -> usize {
         match (self.order, self.layout) {
             (ItemOrder::Positional, Layout::Text) => 128,
@@ -150,7 +151,7 @@ impl<'a> Sequence<'a> {
     }
 
     /// Like [`Sequence::leaf`], but prefetches all cache lines at once. Each item's offset depends
-    /// on the previous item, so a walk would otherwise wait for one line after another.
+    /// on the previous item, so a walk would otherwise wait for one cache line after another.
     pub(super) fn fetch_leaf(self, index: usize) -> &'a [u8] {
         let leaf = self.leaf(index);
         let lines = leaf[..leaf.len().min(BLOCK)].chunks(CACHE_LINE);

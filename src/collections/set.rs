@@ -57,7 +57,7 @@ impl<'a> SetRef<'a> {
 }
 
 impl<'b> SetMut<'b> {
-    /// Interprets `blocks` as a set. No blocks are an empty set.
+    /// Interprets `blocks` as a set. An empty `blocks` is an empty set.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64) -> Self {
         Self(Leaves { blocks, shape: shape(seed) })
     }

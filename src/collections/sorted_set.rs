@@ -77,8 +77,8 @@ impl<'a> SortedRef<'a> {
         Sequence::new(self.blocks, BY_SCORE)
     }
 
-    /// Returns the sequence for lookups by name. A small sorted set has only the one ordered by
-    /// score.
+    /// Returns the sequence for lookups by name. A small sorted set has only the sequence ordered
+    /// by score.
     fn by_name(self) -> Sequence<'a> {
         let shape = if self.by_score().is_small() { BY_SCORE } else { by_name(self.seed) };
         Sequence::new(self.blocks, shape)
@@ -146,7 +146,7 @@ impl<'a> SortedRef<'a> {
 }
 
 impl<'b> SortedMut<'b> {
-    /// Interprets `blocks` as a sorted set. No blocks are an empty one.
+    /// Interprets `blocks` as a sorted set. An empty `blocks` is an empty sorted set.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64) -> Self {
         Self { blocks, seed }
     }
@@ -227,7 +227,7 @@ impl<'b> SortedMut<'b> {
         let ranked = self.view().by_score();
         let from = |position| ranked.from(ranked.locate(position));
         if ranked.is_small() {
-            // There is no index by name to update.
+            // A small sorted set has no index by name, so there is nothing to update.
         } else if count > ranked.len() / BULK_REMOVAL_DIVISOR {
             let own =
                 |position| from(position).next().map(|it| (it.payload.to_vec(), it.name.to_vec()));

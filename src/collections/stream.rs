@@ -429,7 +429,7 @@ impl<'a> StreamRef<'a> {
 }
 
 impl<'b> StreamMut<'b> {
-    /// Interprets `blocks` as a stream. No blocks are an empty stream.
+    /// Interprets `blocks` as a stream. An empty `blocks` is an empty stream.
     pub fn new(blocks: &'b mut dyn BlocksMut) -> Self {
         Self(Leaves { blocks, shape: ELEMENTS })
     }

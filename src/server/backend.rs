@@ -103,7 +103,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Applies values of `CONFIG SET`, given by parameter name. The future waits until the other
     /// nodes have them. The error is the text of the reply, and nothing has changed then.
     ///
-    /// The default knows only the keyspace notifications of [`Backend::channels`].
+    /// The default implementation supports only the parameter for keyspace notifications, which it
+    /// applies to [`Backend::channels`].
     fn set_parameters(
         &self,
         _port: Port,
@@ -124,7 +125,7 @@ pub trait Backend: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// Has snapshots written. The error is the text of the reply.
+    /// Requests that snapshots be written. The error is the text of the reply.
     fn save_snapshots(
         &self,
         _port: Port,
@@ -181,7 +182,7 @@ pub struct TopologyNode {
     pub gossip: SocketAddr,
     /// Its membership state. A node that does not answer or is leaving is also shown as suspect.
     pub state: MemberState,
-    /// Whether clients are sent there.
+    /// Whether clients are directed to this node.
     pub is_serving: bool,
 }
 
@@ -250,9 +251,9 @@ pub struct ServerFacts {
 /// The state of a node's snapshots, for `INFO` and `LASTSAVE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotFacts {
-    /// The time at which the last one was written; `None` if none was since the node started.
+    /// The time at which the last snapshot was written; `None` if none was since the node started.
     pub written_at: Option<WallMillis>,
-    /// Whether a requested one is not complete yet.
+    /// Whether a requested snapshot is not complete yet.
     pub is_pending: bool,
     /// Whether the last attempt failed.
     pub has_failed: bool,

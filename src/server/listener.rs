@@ -20,7 +20,8 @@ use crate::types::Instant;
 /// The delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The time within which the runtime has polled the operating system for readiness.
+/// The delay after which the runtime is assumed to have polled the operating system for ready
+/// sockets.
 const IO_POLL_DELAY: Duration = Duration::from_millis(2);
 
 /// A connection that is accepted and registered, and can be served on any thread.
@@ -29,7 +30,7 @@ pub struct AcceptedConnection {
     stream: DetachedTcp,
     registered: Registration,
     entrance: ListenerKind,
-    /// The node's stall count from before the connection was made.
+    /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
 }
 
@@ -182,7 +183,7 @@ impl Server {
         let client = Arc::clone(&registered.client);
         let origin = Origin { client, port: entrance.port, stalls: stops };
         let ended = if entrance.tls {
-            // On the heap: a plain connection must not pay for what TLS keeps.
+            // Box the future, so that plain connections do not use memory for the TLS state.
             Box::pin(self.serve_tls(&*backend, origin, stream)).await
         } else {
             let ended = Connection::new(&self, &*backend, origin, &mut stream).run().await;

@@ -1,12 +1,12 @@
 //! Counts hits and misses from the replies that clients get.
 //!
 //! The primary of a key knows whether a read found it, but only the reply reaches the client's
-//! node. So a read counts as a miss if its reply is that of a missing key.
+//! node. So a read counts as a miss if it gets the reply that a missing key would produce.
 
 use crate::command::script_trace::Lookups;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 
-/// A read, as far as it is needed to interpret its reply.
+/// The properties of a read command that are needed to interpret its reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Read {
     command: Id,

@@ -27,7 +27,8 @@
 //! - `buffers`, `pause`, `monitor`, `slow_log`, `stats` and `topology_cache` hold state that all
 //!   connections share.
 //!
-//! Imports run from `listener` to `connection` to `commands` to the rest, and never back.
+//! `listener` imports `connection`, which imports `commands`, which imports the other modules. No
+//! import goes the other way.
 
 mod auth;
 pub mod backend;

@@ -27,7 +27,8 @@ impl PauseDeadlines {
     }
 }
 
-/// Returns whether a pause of writes holds a command. Redis adds the commands that it replicates.
+/// Returns whether a pause of writes holds a command. As in Redis, `PUBLISH`, `SPUBLISH` and
+/// `PFCOUNT` count as writes too, because Redis replicates them.
 const fn counts_as_write(row: &CommandSpec) -> bool {
     row.is_write() && !row.flags.has(Flags::READONLY)
         || matches!(row.id, Id::Publish | Id::SPublish | Id::PfCount)
@@ -59,8 +60,8 @@ impl Pause {
         });
     }
 
-    /// Returns whether a command is paused. `CLIENT UNPAUSE` never is, and `EXEC` writes only if a
-    /// command in `queue` does.
+    /// Returns whether a command is paused. `CLIENT UNPAUSE` is never paused, and `EXEC` counts as
+    /// a write only if `queue` contains a write.
     pub(super) fn applies_to(
         &self,
         row: &CommandSpec,

@@ -71,7 +71,7 @@ impl SlowLog {
     /// Returns whether a command of this duration is logged.
     pub(super) fn is_slow(&self, took: Duration) -> bool {
         let above = self.threshold.load(Ordering::Relaxed);
-        // By the coarse clock, nearly all commands take no time.
+        // The clock is coarse, so nearly all commands have a measured duration of zero.
         above == 0
             || !took.is_zero() && u128::try_from(above).is_ok_and(|it| took.as_micros() >= it)
     }

@@ -33,8 +33,8 @@ pub(crate) const REASONS: [&str; 12] = [
     "other",
 ];
 
-/// The number of further error codes that `INFO errorstats` tells apart, as in Redis, and the
-/// length of one. Scripts can invent any number of them.
+/// The maximum number of other error codes that `INFO errorstats` counts separately, as in Redis,
+/// and the maximum length of a code. Scripts can invent any number of codes.
 const OTHER_CODES_MAX: usize = 128;
 const CODE_LEN_MAX: usize = 32;
 
@@ -295,8 +295,8 @@ impl CommandStats {
             .map(|(reason, count)| (*reason, count.load(Ordering::Relaxed)))
     }
 
-    /// Returns the number of error replies by their first word. Those that are not told apart are
-    /// under `other`.
+    /// Returns the number of error replies by their first word. Codes that are not counted
+    /// separately are summed under `other`.
     pub(super) fn errors_by_code(&self) -> BTreeMap<String, u64> {
         let mut codes = lock(&self.other_codes).clone();
         let told_apart: u64 = codes.values().sum();

@@ -20,8 +20,8 @@ const CLOCK_OFFSET_FAIL: f64 = 5.0;
 /// The largest accepted ratio between two members' memory per unit of weight.
 const MEMORY_RATIO_MAX: f64 = 1.2;
 
-/// A value causes a warning if it exceeds both the node's memory limit divided by this, and
-/// [`LARGE_VALUE_MIN`].
+/// A value causes a warning if it is larger than both [`LARGE_VALUE_MIN`] and the node's memory
+/// limit divided by this number.
 const LARGE_VALUE_DIVISOR: u64 = 20;
 /// See [`LARGE_VALUE_DIVISOR`].
 const LARGE_VALUE_MIN: ByteSize = ByteSize(16 << 20);
@@ -50,7 +50,8 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Warns if the node's responses did not fit this release, so that other checks saw blank values.
+/// Warns if this release could not read some fields of the node's responses. The other checks saw
+/// blank values for those fields.
 pub(super) fn answers(facts: &Facts) -> Vec<Finding> {
     let Some(node) = facts.node.as_ref().filter(|node| !node.gaps.is_empty()) else {
         return Vec::new();
@@ -133,7 +134,7 @@ pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Checks that the settings agree with the cluster facts, which override them.
+/// Checks that the node's settings agree with the cluster-wide settings, which override them.
 pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "cluster facts";
     let Some(node) = facts.node_here() else { return Vec::new() };
@@ -353,7 +354,7 @@ mod tests {
     use crate::cli::doctor::Level::{Fail, Ok, Warn};
     use crate::cli::doctor::facts::{good, good_node, member};
 
-    /// Returns healthy facts, with `change` applied to the node.
+    /// Returns the facts of a healthy node, modified by `change`.
     fn with(change: impl FnOnce(&mut NodeFacts)) -> Facts {
         let mut node = good_node();
         change(&mut node);

@@ -19,7 +19,7 @@ pub(super) struct Facts {
     pub(super) machine: MachineFacts,
     /// The folder for data.
     pub(super) folder: Folder,
-    /// The snapshot files in it that a node has set aside.
+    /// The snapshot files in the data folder that a node has set aside instead of deleting them.
     pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
     pub(super) secret: Option<SecretFileState>,
@@ -198,7 +198,7 @@ pub(super) struct NodeFacts {
 #[cfg(test)]
 pub(super) use fixtures::{good, good_node, member};
 
-/// Healthy facts, which tests modify.
+/// The facts of a healthy setup, which tests modify.
 #[cfg(test)]
 mod fixtures {
     use super::*;

@@ -1,4 +1,5 @@
-//! Checks of the files that a node reads at its start, beyond those of `trust` and `certificates`.
+//! Checks of the files that a node reads at its start, other than the checks in the modules `trust`
+//! and `certificates`.
 
 use crate::cli::file_report::{FileReport, FileVerdict};
 use crate::node::FileGroup;
@@ -11,7 +12,7 @@ const CHECK: &str = "files";
 /// The advice for a file that this user may not read.
 pub(super) const RUN_AS_ROOT: &str = "run the doctor as root, or as the node's user";
 
-/// Reports the errors and warnings that no other check does.
+/// Reports the errors and warnings that no other check reports.
 pub(super) fn files(facts: &Facts) -> Vec<Finding> {
     let is_read = |validity: &Validity| matches!(validity, Validity::Between(..));
     let are_certificates_read = facts.certificates.iter().all(|file| is_read(&file.validity));
@@ -37,7 +38,8 @@ pub(super) fn files(facts: &Facts) -> Vec<Finding> {
             }
         }
         let warn = |warning: &String| Finding::warn(CHECK, warning, "correct it, if unintended");
-        // `certificates` reports expiry with more detail.
+        // Skip warnings about certificates, because the check `certificates` reports their expiry
+        // in more detail.
         findings.extend(warnings.iter().filter(|text| !text.starts_with("certificate ")).map(warn));
     }
     findings

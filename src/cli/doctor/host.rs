@@ -139,7 +139,8 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Reports disk errors of the node. It would lose its data at a stop, and might not start again.
+/// Reports disk errors of the node. With such errors, the node would lose its data when it stops,
+/// and might not start again.
 pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "disk";
     const FIX: &str = "free space or repair the data folder; do not restart the node before that";

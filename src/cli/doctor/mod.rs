@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Probes have no side effects: they write nothing, keep no port bound, and change no node. A check
-//! is a pure function of the facts, and skips anything that is unknown. For a node on another
-//! machine, the checks judge only its reports about itself and its cluster.
+//! is a pure function of the gathered `Facts`, and skips anything that is unknown. For a node on
+//! another machine, the checks examine only what that node reports about itself and its cluster.
 
 mod certificates;
 mod cluster;

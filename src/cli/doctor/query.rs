@@ -69,7 +69,7 @@ fn is_own_address(ip: IpAddr) -> bool {
 async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
     let mut gaps = BTreeSet::new();
     let members: Vec<Member> = read(admin_client, "/v1/members", &mut gaps).await?;
-    // Key names are not served over TCP.
+    // The admin API does not serve the names of keys over TCP.
     let largest = match admin_client {
         AdminClient::Unix(_) => {
             admin_client.get_if_offered("/v1/largest").await?.unwrap_or_default()
@@ -101,7 +101,8 @@ async fn settings(admin_client: &AdminClient, status: &Status) -> Option<BTreeMa
         AdminClient::Unix(_) => admin_client.clone(),
         AdminClient::Tcp(_) if is_here(admin_client) => {
             let socket = AdminClient::Unix(status.node.socket.as_ref()?.into());
-            // The node may run in a container, and the path belong to another node out here.
+            // If the node runs in a container, the same path on this host may belong to another
+            // node.
             let there: Value = socket.get("/v1/status").await.ok()?;
             (there["node"]["id"] == status.node.id.as_str()).then_some(socket)?
         }

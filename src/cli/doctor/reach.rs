@@ -60,8 +60,8 @@ fn listens(node: &NodeFacts, port: &Port) -> bool {
     listed.is_some_and(|listed| listed.split(',').any(|one| one.parse() == Ok(port.address)))
 }
 
-/// Returns whether the local node holds the ports of a setting. It reports only the first of
-/// several ports; if that one matches, the others are assumed to be its own too.
+/// Returns whether the local node holds the ports of a setting. The node reports only the first of
+/// several ports. If that port matches, the node is assumed to hold the others too.
 fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
     let addresses = &node.status.addresses;
     let own: Option<SocketAddr> = match key {
@@ -103,8 +103,8 @@ pub(super) fn seeds(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Checks that the routes to the other nodes carry a QUIC handshake. Otherwise gossip works, but
-/// every peer seems not to answer.
+/// Checks that the routes to the other nodes have an MTU large enough for a QUIC handshake. With a
+/// smaller MTU, gossip works, but every peer seems not to answer.
 pub(super) fn mtu(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "mtu";
     let needed = |route: &Route| if route.to.is_ipv4() { IPV4_MTU_MIN } else { IPV6_MTU_MIN };

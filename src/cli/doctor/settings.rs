@@ -13,12 +13,14 @@ use super::facts::{Facts, NodeFacts};
 /// The source of the settings that were taken from the node.
 const FROM_NODE: &str = "of the running node";
 
-/// Returns the settings with the node's value for each that was not given. If the two sets do not
-/// fit together, returns `given` and marks the node's settings as unknown.
+/// Returns the `given` settings, with the running node's value for each setting that the user did
+/// not give. If the combination is invalid, returns `given` unchanged and marks the node's settings
+/// as unknown.
 pub(super) fn completed(args: &DoctorArgs, given: Loaded, node: Option<&mut NodeFacts>) -> Loaded {
     let Some(node) = node else { return given };
     let Some(running) = &node.settings else { return given };
-    // The cluster's own facts override these settings, and another check compares them.
+    // Skip the cluster-wide settings. The cluster's values override them, and another check
+    // compares the two.
     let open = SETTINGS
         .iter()
         .filter(|row| row.change != Change::Forming && given.origin(row.key) == Origin::Default);
@@ -34,7 +36,7 @@ pub(super) fn completed(args: &DoctorArgs, given: Loaded, node: Option<&mut Node
     })
 }
 
-/// Reports whose settings the other checks judge.
+/// Reports where the settings that the other checks examine come from.
 pub(super) fn source(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "settings";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -47,8 +49,8 @@ pub(super) fn source(facts: &Facts) -> Vec<Finding> {
     vec![Finding::ok(CHECK, found)]
 }
 
-/// Returns the finding for a file that the settings do not name, if a node with unknown settings
-/// may have one.
+/// Returns a "not checked" finding if a node is running whose settings are unknown. That node may
+/// use a file that the given settings do not name.
 pub(super) fn not_known(facts: &Facts, check: &'static str) -> Option<Finding> {
     let node = facts.node.as_ref().filter(|node| node.settings.is_none())?;
     let name = &node.status.node.name;

@@ -20,7 +20,8 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
     let config = facts.config();
     let path = config.security.secret_file.as_ref().map(|path| path.display().to_string());
     let (Some(state), Some(path)) = (&facts.secret, path) else {
-        // Without a secret, loading rejects gossip and peer addresses beyond loopback.
+        // Without a secret, the settings load only if the gossip and peer addresses are loopback
+        // addresses.
         let none = || Finding::ok(CHECK, "none: nodes listen to each other on loopback only");
         return vec![not_known(facts, CHECK).unwrap_or_else(none)];
     };

@@ -65,7 +65,7 @@ impl ExportFile {
         if self.buffer.len() < CHUNK { Ok(()) } else { self.with_file(|_| Ok(())) }
     }
 
-    /// Appends bytes. Many bytes bypass the buffer.
+    /// Appends bytes. A large slice bypasses the buffer.
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         if bytes.len() < CHUNK {
             self.buffer.extend_from_slice(bytes);

@@ -17,15 +17,15 @@ use super::source::{self, ReadError};
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"1000";
 
-/// The most bytes of commands that are sent before their replies are read. A node reads that far
-/// ahead of a client that does not read, so the two never wait for each other.
+/// The most bytes of commands that are sent before their replies are read. A node accepts this much
+/// input from a client that is not reading replies, so the export and the node cannot deadlock.
 const PIPELINE_BYTES: usize = 128 * 1024;
 const _: () = assert!(PIPELINE_BYTES < crate::limits::INPUT_AHEAD);
 
 /// The number of times that a value is read in pieces before the export fails.
 const ATTEMPTS_MAX: usize = 5;
 
-/// The bytes of a key that an error shows.
+/// The maximum number of bytes of a key that an error message shows.
 const NAME_SHOWN: usize = 200;
 
 impl Export {
@@ -60,7 +60,7 @@ impl Export {
         Ok(())
     }
 
-    /// Writes keys through a pipeline. Returns those that have to be read alone.
+    /// Writes keys through a pipeline. Returns the keys that must be read one at a time instead.
     async fn write_pipelined<'n>(
         &mut self,
         names: &'n [Vec<u8>],
@@ -75,7 +75,8 @@ impl Export {
                     left_over.push(name);
                     continue;
                 }
-                // If the expiry is the same before and after the value, it is that value's expiry.
+                // Read the expiry before and after the value. If both are equal, the expiry belongs
+                // to that value.
                 for command in [b"PEXPIRETIME".as_slice(), b"DUMP", b"PEXPIRETIME"] {
                     put_command(&mut request, &[command, name]);
                 }
@@ -98,7 +99,8 @@ impl Export {
         Ok(left_over)
     }
 
-    /// Writes one key: from a transaction, or in pieces if it exceeds a reply.
+    /// Writes one key. It is read in a transaction, or in pieces if it exceeds the size limit of a
+    /// reply.
     async fn write_alone(&mut self, name: &[u8]) -> Result<(), ReadError> {
         for _ in 0..ATTEMPTS_MAX {
             match self.source.atomically([&[b"DUMP", name], &[b"PEXPIRETIME", name]]).await {

@@ -1,7 +1,7 @@
-//! Reads a value in pieces, because its `DUMP` payload exceeds a reply.
+//! Reads a value in pieces, because its `DUMP` payload exceeds the size limit of a reply.
 //!
-//! A string is read again if it changes meanwhile. A collection may change: the result has every
-//! item that exists throughout, once.
+//! A string is read again if it changes meanwhile. A collection may change while it is read. The
+//! result then contains, exactly once, every item that existed during the whole read.
 
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
@@ -100,8 +100,8 @@ impl Export {
         }
     }
 
-    /// Writes a hash. Its type depends on whether a field expires, so it starts again at the first
-    /// such field.
+    /// Writes a hash. Its RDB type depends on whether any field has an expiry, so the hash is
+    /// written again from the start when the first such field is found.
     async fn write_hash(&mut self, key: LargeKey<'_>) -> Result<(), ReadError> {
         let start = self.file.position();
         if !self.write_hash_as(key, None).await? {
@@ -112,7 +112,8 @@ impl Export {
         Ok(())
     }
 
-    /// Writes a hash in a dialect. Without one, returns `false` at the first field that expires.
+    /// Writes a hash in the given dialect. If no dialect is given, returns `false` at the first
+    /// field that has an expiry.
     async fn write_hash_as(
         &mut self,
         key: LargeKey<'_>,
@@ -125,7 +126,7 @@ impl Export {
         let mut scan = ItemScan::new(b"HSCAN", key.name, 2);
         let mut count = 0;
         while let Some(strings) = scan.next(&mut self.source).await? {
-            // The reply for this many fields always fits.
+            // The expiries of this many fields always fit in one reply.
             for fields in strings.as_chunks::<2>().0.chunks(REPLY_LIMIT_MIN / 24) {
                 let expiries = self.field_expiries(key.name, fields).await?;
                 for ([name, value], expiry) in fields.iter().zip(expiries) {
@@ -206,8 +207,9 @@ impl Export {
     }
 }
 
-/// Returns the elements of `page` after `anchor`, which ends at `expected` unless the list has
-/// shifted. Returns `None` if its position is unknown or ambiguous.
+/// Returns the elements of `page` that follow `anchor`, the elements written last. The anchor ends
+/// at index `expected` unless the list has shifted. Returns `None` if the anchor's position is
+/// unknown or ambiguous.
 fn after_anchor<'p, T: PartialEq>(page: &'p [T], anchor: &[T], expected: usize) -> Option<&'p [T]> {
     let ends_at = |end: &usize| page.get(..*end).is_some_and(|before| before.ends_with(anchor));
     if ends_at(&expected) {

@@ -110,7 +110,8 @@ impl Export {
         Ok(consumers.into_iter().map(state).collect())
     }
 
-    /// Returns the time of the node. Replies give times as spans before it.
+    /// Returns the node's current time. It is needed because replies give idle times instead of
+    /// timestamps.
     async fn node_time(&mut self) -> Result<WallMillis, ReadError> {
         let [seconds, micros] = source::tuple(self.source.call(&[b"TIME"]).await?)?;
         let seconds: u64 = source::parsed(&bulk(seconds)?)?;

@@ -1,8 +1,8 @@
 //! `export`: writes the keys and function libraries of the whole cluster to an RDB file.
 //!
 //! It is a client of one node's client port, so it works with nodes of any release. Each value is
-//! read atomically with its expiry, unless it exceeds a reply. The file is not a snapshot of one
-//! instant: it has every key that exists throughout the export, as `SCAN` does.
+//! read atomically with its expiry, unless it exceeds the size limit of a reply. The file is not a
+//! snapshot of one instant: it has every key that exists throughout the export, as `SCAN` does.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -55,7 +55,8 @@ pub(super) struct ExportArgs {
     timeout: Duration,
 }
 
-/// The ways to write the expiry of a hash field. No server reads another's.
+/// The ways to write the expiry of a hash field. Redis and Valkey cannot read each other's
+/// encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum FieldExpiry {
     /// For Redis 7.4 and later.
@@ -137,7 +138,8 @@ async fn write_file(
 impl Export {
     async fn write_libraries(&mut self) -> Result<(), ReadError> {
         let libraries = match self.source.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await {
-            // Neither the first release nor its cluster level has functions.
+            // A node of the first release has no functions, and neither has a cluster that is still
+            // at that release's level.
             Err(ReadError::Unsupported(_)) => return Ok(()),
             listed => source::array(listed?)?,
         };

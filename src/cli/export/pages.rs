@@ -8,7 +8,7 @@ use super::source::{self, Command, ReadError, Source};
 
 /// The size of a page in bytes that [`PageSize`] aims at.
 pub(super) const PAGE_BYTES: u64 = 512 * 1024;
-/// The number of items in the first page, and the most in any.
+/// The number of items in the first page, and the maximum number in any page.
 const PAGE_ITEMS_FIRST: u64 = 256;
 const PAGE_ITEMS_MAX: u64 = 8192;
 
@@ -44,7 +44,7 @@ impl PageSize {
         self.0
     }
 
-    /// Returns a page, or `None` if it was too long and a shorter one is to be asked for.
+    /// Returns the page, or `None` if it was too long and the caller must request a shorter one.
     pub(super) fn accept(
         &mut self,
         page: Result<Reply, ReadError>,
@@ -73,8 +73,8 @@ fn size_of_reply(reply: &Reply) -> u64 {
 }
 
 impl Source {
-    /// Reads one page of a large value. Fails as `Changed` if the value is gone or has become
-    /// small: a scan returns all items of a small collection, whatever its cursor.
+    /// Reads one page of a large value. Fails with `Changed` if the value is gone or has become
+    /// small, because a scan returns all items of a small collection, whatever its cursor.
     pub(super) async fn page(&mut self, key: &[u8], read: Command<'_>) -> Result<Reply, ReadError> {
         match self.atomically([&[b"MEMORY", b"USAGE", key], read]).await? {
             [Reply::Integer(bytes), page] if bytes.unsigned_abs() > REPLY_LIMIT_MIN as u64 => {

@@ -1,18 +1,20 @@
 //! Removes the duplicates of a scan, in bounded memory.
 //!
-//! Redis refuses a file that has a key or a member twice. A scan moves through hashes in rising
-//! order, and repeats names only from the pages just before.
+//! Redis refuses a file that has a key or a member twice. A scan visits names in ascending order of
+//! their hash values, and repeats names only from the most recent pages.
 
 use std::collections::HashSet;
 use std::mem;
 
-/// The bytes of names after which a generation is closed: dozens of pages.
+/// The total size of the names in one generation, after which a new generation begins. It covers
+/// dozens of pages.
 const GENERATION_BYTES: usize = 8 * 1024 * 1024;
 
 /// The bytes that a name costs in addition to its length.
 const NAME_OVERHEAD: usize = 64;
 
-/// The latest names of a scan: at least one full generation of them.
+/// The most recent names of a scan. They are kept in generations, and at least one full generation
+/// is always remembered.
 #[derive(Debug, Default)]
 pub(super) struct RecentNames {
     current: HashSet<Vec<u8>>,

@@ -77,7 +77,7 @@ impl Source {
         &mut self.client
     }
 
-    /// Runs a command, and retries it until the timeout while it is not served.
+    /// Runs a command. While no node serves it, retries until the timeout.
     pub(super) async fn call(&mut self, command: Command<'_>) -> Result<Reply, ReadError> {
         let deadline = self.clock.now() + self.timeout;
         let mut request = Vec::new();
@@ -105,7 +105,7 @@ impl Source {
         }
     }
 
-    /// Runs commands in one transaction. Fails as `Changed` if a watched key has changed.
+    /// Runs commands in one transaction. Fails with `Changed` if a watched key has changed.
     pub(super) async fn try_atomically<const N: usize>(
         &mut self,
         commands: [Command<'_>; N],
@@ -156,7 +156,8 @@ fn checked(reply: Reply) -> Result<Reply, ReadError> {
     })
 }
 
-/// Returns the error for a reply of the wrong shape. It does not quote the reply, which has data.
+/// Returns the error for a reply of the wrong shape. It does not quote the reply, which may contain
+/// user data.
 pub(super) fn unexpected() -> ReadError {
     ReadError::Failed(Failure::Failed("unexpected reply from the node".to_owned()))
 }
@@ -169,7 +170,7 @@ pub(super) fn array(reply: Reply) -> Result<Vec<Reply>, ReadError> {
     }
 }
 
-/// Returns the elements of an array that has exactly `N`.
+/// Returns the elements of an array that has exactly `N` elements.
 pub(super) fn tuple<const N: usize>(reply: Reply) -> Result<[Reply; N], ReadError> {
     array(reply)?.try_into().map_err(|_| unexpected())
 }
@@ -200,7 +201,7 @@ pub(super) fn parsed<T: FromStr>(text: &[u8]) -> Result<T, ReadError> {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or_else(unexpected)
 }
 
-/// Returns the value of `name` in a map, which has names and values in turn.
+/// Returns the value of `name` in a map, given as alternating names and values.
 pub(super) fn field(map: &[Reply], name: &str) -> Result<Reply, ReadError> {
     let is_named = |reply: &Reply| matches!(reply, Reply::Bulk(it) if it == name.as_bytes());
     let pair = map.as_chunks::<2>().0.iter().find(|[name, _]| is_named(name));

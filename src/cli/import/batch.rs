@@ -24,7 +24,7 @@ pub(super) struct SourceKey {
     pub(super) name: Vec<u8>,
 }
 
-/// Different keys have different texts, because the report counts each text once.
+/// Different keys must display differently, because the report counts each distinct text only once.
 impl fmt::Display for SourceKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shown, rest) = self.name.split_at(self.name.len().min(NAME_SHOWN));
@@ -57,7 +57,7 @@ pub(super) enum Purpose {
     Deletion,
     /// Loads a function library.
     Library,
-    /// Repeats a command of the source.
+    /// Replays a command that the source has run.
     Command,
 }
 
@@ -85,7 +85,7 @@ impl Commands {
         self.count += 1;
     }
 
-    /// Moves all commands of `other` behind these.
+    /// Appends all commands of `other`, and leaves `other` empty.
     pub(super) fn append(&mut self, other: &mut Self) {
         self.bytes.append(&mut other.bytes);
         self.count += std::mem::take(&mut other.count);

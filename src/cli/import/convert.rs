@@ -1,9 +1,9 @@
 //! Turns the records of RDB data into writes. It does no I/O.
 //!
 //! A string becomes a `SET`. A small collection becomes a `RESTORE` of the source's own bytes,
-//! which is atomic and can be repeated. A large one would block its node, so it is rebuilt by
-//! ordinary commands, in pieces. The size shows only at the end, so both forms are collected until
-//! the first piece is full.
+//! which is atomic and can be repeated. Restoring a large collection would block its node, so it is
+//! rebuilt by ordinary commands, in pieces. A collection's size is known only after it has been
+//! read, so both forms are collected until the first piece is full.
 
 use itoa::Buffer;
 
@@ -15,24 +15,27 @@ use crate::types::{Db, WallMillis};
 /// The size of the commands in one piece.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// The size up to which a stream stays whole. Only `RESTORE` keeps the idle times of consumers, and
-/// the pending entries that have left the stream.
+/// The maximum size of a stream that is sent as one `RESTORE`. Only `RESTORE` keeps the idle times
+/// of consumers, and the pending entries that were deleted from the stream.
 const WHOLE_STREAM_BYTES: usize = 4 * 1024 * 1024;
 
-/// The bytes of field names that one step of a stream may yield. The entries of a node share their
-/// names, so a small node can expand without bound.
+/// The maximum total size of the field names that one parsing step of a stream may yield. In RDB
+/// data, the entries of a stream node share their field names, so a small stream node can expand
+/// without bound.
 const STEP_NAME_BYTES: usize = 64 * 1024 * 1024;
 
-/// The further bytes of field names for each byte of a `DUMP`, which is converted in one step.
+/// The additional bytes of field names that are allowed per byte of a `DUMP` payload, because a
+/// payload is converted in a single step.
 const DUMP_NAME_FACTOR: usize = 100;
 
 /// The bytes that `seal_payload` adds.
 const SEAL_BYTES: usize = 10;
 
-/// The cause for a key in a database above 15.
+/// The reported reason why a key in a database above 15 is not copied.
 pub(super) const NO_SUCH_DATABASE: &str = "Chickadee has only the databases 0 to 15";
 
-/// The converter of one source. Give it each record, and after each step the bytes of that step.
+/// The converter of one source. Pass it each record and, after each step of the RDB parser, the
+/// bytes that the step consumed.
 pub(super) struct Converter<'a> {
     report: &'a Report,
     /// The longest argument that the cluster takes.
@@ -136,7 +139,7 @@ impl<'a> Converter<'a> {
     ) -> Result<(), rdb::Error> {
         let payload = Payload::open(dump)?;
         let kind = payload.kind()?;
-        // Nothing is converted unless all of it can be.
+        // Validate the whole payload first, so that an invalid one is not partly converted.
         payload.read(rdb::STRING_MAX, &mut |_| {})?;
         let type_byte = payload.body().first().copied().unwrap_or_default();
         let has_metadata = type_byte == rdb::format::OP_KEY_METADATA;
@@ -170,7 +173,7 @@ impl<'a> Converter<'a> {
         self.batch.push_one(Db::default(), name, Purpose::Library, &load);
     }
 
-    /// Gives up the current key, and deletes its pieces.
+    /// Abandons the current key, and deletes the pieces that were already stored.
     pub(super) fn abandon(&mut self) {
         if self.value.take().is_some_and(|value| value.has_pieces) {
             let key = std::mem::take(&mut self.key);
@@ -344,7 +347,7 @@ impl<'a> Converter<'a> {
             self.arguments.clear();
         }
         commands.append(&mut self.trailing);
-        // Set earlier, the expiry could remove the key between two pieces.
+        // Set the expiry last. Otherwise the key could expire between two pieces.
         if is_last && let Some(at) = value.expires_at {
             commands.add(&[b"PEXPIREAT", name, at.0.to_string().as_bytes()]);
         }

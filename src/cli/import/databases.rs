@@ -1,6 +1,7 @@
-//! Repeats, key by key, the commands of a source that affect a whole database.
+//! Replays the source's commands that affect a whole database, one key at a time.
 //!
-//! The inner error of each function is the reason why the cluster cannot do it.
+//! Each function returns a nested `Result`. The inner error is the reason why the cluster cannot
+//! perform the operation.
 
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::{Batch, Purpose, database};
@@ -63,7 +64,7 @@ async fn is_empty(target: &mut Target<'_>, db: Db) -> Result<bool, Failure> {
     Ok(target.run(db, &[b"RANDOMKEY"]).await? == Ok(Reply::Null))
 }
 
-/// Scans a database of the cluster, and stores the writes that `add` makes of its keys.
+/// Scans a database of the cluster, and stores the writes that `add` generates for its keys.
 async fn write_each_key(
     target: &mut Target<'_>,
     db: Db,

@@ -1,7 +1,8 @@
 //! Applies the writes that a source sends on its replication link, until the import is stopped.
 //!
-//! Commands go to the cluster in order, and each at most once. If one fails, is unknown, or has an
-//! unknown outcome, its keys are fetched from the source instead (see `stale`).
+//! Commands go to the cluster in order, and each at most once. If a command fails, is unknown to
+//! Chickadee, or has an unknown outcome, its keys are fetched from the source instead (see
+//! `stale`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -29,7 +30,7 @@ use crate::types::{Db, Instant};
 /// How often the offset is acknowledged and the lag is measured.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The most commands that are handled between two looks at the clock.
+/// The most commands that are handled before the clock is checked again.
 const COMMANDS_PER_ROUND: usize = 8192;
 
 /// The most measurements of the lag that are kept.
@@ -51,13 +52,15 @@ pub(super) struct Follower<'a> {
     /// The commands that are not sent yet, and what is known of each.
     batch: Batch,
     queued: Vec<QueuedCommand>,
-    /// The keys that a queued command creates again if they have expired in the cluster.
+    /// The keys that a queued command would recreate if they have already expired in the cluster.
     modified: BTreeSet<SourceKey>,
-    /// Those of them that had no expiry after the command. The source must confirm that.
+    /// The modified keys that had no expiry in the cluster after their command. The source must
+    /// confirm that they have no expiry there either.
     persistent: Vec<SourceKey>,
-    /// Whether a sample has been reached. The age of the writes before the first is unknown.
+    /// Whether the import has reached a sampled offset of the source. Until then, the age of the
+    /// writes is unknown.
     is_lag_known: bool,
-    /// Offsets of the source that have not been reached, oldest first.
+    /// Sampled offsets of the source that the import has not reached yet, oldest first.
     samples: VecDeque<Sample>,
     /// Whether the cluster is more than a tick behind the source.
     is_behind: bool,
@@ -107,7 +110,8 @@ impl<'a> Follower<'a> {
         let mut heard_at = clock.now();
         loop {
             if clock.now() >= next_tick {
-                // After a stall, the waiting commands are old although no sample shows it.
+                // If this process has stalled, the waiting commands are old, although no sample
+                // shows a lag.
                 self.is_behind |= clock.now() > next_tick + TICK;
                 next_tick = clock.now() + TICK;
                 self.acknowledge().await?;
@@ -234,7 +238,8 @@ impl<'a> Follower<'a> {
                 return Ok(());
             }
             Action::Apply { keys, .. } if self.stale.absorb(&keys, self.link.offset()) => {}
-            // An input that has expired meanwhile would give a wrong result without an error.
+            // A key that the command reads may have expired in the cluster meanwhile, which would
+            // silently give a wrong result.
             Action::Apply { keys, reads_other_keys: true, .. } if self.is_behind => {
                 self.stale.mark(&keys);
             }
@@ -255,12 +260,14 @@ impl<'a> Follower<'a> {
                 if let Err(why) = databases::swap(&mut self.target, dbs).await? {
                     return Err(self.source.failure(&format_args!("cannot follow SWAPDB: {why}")));
                 }
-                // The source can no longer confirm them under these numbers.
+                // After the swap these keys are in another database at the source, so their expiry
+                // can no longer be checked there.
                 self.stale.mark(&std::mem::take(&mut self.persistent));
                 self.stale.handle_swap(dbs);
             }
             Action::Functions => match self.target.run(Db::default(), &args).await? {
-                // Each master of a Redis Cluster sends the deletion of a library.
+                // Every master of a Redis Cluster sends the deletion of a library, so the library
+                // may already be gone.
                 Err(why) if !why.contains("Library not found") => {
                     self.job.report.fail(&"a FUNCTION command", &why);
                 }
@@ -286,7 +293,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Sends the queued commands, and marks the keys of those that went wrong.
+    /// Sends the queued commands, and marks the keys of the failed ones as stale.
     async fn send_queued(&mut self) {
         let mut batch = std::mem::take(&mut self.batch);
         let mut probed = Vec::new();
@@ -302,8 +309,8 @@ impl<'a> Follower<'a> {
                 self.persistent.push(key);
             }
         }
-        // A command also went wrong if an earlier one of this batch left one of its keys wrong.
-        // Keys that became stale after it was queued do not matter here.
+        // A command also counts as failed if an earlier failed command of this batch affected one
+        // of its keys. Keys that became stale after the command was queued do not matter here.
         let mut wrong = StaleKeys::default();
         for (QueuedCommand { keys, check }, outcome) in self.queued.drain(..).zip(outcomes) {
             let is_done = matches!(&outcome, Outcome::Done(replies) if replies.iter().all(|it| check.accepts(it)));
@@ -314,8 +321,8 @@ impl<'a> Follower<'a> {
         self.stale.mark(&wrong.due());
     }
 
-    /// Marks the keys that have no expiry in the cluster, but have one or are gone at the source.
-    /// The source's own `DEL` of an expired key may come much later.
+    /// Marks a key as stale if it has no expiry in the cluster, but has an expiry or no longer
+    /// exists at the source. The source's own `DEL` of an expired key may come much later.
     async fn confirm_persistent(&mut self) -> Result<(), Failure> {
         let keys = std::mem::take(&mut self.persistent);
         let replies = match self.source.call_each(&[b"PTTL"], &keys).await {
@@ -350,7 +357,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Empties one database or all of them, as far as they come from this master.
+    /// Deletes the keys that come from this master, in one database or in all of them.
     async fn flush(&mut self, only: Option<u64>) -> Result<(), Failure> {
         self.send_queued().await;
         self.stale.handle_flush();

@@ -1,4 +1,4 @@
-//! What the parts of one import share, and the steps that several of them take.
+//! The state and the steps that the parts of one import share.
 
 use std::fmt::Display;
 

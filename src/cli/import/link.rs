@@ -19,7 +19,8 @@ use crate::cli::output::printable;
 use crate::rdb::STRING_MAX;
 use crate::resp::{ParseOutcome, RequestLimits, RequestParser};
 
-/// Valkey sends hash fields with an expiry only to a replica that announces a version with them.
+/// The version that the import announces. Valkey sends hash fields with an expiry only to a replica
+/// whose version supports them.
 const VALKEY_VERSION: &[u8] = b"9.1.0";
 
 /// The longest line before a snapshot.
@@ -61,7 +62,8 @@ impl Link {
         let mut refusal = announce(&mut connection).await?;
         if refusal.is_none() {
             if !follows {
-                // It spares the source from buffering writes. Redis 5 does not know it.
+                // With this option, the source does not buffer later writes. Redis 5 does not
+                // support it.
                 connection.call(&[b"REPLCONF", b"rdb-only", b"1"]).await?;
             }
             connection.send(&[b"PSYNC", b"?", b"-1"]).await?;
@@ -141,7 +143,8 @@ impl Link {
         }
     }
 
-    /// Tells the source how far its writes have been applied. It sends none before the first call.
+    /// Tells the source how far its writes have been applied. The source sends no writes before the
+    /// first acknowledgement.
     pub(super) async fn acknowledge(&mut self) -> io::Result<()> {
         self.connection.send(&[b"REPLCONF", b"ACK", self.offset.to_string().as_bytes()]).await
     }
@@ -170,7 +173,7 @@ impl Link {
 
 /// Announces the capabilities of this replica. Returns the source's error if it refuses them.
 async fn announce(connection: &mut Connection) -> io::Result<Option<String>> {
-    // Redis answers this one with an error.
+    // Only Valkey knows this option. Redis answers it with an error.
     connection.call(&[b"REPLCONF", b"version", VALKEY_VERSION]).await?;
     Ok(error_text(&connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?))
 }

@@ -30,7 +30,8 @@ pub(super) async fn import(
             job.report.warn(endpoint, &format!("only {served} of {SLOTS} slots have a master"));
         }
     }
-    // The first failure stops the other copies in order, so that none leaves half a value.
+    // The first failure stops the copying of the other masters gracefully, so that no value is left
+    // half written.
     let first_failure = RefCell::new(None);
     join_all(masters.iter().map(async |master| {
         if let Err(failure) = Box::pin(copy_master(job, master, follows)).await {
@@ -68,7 +69,7 @@ async fn copy_master(job: Job<'_>, master: &Master, follows: bool) -> Result<(),
             }
         };
     if follows {
-        // A missing permission should show before the snapshot, not after it.
+        // Detect a missing permission before the snapshot is copied, not afterwards.
         Source::new(endpoint).offset().await?;
     }
     let framing = job.unless_stopped(link.await_snapshot()).await?.map_err(failure)?;

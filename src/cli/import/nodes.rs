@@ -1,4 +1,4 @@
-//! The nodes that an import writes to, and what they lose meanwhile.
+//! The nodes that an import writes to, and the detection of keys that they lose during the import.
 //!
 //! Any node takes any key on its client port. Sending each key straight to its primary saves a hop,
 //! so the slot map is only a hint: a wrong or missing one costs time, not data.
@@ -47,7 +47,7 @@ struct Node {
     name: String,
     endpoint: Endpoint,
     cluster_address: Option<SocketAddr>,
-    /// Its state before the import, if the user may read it.
+    /// The node's statistics before the import, if the user may read them.
     stats: Option<Stats>,
 }
 
@@ -240,8 +240,8 @@ async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
     Ok(Node { name, endpoint, cluster_address: address(member.at("cluster")), stats })
 }
 
-/// Connects to a node, and verifies that it is one. During a move, the same address on another
-/// machine is often the source itself.
+/// Connects to a node, and verifies that the server is a Chickadee node. During a migration, the
+/// same address on another machine is often the source itself.
 async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
     let opened = within(NODE_SILENCE_MAX, Connection::open(endpoint)).await;
     let mut connection = opened.unwrap_or_else(|| Err(io::Error::other("no answer")))?;

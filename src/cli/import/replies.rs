@@ -16,7 +16,7 @@ pub(super) fn info_text(reply: &Reply, name: &str) -> Option<String> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::to_owned)
 }
 
-/// Returns a text from a reply that lists names and values in turn.
+/// Returns a text from a reply that lists alternating names and values.
 pub(super) fn map_entry<'a>(reply: &'a Reply, name: &[u8]) -> Option<&'a str> {
     let Reply::Array(items) = reply else { return None };
     items.chunks(2).find_map(|pair| match pair {
@@ -35,7 +35,7 @@ pub(super) fn is_chickadee(hello: &Reply) -> bool {
 pub(super) struct SlotRange {
     first: Slot,
     last: Slot,
-    /// Empty if it is the host that was asked.
+    /// The master's host; empty if it is the host that was queried.
     pub(super) host: String,
     pub(super) port: u16,
 }

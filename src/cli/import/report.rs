@@ -15,10 +15,12 @@ use crate::rdb::ValueKind;
 /// The number of names that a terminal shows for each cause. A file or a pipe gets them all.
 const NAMES_ON_TERMINAL: u64 = 20;
 
-/// The number of causes that are counted apart. An error may quote its key, so there is no bound.
+/// The maximum number of causes that are counted separately. An error may quote its key, so the
+/// number of distinct causes is unbounded.
 const CAUSES_MAX: usize = 100;
 
-/// The number of names that are remembered, so that a key under writes is reported only once.
+/// The number of names that are remembered, so that a key that is written repeatedly is reported
+/// only once.
 const NAMES_REMEMBERED: usize = 10_000;
 
 /// The copied keys of each type, as JSON names them.
@@ -63,7 +65,8 @@ struct Causes {
 }
 
 impl Causes {
-    /// Counts a case. Returns the number of cases with its cause, or `None` if it is not new.
+    /// Counts one failure or warning. Returns the number of those with the same cause, or `None` if
+    /// this line was already counted.
     fn add(&mut self, line: &str, cause: &str) -> Option<u64> {
         if self.named.contains(line) {
             return None;
@@ -120,7 +123,7 @@ impl Report {
         self.name(&self.failures, &format!("not copied: {subject}: {cause}"), cause);
     }
 
-    /// Names and counts the loss of something that no read of a key's data returns.
+    /// Reports and counts a loss that does not affect the data that a read of the key returns.
     pub(super) fn warn(&self, subject: &dyn Display, cause: &str) {
         self.name(&self.warnings, &format!("warning: {subject}: {cause}"), cause);
     }

@@ -2,7 +2,7 @@
 //! notifications.
 //!
 //! The subscription begins before the scan. Each notification causes a later fetch of its key, so
-//! the cluster ends with the newest value whichever of the two sees the key first.
+//! the cluster ends with the newest value whether the scan or a notification reports the key first.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +22,8 @@ use crate::rdb::Payload;
 use crate::resp::Reply;
 use crate::runtime::clock::within;
 
-/// The number of databases after which a source is taken to accept any number.
+/// The maximum number of databases that are tried. A source that accepts this many is assumed to
+/// accept any database number.
 const DATABASES_MAX: u64 = 65_536;
 
 /// How often the scan of one database may begin again.

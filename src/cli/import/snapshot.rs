@@ -71,7 +71,8 @@ impl FileFeed {
         Ok(Self { name, file, length, buffer: BytesMut::new() })
     }
 
-    /// Imports the file. The checksum is at its end, so it is first read once without writing.
+    /// Imports the file. The checksum is at its end, so the file is first read once to verify it,
+    /// without writing to the cluster.
     pub(super) async fn import(&mut self, job: Job<'_>) -> Result<(), Failure> {
         let name = self.name.clone();
         if self.length.is_some() {
@@ -129,7 +130,7 @@ impl<'a> Snapshot<'a> {
         self.stream_db
     }
 
-    /// Stores all keys. After an error in the data, the keys before it are stored.
+    /// Stores all keys. If the data has an error, the keys that precede the error are still stored.
     pub(super) async fn import(
         &mut self,
         feed: &mut impl Feed,

@@ -11,7 +11,8 @@ use crate::config::load::SOURCE_PASSWORD_VARIABLE;
 use crate::resp::Reply;
 use crate::types::{SlotSet, WallMillis};
 
-/// The memory at the source of the values that are fetched at once, unless one alone is larger.
+/// The maximum total size of the values that are fetched at once, measured by their memory at the
+/// source. A single value may exceed it.
 const FETCH_BYTES: u64 = 64 << 20;
 
 /// The size that is assumed for a value if the source refuses `MEMORY USAGE`.
@@ -116,7 +117,8 @@ impl<'a> Source<'a> {
         self.call_in(0, args).await
     }
 
-    /// Runs a command in a database. If that cannot be selected, the reply is the error for it.
+    /// Runs a command in a database. If the database cannot be selected, returns the error reply of
+    /// `SELECT`.
     pub(super) async fn call_in(&mut self, db: u64, args: &[&[u8]]) -> Result<Reply, Failure> {
         let mut pipeline = Pipeline::default();
         pipeline.select(db);
@@ -131,7 +133,8 @@ impl<'a> Source<'a> {
     /// Returns this server or, if it belongs to a Redis Cluster, all masters, in a fixed order.
     pub(super) async fn masters(&mut self) -> Result<Vec<Master>, Failure> {
         let hello = self.call(&[b"HELLO", b"2"]).await?;
-        // It may be the target itself, whose newer values a copy would overwrite.
+        // A Chickadee source may be the target cluster itself, whose newer values the import would
+        // overwrite.
         if is_chickadee(&hello) {
             return Err(self.failure(&"it is Chickadee: export it, and import the file"));
         }
@@ -203,7 +206,8 @@ impl<'a> Source<'a> {
         Ok(places.into_iter().map(take).collect())
     }
 
-    /// Splits keys into runs of at most `count_max`, whose values can be held at once.
+    /// Splits keys into groups of at most `count_max` keys, each small enough for its values to fit
+    /// in memory together.
     pub(super) async fn portions<'k>(
         &mut self,
         keys: &'k [SourceKey],

@@ -1,6 +1,7 @@
-//! The keys for which the source's commands are replaced by fetches of the whole value.
+//! Tracks the keys whose whole value is fetched from the source, instead of replaying the source's
+//! commands on them.
 //!
-//! A key becomes *stale* when a command on it cannot be repeated in the cluster. It is then fetched
+//! A key becomes *stale* when a command on it cannot be replayed in the cluster. It is then fetched
 //! together with the source's replication offset. That value already includes the commands up to
 //! the offset, so those are skipped. A skipped command may have changed other keys too, which
 //! become stale in turn.
@@ -17,7 +18,8 @@ enum State {
     FetchedAt(u64),
 }
 
-/// The keys that must be fetched, and those that are ahead of the followed commands.
+/// The keys that must be fetched, and the keys whose fetched value is newer than the commands
+/// replayed so far.
 #[derive(Debug, Default)]
 pub(super) struct StaleKeys(BTreeMap<SourceKey, State>);
 
@@ -31,8 +33,8 @@ impl StaleKeys {
         keys.iter().any(|key| self.0.get(key) == Some(&State::Due))
     }
 
-    /// Returns whether the command that ends at `offset` must be skipped, and if so marks its keys
-    /// unless all of them include it already.
+    /// Returns whether the command that ends at `offset` must be skipped. If so, marks its keys as
+    /// stale, unless the fetched values of all of them already include the command's effect.
     pub(super) fn absorb(&mut self, keys: &[SourceKey], offset: u64) -> bool {
         let is_ahead = |key: &SourceKey| matches!(self.0.get(key), Some(State::FetchedAt(at)) if *at >= offset);
         let ahead = keys.iter().filter(|key| is_ahead(key)).count();
@@ -40,7 +42,8 @@ impl StaleKeys {
             return false;
         }
         if ahead < keys.len() {
-            // Keys that are fetched together get the same offset, which ends the chase.
+            // Mark all keys of the command. They are then fetched together and get the same offset,
+            // so they stop making each other stale.
             self.mark(keys);
         }
         true
@@ -59,17 +62,18 @@ impl StaleKeys {
         self.0.insert(key.clone(), State::FetchedAt(offset));
     }
 
-    /// Forgets the fetches that the commands have caught up with.
+    /// Forgets the fetched keys whose offset the replayed commands have reached.
     pub(super) fn advance(&mut self, offset: u64) {
         self.0.retain(|_, state| !matches!(state, State::FetchedAt(at) if *at <= offset));
     }
 
-    /// Marks all keys again, because a flush has removed values that were fetched after it.
+    /// Marks all tracked keys as stale again, because replaying a flush has removed values that
+    /// were fetched after the source ran that flush.
     pub(super) fn handle_flush(&mut self) {
         self.0.values_mut().for_each(|state| *state = State::Due);
     }
 
-    /// Marks the keys of two swapped databases in both of them.
+    /// Marks each tracked key of two swapped databases as stale in both databases.
     pub(super) fn handle_swap(&mut self, dbs: [u64; 2]) {
         let swapped = self.0.keys().filter(|key| dbs.contains(&key.db));
         let both = swapped.flat_map(|key| dbs.map(|db| SourceKey { db, name: key.name.clone() }));

@@ -1,4 +1,5 @@
-//! Sends writes to the cluster, repeats those that may be repeated, and reports the rest.
+//! Sends writes to the cluster, retries the failed writes that are safe to repeat, and reports the
+//! other failures.
 
 use std::io;
 use std::time::Duration;
@@ -21,14 +22,15 @@ use crate::types::Db;
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The slowest transfer to a node that does not count as silence.
+/// The lowest transfer rate that is expected of a node. The timeout for its reply is extended
+/// accordingly.
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
 /// The error of a node that sees only a minority of its cluster.
 const CUT_OFF: &str = "CLUSTERDOWN";
 /// The errors after which a command has certainly not run, and may succeed later.
 const NOT_RUN: [&str; 4] = ["TRYAGAIN", "LOADING", "BUSY ", CUT_OFF];
-/// The errors after which it may have run.
+/// The errors after which a command may have run.
 const MAY_HAVE_RUN: [&str; 2] = ["ERR outcome unknown", "NOREPLICAS"];
 
 /// The result of a write.
@@ -43,7 +45,8 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// Judges the replies to a write. `lost` is the reason why some of them did not arrive.
+    /// Determines the outcome of a write from its replies. `lost` is the reason why some of them
+    /// did not arrive.
     fn of(replies: SmallVec<[Reply; 1]>, lost: Option<&str>) -> Self {
         let is_one_of = |error: &str, known: &[&str]| known.iter().any(|it| error.starts_with(it));
         // Later errors may be effects of the first.
@@ -69,7 +72,8 @@ struct Lane {
     connection: Option<Connection>,
     /// The database that the connection has selected.
     db: Db,
-    /// How often it has moved on to the next node, because its own was cut off or silent.
+    /// How often the connection has switched to the next node, because its node was cut off from
+    /// the cluster or did not answer.
     moves: usize,
 }
 
@@ -140,7 +144,7 @@ impl Lane {
         self.judge(writes, replies, lost.as_deref(), report)
     }
 
-    /// Divides the replies among the writes, and follows the changes of the database.
+    /// Assigns the replies to their writes, and tracks which database is selected.
     fn judge(
         &mut self,
         writes: &[Write<'_>],
@@ -182,7 +186,8 @@ pub(super) struct Target<'a> {
     lanes: Vec<Lane>,
     /// Whether a piece of the current large value has failed.
     is_value_broken: bool,
-    /// Whether stored values count as copied keys, which they do until the source is followed.
+    /// Whether stored values count as copied keys. They count only until the import starts to
+    /// follow the source's writes.
     counts_keys: bool,
 }
 
@@ -321,10 +326,11 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The replies to a write, or why it has finally failed.
+/// The replies to a write, or the reason why it has failed permanently.
 type Settled = Result<SmallVec<[Reply; 1]>, String>;
 
-/// Returns whether adding the same items twice leaves a value of this type as adding them once.
+/// Returns whether, for a value of this type, adding the same items twice has the same result as
+/// adding them once.
 const fn is_idempotent(kind: ValueKind) -> bool {
     matches!(kind, ValueKind::Hash | ValueKind::Set | ValueKind::Sorted)
 }
@@ -344,7 +350,8 @@ mod tests {
         Lane::default().judge(&batch.writes(), replies, lost, &Report::new())
     }
 
-    /// A stalled node says so before it closes an idle connection, which reads as the next reply.
+    /// A node that has stalled sends an error before it closes an idle connection. The import reads
+    /// that error as the reply to its next command.
     #[test]
     fn a_stall_interrupts_writes_and_does_not_refuse_them() {
         let outcomes = outcomes_of_two(vec![Reply::error(NODE_STALLED)]);

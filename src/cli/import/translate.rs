@@ -1,10 +1,11 @@
 //! Decides what a command of the replication stream means for the cluster. It does no I/O.
 //!
 //! A replica never expires a key by itself, but the cluster does. So a command that the source ran
-//! just before a key's expiry can arrive after it. Such a key outlives its old expiry only through
-//! a command that changes the expiry. Those commands are sent in a form whose reply shows whether
-//! the key still had one. The same holds for the fields of a hash. Any other late command may
-//! create the key again, without an expiry, so `follow` compares the expiry afterwards.
+//! just before a key's expiry can reach the cluster after the key has expired there. At the source,
+//! the key outlives its old expiry only if the command changes the expiry. Such commands are
+//! therefore sent in a form whose reply shows whether the key still had an expiry in the cluster.
+//! The same holds for the fields of a hash. Any other late command may create the key again,
+//! without an expiry, so `follow` compares the expiry afterwards.
 
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::link::Command;
@@ -36,7 +37,7 @@ pub(super) enum Action {
     SlotMigration,
 }
 
-/// What the reply must be if the cluster had the same key as the source.
+/// The reply that a command must get if its key had the same state in the cluster as at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     Any,
@@ -44,7 +45,7 @@ pub(super) enum Check {
     TookEffect,
     /// The condition held for each field.
     FieldsChanged,
-    /// No reply shows it.
+    /// No reply can confirm that the states were the same, so the check always fails.
     Never,
 }
 
@@ -91,7 +92,8 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
             return Action::Functions;
         }
         (b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT", [_, _, ..]) => {
-            // The source sends only what took effect, so its own condition is no longer needed.
+            // The source sends only commands that took effect, so the command's original condition
+            // is no longer needed.
             command.truncate(3);
             command.push(b"XX".to_vec());
             check = Check::TookEffect;
@@ -105,7 +107,8 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
             command.insert(3, b"XX".to_vec());
             check = Check::FieldsChanged;
         }
-        // The source may send fields for which its condition failed, so that must stay.
+        // The source may include fields for which the command's condition failed, so the condition
+        // must be kept.
         (b"HPEXPIREAT", [_, _, word, ..]) if is(word, "XX") || is(word, "GT") => {
             check = Check::FieldsChanged;
         }
@@ -131,7 +134,8 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
     Action::Apply { reads_other_keys: reads_other_keys && keys.len() > 1, keys, check }
 }
 
-/// Returns whether a translated command leaves its keys the same, whatever they were before.
+/// Returns whether the result of a translated command is independent of the previous values of its
+/// keys.
 pub(super) fn overwrites(command: &Command) -> bool {
     match command.first().map(Vec::as_slice) {
         Some(b"SET") => !command.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"KEEPTTL")),

@@ -8,13 +8,16 @@ use crate::types::WallMillis;
 /// The number of entries that are kept, which is the default of Redis's `acllog-max-len`.
 const ENTRIES_MAX: usize = 128;
 
-/// The bytes that are kept of an object and of a client's description.
+/// The maximum number of bytes that are kept of a denied object's name and of a client's
+/// description.
 const TEXT_MAX: usize = 1024;
 
-/// A denial is added to an equal one among this many of the newest entries, as in Redis.
+/// A denial is merged into an identical entry if that is among this many of the newest entries, as
+/// in Redis.
 const GROUPING_DEPTH: usize = 10;
 
-/// The age in milliseconds up to which an entry takes equal denials, as in Redis.
+/// The maximum age in milliseconds of an entry into which identical denials are merged, as in
+/// Redis.
 const GROUPING_MILLIS: u64 = 60_000;
 
 /// The reason for a denial.

@@ -94,8 +94,8 @@ pub(in crate::server) fn admit(
     session.check_rights(row, args, cluster_level).map(|()| row)
 }
 
-/// Returns the command if a node that refuses for lack of a majority still runs it. That holds for
-/// logins and diagnostics, but not for commands on data or for those that health checks send.
+/// Returns the command if it may run although the node is in a minority and refuses other commands.
+/// Logins and diagnostics may run. Commands on data, and commands that health checks send, may not.
 #[cold]
 pub(in crate::server) fn admit_in_minority(
     row: &'static CommandSpec,
@@ -146,8 +146,9 @@ impl Session {
         })
     }
 
-    /// Returns the command under which a script of this user runs, and the encoded rights that
-    /// replace its name. Returns `None` for other commands and for an unrestricted user.
+    /// Returns the internal command that runs a script with this user's limited rights, and the
+    /// encoded rights, which are sent in place of the command's name. Returns `None` if the command
+    /// is not a script or the user is unrestricted.
     #[inline]
     pub(in crate::server) fn limited_script(
         &self,
@@ -171,7 +172,7 @@ mod tests {
     use crate::server::LiveSettings;
     use crate::server::auth::acl::Users;
 
-    /// A node of level 1 would run the script without a check.
+    /// A node of level 1 would run the script without checking the user's rights.
     #[test]
     fn at_level_one_only_users_who_may_do_everything_run_scripts() {
         let folder = tempfile::tempdir().unwrap();

@@ -15,7 +15,8 @@ pub(in crate::server) struct SessionSummary {
     pub(in crate::server) queued_bytes: usize,
     /// The number of watched keys.
     pub(in crate::server) watched: usize,
-    /// If it tracks keys, the client that receives its invalidations, or 0.
+    /// The id of the client that receives this client's invalidations, or 0 without a redirect;
+    /// `None` if tracking is off.
     pub(in crate::server) redirect: Option<u64>,
     /// The letters for the field `flags`.
     pub(in crate::server) flags: [Option<char>; 6],

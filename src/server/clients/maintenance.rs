@@ -4,7 +4,8 @@
 //!
 //! The notification is `MOVING`, with a sequence number, a time in seconds and an address. A client
 //! that is sent to an unreachable address does not fall back, so an address is sent only if
-//! `client.moving_address` allows it. Otherwise the client reconnects to the address that it has.
+//! `client.moving_address` allows it. Otherwise the client reconnects to the address that it
+//! already uses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +40,7 @@ pub(in crate::server) struct MovingRequest {
     pub(in crate::server) mailbox: Arc<Mailbox>,
     pub(in crate::server) endpoint: Endpoint,
     /// Whether the client requested an address type. If so, it gets an address or no notification
-    /// at all, because node-redis exits on a null that it did not request.
+    /// at all, because node-redis exits if it receives a null address unexpectedly.
     pub(in crate::server) needs_address: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The registry of connected clients, for the connection limit, `CLIENT LIST` and `CLIENT KILL`.
 //!
 //! A client is *established* once it has run a command as a user. Until then it must log in within
-//! a timeout, and can be displaced by a newer client at the connection limit.
+//! a timeout, and can be *displaced*: closed to admit a newer client at the connection limit.
 //!
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
 //! notification. `line` describes a client for `CLIENT LIST`.
@@ -79,7 +79,7 @@ pub(crate) struct Client {
     moving: MovingNotice,
     /// Whether `CLIENT PAUSE` holds one of its commands.
     paused: AtomicBool,
-    /// Ends its blocking command.
+    /// The sender that ends its blocking command, for `CLIENT UNBLOCK`.
     unblock: Mutex<Option<oneshot::Sender<UnblockMode>>>,
 }
 
@@ -321,14 +321,16 @@ impl Client {
         &self.moving
     }
 
-    /// Returns its mailbox. The first call creates it, for `limit` bytes.
+    /// Returns the client's mailbox, the queue of its push messages. The first call creates the
+    /// mailbox with a capacity of `limit` bytes.
     pub(super) fn mailbox(&self, limit: usize) -> &Arc<Mailbox> {
         self.mailbox.get_or_init(|| Arc::new(Mailbox::new(self.id, limit)))
     }
 
     /// Records that the connection takes no more messages.
     pub(super) fn close_mailbox(&self) {
-        // The limit is irrelevant. A mailbox that is created later must be closed too.
+        // Create the mailbox if there is none, so that nobody can create an open one later. Its
+        // limit is irrelevant.
         self.mailbox(0).close();
     }
 

@@ -184,8 +184,8 @@ fn show(user: &User, reply: &mut Encoder<'_>) {
     }
 }
 
-/// Returns the fields that describe a selector. Only Valkey has `databases`, so it is omitted
-/// unless it restricts them.
+/// Returns the fields that describe a selector. Only Valkey has `databases`, so that field is
+/// omitted unless the selector restricts the databases.
 fn rule_fields(rules: &SelectorRules) -> Vec<(&'static str, String)> {
     let mut fields = vec![
         ("commands", rules.commands_text()),

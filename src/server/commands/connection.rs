@@ -32,7 +32,7 @@ pub(in crate::server) fn run(
     context: &mut CommandContext<'_>,
     out: &mut Vec<u8>,
 ) -> AfterCommand {
-    // `HELLO` replies in the requested protocol. All errors use the previous one.
+    // `HELLO` replies in the requested protocol. All errors use the previous protocol.
     let proto = context.session.proto;
     match execute(row, args, context, out) {
         Ok(after) => after,
@@ -283,7 +283,8 @@ fn wait(count: &[u8], timeout: &[u8], context: &CommandContext<'_>) -> Result<us
     Ok(context.backend.acked_replicas())
 }
 
-/// Runs `WAITAOF` like a Redis without an append-only file. No copy has one, so nothing is awaited.
+/// Runs `WAITAOF` like a Redis without an append-only file. No node has such a file, so there is
+/// nothing to wait for.
 fn wait_aof(args: [&[u8]; 3], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
     let [local, replicas, timeout] = args;
     let local = parse_integer(local)?;

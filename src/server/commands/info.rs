@@ -17,7 +17,8 @@ pub(in crate::server) const fn policy(policy: MemoryPolicy) -> &'static str {
         // Redis has no name for S3-FIFO. Of the names that clients know, LFU is the closest,
         // because both count accesses.
         MemoryPolicy::Evict => "allkeys-lfu",
-        // Libraries that check for a policy which spares keys without an expiry all know this name.
+        // Some libraries check that the policy never evicts keys without an expiry. All of them
+        // accept this name.
         MemoryPolicy::EvictVolatile => "volatile-lru",
         MemoryPolicy::Refuse => "noeviction",
     }
@@ -238,7 +239,8 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
     let server = context.server;
     let errors: u64 = server.stats().errors().map(|(_, count)| count).sum();
     let before = server.stats().baseline();
-    // A cluster client asks every node and adds up, so each reports the reads of its own slots.
+    // A cluster client queries every node and sums the results, so each node reports the reads of
+    // its own slots.
     let Lookups { hits, misses } = match context.port {
         Port::Client => server.stats().lookups(),
         Port::Cluster => Lookups {

@@ -53,7 +53,7 @@ fn execute(
             config::get(patterns, context, reply);
             Ok(())
         }
-        // These come here only from `EXEC`.
+        // These commands reach this function only when `EXEC` runs them.
         (Id::ConfigSet | Id::BgSave, _) => cluster_wide::schedule(row, args, context, reply),
         (Id::ConfigResetStat, _) => {
             lock(&context.server.denials).reset_counts();

@@ -1,6 +1,6 @@
 //! `SENTINEL`: the master and the other sentinels, in the format of Redis Sentinel.
 //!
-//! No replicas are listed, because clients expect `ROLE` to say `slave` there.
+//! No replicas are listed, because clients expect `ROLE` to return `slave` at a replica.
 
 use std::fmt::Write as _;
 
@@ -20,8 +20,8 @@ is named by sentinel.name";
 
 /// Runs `SENTINEL`.
 ///
-/// A node that is asked for the master and knows none closes the connection without a reply.
-/// Predis gives up after a negative reply, but all libraries ask the next sentinel when a
+/// A node that is asked for the master and knows no usable node closes the connection without a
+/// reply. Predis gives up after a negative reply, but all libraries ask the next sentinel when a
 /// connection ends.
 pub(in crate::server) fn run(
     row: &CommandSpec,
@@ -30,8 +30,8 @@ pub(in crate::server) fn run(
     reply: &mut Encoder<'_>,
 ) -> Result<AfterCommand, ErrorReply> {
     let entrance = context.client.entrance();
-    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and takes one that answers for
-    // a sentinel unless `INFO` corrects that.
+    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and treats a server that
+    // answers as a sentinel, unless `INFO` says otherwise.
     let is_probe = !entrance.sentinel && is_stack_exchange(&context.client.info());
     if context.port == Port::Cluster || is_probe {
         return Err(ErrorReply::Text(errors::unknown_command(args)));
@@ -61,7 +61,8 @@ pub(in crate::server) fn run(
             reply.simple(&format!("OK {} usable Sentinels.", sentinels.len() + 1));
         }
         (_, None) => {
-            // Only a transaction shows this reply.
+            // The client sees this reply only inside a transaction. Otherwise the connection closes
+            // without it.
             reply.error(NO_MASTER);
             return Ok(AfterCommand::HangUp);
         }
@@ -85,7 +86,7 @@ fn write_master(master: NodeAddress, view: &SentinelView, others: usize, reply: 
     let fields = [
         ("flags", "master"),
         ("role-reported", "master"),
-        // There is no agreed epoch, but clients expect a number.
+        // The cluster has no configuration epoch, but clients expect a number.
         ("config-epoch", "1"),
         ("num-slaves", "0"),
         ("num-other-sentinels", others.as_str()),

@@ -90,7 +90,8 @@ pub(in crate::server) fn mailbox(context: &mut CommandContext<'_>) -> Arc<Mailbo
     Arc::clone(mailbox)
 }
 
-/// Returns the mailbox of any client. It uses RESP3 only while its connection reads from it.
+/// Returns the mailbox of any client. The mailbox encodes messages in RESP3 only while the client's
+/// connection reads from the mailbox.
 pub(in crate::server) fn mailbox_of<'c>(client: &'c Client, server: &Server) -> &'c Arc<Mailbox> {
     let limit = server.live().config.output_buffer_limit.0;
     client.mailbox(usize::try_from(limit).unwrap_or(usize::MAX).min(MAILBOX_MAX))

@@ -184,8 +184,8 @@ impl Topology {
 
 /// Writes the reply to `CLUSTER SLOTS`. Clients assign a node the role in which they first see it,
 /// and skip replicas in commands for all masters (redis-py would send `DBSIZE`, `SCAN` and
-/// `FLUSHALL` to one node of three). Here every node has both roles, so one run of each master
-/// comes first, without replicas.
+/// `FLUSHALL` to one node of three). Here every node has both roles, so the reply begins with one
+/// slot range of each master, listed without replicas.
 fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
     let mut met = BTreeSet::new();
     let (mut first_met, others): (Vec<SlotRun>, Vec<SlotRun>) =
@@ -314,7 +314,7 @@ fn info(topology: &Topology, reply: &mut Encoder<'_>) {
         ("cluster_slots_fail", placed.saturating_sub(served).to_string()),
         ("cluster_known_nodes", known.to_string()),
         ("cluster_size", masters.len().to_string()),
-        // There is no agreed epoch, but clients expect a number.
+        // The cluster has no configuration epoch, but clients expect a number.
         ("cluster_current_epoch", "1".to_owned()),
         ("cluster_my_epoch", "1".to_owned()),
         ("chickadee_placement_id", format!("{:016x}", topology.placement_id)),

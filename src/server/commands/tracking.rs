@@ -70,7 +70,8 @@ impl TrackingOptions {
         Ok(read)
     }
 
-    /// Checks that the options are compatible with those from `before`, and merges the prefixes.
+    /// Checks that the options are compatible with the previous options, `before`, and merges the
+    /// prefixes.
     fn join(&mut self, before: &Self) -> Result<(), ErrorReply> {
         match (before.mode, self.mode) {
             (TrackingMode::Broadcast, TrackingMode::Broadcast) => {}

@@ -23,10 +23,10 @@ const COMPARED_ARGS_MAX: usize = 64;
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    /// A command that may use any key.
+    /// Whether a command that may use any key has started.
     has_wide: bool,
-    /// A read over several slots. It runs again if it meets a transaction, and must not see a later
-    /// write of its own connection then.
+    /// Whether a read over several slots has started. Such a read runs again if it conflicts with a
+    /// transaction, and the second run must not see a later write of the same connection.
     has_spread_read: bool,
     /// The hashed ids of the keys that writes in flight change.
     written_ids: Vec<u64>,
@@ -81,7 +81,8 @@ impl Barrier {
     }
 }
 
-/// Returns the hash of the last run of letters and digits, as `17` is of both `job:17` and `17`.
+/// Returns the hash of the last run of letters and digits in `name`. For both `job:17` and `17`,
+/// that run is `17`.
 fn hashed_id(name: &[u8]) -> u64 {
     let end = &name[name.len().saturating_sub(ID_BYTES_MAX)..];
     let mut runs = end.rsplit(|byte| !byte.is_ascii_alphanumeric());

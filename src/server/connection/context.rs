@@ -53,7 +53,7 @@ impl Readings {
         }
     }
 
-    /// Marks the end of a request that was run, queued or refused, and returns its duration.
+    /// Records the end of a request that was run, queued or refused, and returns its duration.
     pub(super) fn end_lap(&mut self, server: &Server) -> Duration {
         let began = std::mem::replace(&mut self.lap, server.clock.roughly());
         self.lap.saturating_sub(began)
@@ -89,7 +89,8 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Returns the annotation for a command on keys, if it needs one and all nodes understand it.
+    /// Returns the annotation (extra data for the primary) of a command on keys, if the command
+    /// needs one and all nodes understand it.
     #[inline]
     pub(super) fn annotation(&self, row: &CommandSpec) -> Option<Annotation> {
         let tracking = self.session.tracking.as_ref();
@@ -111,7 +112,8 @@ impl<B: Backend> RequestContext<'_, B> {
         out: &mut Vec<u8>,
     ) -> AfterCommand {
         if matches!(row.id, Id::ClientInfo | Id::ClientList) {
-            // Otherwise these are published at the end of the batch.
+            // These commands show the client's own state, which is otherwise published only at the
+            // end of the batch.
             self.client.record_command(self.server.clock.now(), row.id.wire());
             self.session.publish(self.client);
         }

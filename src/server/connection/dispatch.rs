@@ -146,8 +146,9 @@ impl<B: Backend> RequestContext<'_, B> {
         (route, AfterCommand::Continue)
     }
 
-    /// Tracks the keys of a caching client before the read, so that no later change is missed.
-    /// Returns the keys of a script that `is_traced`.
+    /// Tracks the keys of a caching client before the read, so that no later change is missed. If
+    /// the command is a script that reports the commands it runs (`is_traced`), returns its
+    /// declared keys.
     #[inline]
     fn track(&self, row: &CommandSpec, args: &[&[u8]], is_traced: bool) -> Option<Box<ScriptKeys>> {
         let tracking = self.session.tracking.as_ref()?;
@@ -161,7 +162,8 @@ impl<B: Backend> RequestContext<'_, B> {
         None
     }
 
-    /// Removes the trace from a script's reply at `offset`, and reports what it says.
+    /// Removes the trace (the list of commands that a script ran) from the script's reply at
+    /// `offset`, and passes it to the statistics, the monitors and client tracking.
     fn take_trace(&mut self, offset: usize, keys: Option<&ScriptKeys>) {
         let reply = self.replies.ready.get(offset..).unwrap_or_default();
         let length = end_script(reply, keys, self.server, self.session);
@@ -211,7 +213,7 @@ impl<B: Backend> RequestContext<'_, B> {
             && self.redirects.are_due(self.server.clock.now())
     }
 
-    /// Records where a command ran. `from` is the offset of its reply if that may be a redirect.
+    /// Records where a command ran. If the reply may be a redirect, `from` is its offset.
     fn record_route(&mut self, row: &CommandSpec, route: Route, from: Option<usize>) {
         if self.port == Port::Cluster && matches!(row.runs, Runs::Slot | Runs::FanOut(_)) {
             self.redirects.record(route);

@@ -100,7 +100,7 @@ enum GroupProgress {
 pub(super) struct Origin {
     pub(super) client: Arc<Client>,
     pub(super) port: Port,
-    /// The node's stall count from before the connection was made.
+    /// The number of times that the node had stalled before the connection was made.
     pub(super) stalls: u64,
 }
 
@@ -124,7 +124,7 @@ pub(super) struct Connection<'a, B, S> {
     /// The limit of replies in flight: as many as fit the client's output buffer if they are as
     /// large as the last ones.
     in_flight_max: usize,
-    /// The node's stall count from before the connection was made.
+    /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
     readings: Readings,
     redirects: Redirects,
@@ -457,7 +457,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let (row, after) = self.start_request(at, request);
             *last = row.or(*last);
             if row.is_some_and(|row| matches!(row.runs, Runs::Connection | Runs::Node)) {
-                // It may have been AUTH, or ACL LOAD.
+                // The command may have been `AUTH` or `ACL LOAD`, which change the connection's
+                // rights.
                 self.refresh_rights();
             }
             // An authenticated client may send larger requests, so the rest is parsed again.

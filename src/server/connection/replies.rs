@@ -130,7 +130,8 @@ impl Replies {
         }
     }
 
-    /// Marks the reply that was appended last, and is in flight, for [`Self::take_reviews`].
+    /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
+    /// once it has arrived.
     pub(super) fn review_last(&mut self, review: Review) {
         if let Some(last) = self.waiting.last_mut() {
             last.review = Some(review);
@@ -152,7 +153,8 @@ impl Replies {
         }
     }
 
-    /// Returns each marked reply that has arrived, once.
+    /// Returns the replies that were marked for review and have arrived. Each is returned only
+    /// once.
     pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
         self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
             ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),

@@ -1,4 +1,4 @@
-//! What a connection learns from replies: hits and misses, and the commands of scripts.
+//! Extracts information from replies: hits and misses, and the commands that scripts have run.
 
 use bytes::Bytes;
 
@@ -14,7 +14,8 @@ pub(super) enum Review {
     Read(Read),
     /// The reply to `EXEC`, with the positions of its reads.
     Transaction(Box<[(usize, Read)]>),
-    /// The reply to a script that was asked for its trace. A tracking client has its keys.
+    /// The reply to a script that was asked for a trace of its commands. If the client uses
+    /// tracking, this holds the script's declared keys.
     Script(Option<Box<ScriptKeys>>),
 }
 
@@ -43,8 +44,8 @@ impl Review {
     }
 }
 
-/// Reports what a script has done to the statistics, the monitors and the client's tracking.
-/// Returns the size of the trace that precedes the reply.
+/// Passes the trace of a script's commands to the statistics, the monitors and the client's
+/// tracking. Returns the size of the trace that precedes the reply.
 pub(super) fn end_script(
     reply: &[u8],
     keys: Option<&ScriptKeys>,

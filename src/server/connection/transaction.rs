@@ -174,7 +174,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let followed = self.run_local(row, args, reply_limit, &mut out);
         self.session.mailbox = self.session.mailbox.take().or(mailbox);
         if let Some(mailbox) = &self.session.mailbox {
-            // It may have been HELLO.
+            // The command may have been `HELLO`, which changes the protocol.
             mailbox.set_proto(self.session.proto);
         }
         match followed {

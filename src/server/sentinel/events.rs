@@ -95,7 +95,7 @@ fn events_of(
 }
 
 /// Returns whether a subscription gets the events of `channel`. On the client port, a pattern that
-/// begins with `*` belongs to an application, which does not expect them.
+/// begins with `*` belongs to an application, which does not expect Sentinel events.
 fn receives(kind: ChannelKind, name: &[u8], channel: &str, entrance: ListenerKind) -> bool {
     match kind {
         ChannelKind::Plain => name == channel.as_bytes(),
@@ -144,7 +144,7 @@ impl SentinelEvents {
 
     /// Returns whether a node in a minority closes a connection to `port` after a refusal. Most
     /// Sentinel clients ask for another master only when their connection ends, and they cannot be
-    /// told from other clients.
+    /// distinguished from other clients.
     #[cold]
     pub(in crate::server) fn closes_after_refusal(&self, port: Port) -> bool {
         port == Port::Client && self.is_in_use.load(Ordering::Relaxed)

@@ -27,7 +27,8 @@ pub enum Availability {
     NotReady,
     /// It is about to close its connections.
     Stopping,
-    /// It refuses commands because it sees a minority, as do the nodes that it sees.
+    /// It refuses commands because it reaches only a minority of the cluster. The nodes that it
+    /// reaches are in the same minority.
     Refusing,
 }
 
@@ -74,7 +75,8 @@ impl SentinelView {
     /// knows no node that would serve it.
     pub(in crate::server) fn master(&self, entrance: ListenerKind) -> Option<NodeAddress> {
         let me = self.me.as_master(entrance);
-        // Each node prefers its successor, so that no node gets the clients of all others.
+        // Each node prefers the node with the next higher id, so that no node gets the clients of
+        // all others.
         let later = self.others.iter().filter(|node| node.id > self.me.id);
         let other = later.chain(&self.others).find_map(|node| node.as_master(entrance));
         match self.availability {

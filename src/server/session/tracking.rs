@@ -17,7 +17,7 @@ use crate::types::WriterTag;
 pub(in crate::server) struct Tracking {
     client: u64,
     channels: Arc<Channels>,
-    /// The tag of the client's own writes.
+    /// The tag that identifies the client's own writes in key events.
     tag: WriterTag,
     pub(in crate::server) options: TrackingOptions,
     /// Whether `CLIENT CACHING` applies to the next command.
@@ -28,7 +28,7 @@ pub(in crate::server) struct Tracking {
 #[derive(Debug)]
 pub(in crate::server) struct ScriptKeys {
     all: Vec<Bytes>,
-    /// Those that are tracked only in case the script reads them.
+    /// The declared keys that are tracked provisionally, in case the script reads them.
     provisional: Vec<Bytes>,
     /// Whether the client caches what the script reads.
     is_cached: bool,
@@ -99,8 +99,8 @@ impl Tracking {
         self.channels.tag_writes(self.client, self.tag);
     }
 
-    /// Returns the tag for a write whose events are to pass this client by: it is told with the
-    /// reply, or does not want to be told.
+    /// Returns the tag for a write whose key events must not be sent to this client. The client
+    /// either gets the invalidation together with the reply, or has asked not to get it.
     pub(in crate::server) fn tag_for(&self, row: &CommandSpec) -> Option<WriterTag> {
         let is_passed_by = self.options.has_noloop || self.options.redirect.is_none();
         let is_on_keys = matches!(row.runs, Runs::Slot | Runs::FanOut(_));
@@ -131,7 +131,8 @@ impl Tracking {
     /// Invalidates keys that the client writes itself.
     pub(in crate::server) fn invalidate(&self, names: &[&[u8]]) {
         let TrackingOptions { has_noloop, redirect, mode, .. } = &self.options;
-        // A redirected message has no order with the reply, so the event serves as well.
+        // An invalidation that is redirected to another client is not ordered with the reply
+        // anyway, so the write's key event can deliver it.
         let awaits_event = redirect.is_some() && *mode == TrackingMode::Broadcast;
         if !names.is_empty() && !has_noloop && !awaits_event {
             self.channels.writes(self.client, names);
@@ -146,7 +147,8 @@ impl Tracking {
         ScriptKeys { provisional: all.iter().filter(is_new).cloned().collect(), all, is_cached }
     }
 
-    /// Corrects the tracked keys by what a script has really done, if that is known.
+    /// Corrects the tracked keys according to the commands that the script actually ran, if they
+    /// are known.
     pub(in crate::server) fn end_script(&self, keys: &ScriptKeys, trace: Option<&ScriptTrace>) {
         let Some(trace) = trace.filter(|trace| trace.is_whole()) else {
             return self.invalidate(&keys.all.iter().map(|name| &**name).collect::<Vec<_>>());

@@ -141,8 +141,9 @@ fn read(setting: &'static str, path: &Path) -> Result<Zeroizing<String>, UsersEr
     file.text().map_err(|source| UsersError::Encoding { setting, path: path.to_owned(), source })
 }
 
-/// Returns the lines of an ACL file that may not be read as they look: the number of each, and the
-/// cause. A comment can hide the rest of a file only behind a carriage return.
+/// Returns the line number and the cause for each line of an ACL file that may be parsed
+/// differently from how it looks. Comment lines are checked only if they contain a carriage return,
+/// because only then can they hide the rules that follow.
 pub(super) fn ambiguous_rules(text: &str) -> impl Iterator<Item = (usize, &'static str)> {
     let lines = text_file::lines(text);
     let lines =

@@ -147,8 +147,9 @@ impl SelectorRules {
                 self.permissions.channels.push(bounded(pattern)?);
                 Ok(())
             }
-            // A pattern that ends with `)` has closed its selector early. The rest of that
-            // selector's rules must not become the user's.
+            // This `)` is left over if an earlier pattern that ends with `)` has closed the
+            // selector too soon. Fail, so that the selector's remaining rules do not apply to the
+            // user directly.
             ("+" | "-", name) if name.ends_with(')') => {
                 Err("has a ) outside a selector".to_owned())
             }
