@@ -32,6 +32,7 @@ use crate::limits::{
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
 use crate::peer::{Call, CallError};
 use crate::runtime::clock::sleep_until;
+use crate::runtime::trial::{TRIAL, fill, when_woken};
 use crate::types::{Instant, NodeId};
 
 use super::Context;
@@ -65,9 +66,6 @@ const READ_SPACE_MIN: usize = 16 * 1024;
 /// The maximum number of yields while collecting calls for one packet.
 const GATHER_TURNS: usize = 8;
 
-/// The queued bytes at which calls are sent without waiting for more.
-const GATHER_BYTES: usize = 4 * 1024;
-
 /// A lane to one peer. Shared by its callers and its task.
 pub(super) struct Lane {
     node: NodeId,
@@ -95,6 +93,7 @@ struct State {
     last_call: Instant,
     /// The number of consecutive failed dials.
     failures: u32,
+    unanswered: usize,
 }
 
 enum Phase {
@@ -134,6 +133,7 @@ impl Lane {
             armed: None,
             last_call: context.clock.now(),
             failures: 0,
+            unanswered: 0,
         };
         let state = Mutex::new(state);
         Self { node, context, dialer, state, work: Notify::new(), earlier_deadline: Notify::new() }
@@ -184,6 +184,7 @@ impl Lane {
         state.last_call = now;
         let first = state.waiting.is_empty();
         state.push(call);
+        let first = first || TRIAL.hold > 0 && state.waiting_bytes >= TRIAL.bytes as usize;
         drop(state);
         if start {
             self.context.tasks.spawn("peer lane", Arc::clone(self).run());
@@ -223,8 +224,8 @@ impl Lane {
         let mut ended = AbortGuard { lane: &self, armed: true };
         tokio::select! {
             biased;
-            () = self.context.closed.opened() => {}
-            () = self.sweep() => {}
+            () = when_woken(self.context.closed.opened()) => {}
+            () = when_woken(self.sweep()) => {}
             () = self.connect() => ended.armed = false,
         }
     }
@@ -321,10 +322,10 @@ impl Lane {
     async fn work(self: &Arc<Self>, connection: &Connection, send: SendStream, recv: RecvStream) {
         let error = tokio::select! {
             biased;
-            error = self.read_answers(recv) => error,
+            error = when_woken(self.read_answers(recv)) => error,
             error = self.write_calls(connection, send) => error,
-            error = self.accept_large_answers(connection) => error,
-            () = self.idle_timeout() => return,
+            error = when_woken(self.accept_large_answers(connection)) => error,
+            () = when_woken(self.idle_timeout()) => return,
         };
         tracing::debug!(node = %self.node, %error, "lane was lost");
     }
@@ -360,6 +361,10 @@ impl Lane {
         let mut found: Vec<(Waiter, Bytes)> = Vec::with_capacity(answers.len());
         {
             let mut state = self.lock();
+            state.unanswered = state.unanswered.saturating_sub(answers.len());
+            if TRIAL.hold > 0 && !state.waiting.is_empty() {
+                self.work.notify_one();
+            }
             for (id, answer) in answers.drain(..) {
                 found.extend(state.in_flight.remove(id).map(|waiter| (waiter, answer)));
             }
@@ -392,12 +397,30 @@ impl Lane {
     /// Yields while other tasks keep adding calls to the next packet. A packet costs as much as
     /// several commands. An idle thread sends after one yield.
     async fn gather(&self) {
+        let is_full = || self.lock().waiting_bytes >= TRIAL.bytes as usize;
+        let is_held = || self.lock().unanswered >= TRIAL.hold as usize && !is_full();
+        if TRIAL.hold > 0 && is_held() {
+            let held = async {
+                while is_held() {
+                    self.work.notified().await;
+                }
+            };
+            if tokio::time::timeout(SWEEP_MIN, held).await.is_err() {
+                self.lock().unanswered = 0;
+            }
+        }
+        if TRIAL.fill > 0 {
+            return fill(TRIAL.fill, is_full).await;
+        }
+        if TRIAL.requeue & 2 > 0 {
+            return crate::runtime::tasks::requeue().await;
+        }
         let mut calls = 1;
         for _ in 0..GATHER_TURNS {
             tokio::task::yield_now().await;
             let state = self.lock();
             let before = std::mem::replace(&mut calls, state.waiting.len());
-            if calls <= before || state.waiting_bytes >= GATHER_BYTES {
+            if calls <= before || state.waiting_bytes >= TRIAL.bytes as usize {
                 return;
             }
         }
@@ -420,6 +443,7 @@ impl Lane {
                 } else if call.is_large() {
                     large.push(call);
                 } else {
+                    state.unanswered += 1;
                     let id = state.in_flight.insert(call.deadline, call.waiter);
                     let header = FrameHeader::request(id, budget, stamp(now), call.payload.len());
                     encode_frame(header, &call.payload, out);
