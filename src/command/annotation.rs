@@ -1,7 +1,9 @@
-//! A note from a client's connection to the node that executes its command, from cluster level 2.
+//! Extra data that a client's connection sends with a command to the node that executes it. It is
+//! available from cluster level 2.
 //!
-//! The note is appended to the command's name, which is free for it: between nodes a command is
-//! identified by its number. It is a space, a letter, and a number of 16 hexadecimal digits.
+//! The annotation is appended to the command's name. The name is otherwise unused, because nodes
+//! identify a command by its number. An annotation consists of a space, a letter, and a number of
+//! 16 hexadecimal digits.
 
 use crate::command::{CommandSpec, restricted_script};
 use crate::types::WriterTag;
@@ -14,9 +16,9 @@ const DIGITS: usize = 16;
 /// A request to the node that executes a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Annotation {
-    /// The events of the write are to carry this tag.
+    /// The key events of the write must carry this tag, which identifies the writing client.
     Writer(WriterTag),
-    /// The script's reply is to begin with a [`ScriptTrace`](super::script_trace::ScriptTrace),
+    /// The script's reply must begin with a [`ScriptTrace`](super::script_trace::ScriptTrace),
     /// which may hold up to this many bytes of commands.
     Trace(usize),
 }

@@ -31,8 +31,8 @@ pub(crate) fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
     row.flags.has(Flags::BLOCKING).then_some(kind)
 }
 
-/// Returns the keys from which a command pops without blocking. It would take the items that
-/// blocked clients wait for.
+/// Returns the keys from which a non-blocking command pops. Such a command could take the items
+/// that blocked clients are waiting for.
 pub(crate) fn popped_keys<'s, 'a>(
     row: &CommandSpec,
     args: &'s [&'a [u8]],
@@ -51,7 +51,7 @@ pub(crate) fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -
     let member = ReadOptions::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
         (Some(member), _) => [&[GROUP_MARKER], member.group].concat(),
-        // The stream had no last entry.
+        // With `+`, the client waits only if the stream had no last entry, so any entry is new.
         (None, b"+") => b"0-0".to_vec(),
         (None, id) => id.to_vec(),
     }

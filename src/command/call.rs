@@ -33,7 +33,8 @@ impl<'c> Call<'c, '_> {
         if self.reply.is_over() { Err(CommandError::ReplyTooLong) } else { Ok(()) }
     }
 
-    /// Adds the keyspace notification of another command, for a key that this one has written.
+    /// Sends the keyspace notification of `command` as well, for a key that the running command has
+    /// written.
     pub(super) fn also_notify(&mut self, command: Id, key: &[u8]) {
         self.keyspace.begins(command);
         self.keyspace.announce(key);

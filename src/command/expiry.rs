@@ -61,7 +61,8 @@ pub(super) struct ExpiryArgument<'a> {
 }
 
 impl ExpiryArgument<'_> {
-    /// Returns whether the argument is valid at any time in the next thousand years.
+    /// Returns whether the argument is valid whenever the command runs within the next thousand
+    /// years.
     pub(super) fn is_valid(self) -> bool {
         self.instant("", WallMillis(1 << 45)).is_ok()
     }

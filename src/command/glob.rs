@@ -6,7 +6,8 @@
 use crate::command::CommandError;
 use crate::limits::PATTERN_MAX;
 
-/// Refuses patterns whose total length exceeds the limit. The cost of matching grows with it.
+/// Refuses patterns whose total length exceeds the limit. The cost of matching grows with that
+/// length.
 pub(crate) fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
     let lengths = patterns.iter().map(|pattern| pattern.len().saturating_add(1));
     let total = lengths.fold(0, usize::saturating_add);

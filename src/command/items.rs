@@ -46,7 +46,7 @@ impl<'a> Items<'a> for HashRef<'a> {
         self.len()
     }
 
-    // Counting visits all fields once any has an expiry.
+    // If any field has an expiry, counting visits all fields, so avoid the count here.
     fn is_empty(self) -> bool {
         self.iter().next().is_none()
     }

@@ -8,7 +8,7 @@ use crate::command::table::Id;
 use crate::command::transaction::WatchedState;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
-/// The released name of [`EntryStats`].
+/// The name that earlier releases used for [`EntryStats`].
 #[doc(hidden)]
 pub use self::EntryStats as Kept;
 

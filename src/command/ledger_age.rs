@@ -1,8 +1,9 @@
 //! Internal variants of `MGET` and `EXISTS`, for the parts of a request over several slots.
 //!
 //! The reply of a part is an integer followed by the usual reply. The integer is the age of the
-//! slot's ledger in milliseconds, or -1. The coordinator uses it to detect that the parts may have
-//! seen half of a transaction. Clients cannot invoke these variants by name.
+//! slot's ledger: the milliseconds since a transaction over several slots last changed the slot, or
+//! -1 if none did so recently. The coordinator uses it to detect that the parts may have seen half
+//! of a transaction. Clients cannot invoke these variants by name.
 
 use bytes::Bytes;
 

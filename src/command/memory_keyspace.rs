@@ -1,4 +1,5 @@
-//! Owned values, and a keyspace backed by a map. Drafts and tests use them.
+//! Owned values, and a keyspace backed by a map. Tests use them, and so does a transaction's draft
+//! (its private view of the keyspace).
 
 use std::collections::BTreeMap;
 
@@ -57,7 +58,8 @@ impl OwnedEntry {
         self.blocks.view().bytes()
     }
 
-    /// Returns whether this is an empty collection, which counts as deleted. A string never is.
+    /// Returns whether this is an empty collection, which counts as deleted. For a string, the
+    /// result is always `false`.
     pub fn is_empty(&self) -> bool {
         self.kind.is_some() && collections::is_empty(self.blocks.view())
     }

@@ -24,8 +24,9 @@
 //!    changes, not the command.
 //! 3. Give the row the next number after the highest one in `table/mod.rs`, and add it to the test
 //!    `the_numbers_of_commands_that_travel_stay`. The number's range determines the cluster level
-//!    that the command needs. A level is closed once `tests/releases/fixtures` has a release with
-//!    it. `table/lookup.rs` bounds the numbers, the rows and the length of a name.
+//!    that the command needs. No command may be added to a level once `tests/releases/fixtures` has
+//!    a release that supports that level. `table/lookup.rs` bounds the numbers, the rows and the
+//!    length of a name.
 //! 4. If the command writes, choose its keyspace notification in
 //!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.
 //! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` lists the
@@ -45,7 +46,8 @@
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
 //! - `function`: the description of a function of a library.
 //! - `rights`, `restricted_script`: ACL permissions, and how they travel with a script.
-//! - `annotation`, `script_trace`: notes from a connection to the primary, and back from a script.
+//! - `annotation`, `script_trace`: extra data that a connection sends to the primary, and that a
+//!   script returns.
 //! - `ledger_age`: internal variants of `MGET` and `EXISTS` for requests over several slots.
 //! - `memory_keyspace`: owned values, and a [`Keyspace`] backed by a map.
 
@@ -87,22 +89,23 @@ pub use pubsub::ChannelCommand;
 pub(crate) use table::Id;
 pub use table::spec::{CommandSpec, Flags, Merge, Runs};
 pub use transaction::WatchedState;
-// Released paths of modules that have moved.
+// The paths that earlier releases used for modules that have moved.
 pub use {pubsub as channel, table::spec as row};
 
 use crate::resp::Encoder;
 
-/// The released name of [`EntryStats`].
+/// The name that earlier releases used for [`EntryStats`].
 #[doc(hidden)]
 pub use keyspace::EntryStats as Kept;
-/// The released name of [`CommandSpec`].
+/// The name that earlier releases used for [`CommandSpec`].
 #[doc(hidden)]
 pub use table::spec::CommandSpec as Row;
-/// The released name of [`WatchedState`].
+/// The name that earlier releases used for [`WatchedState`].
 #[doc(hidden)]
 pub use transaction::WatchedState as Seen;
 
-/// The Redis version reported to clients. Several client libraries choose features by it alone.
+/// The Redis version reported to clients. Several client libraries decide which features to use
+/// from this version alone.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// Runs a command against the slot of its keys and appends its reply.
@@ -118,7 +121,7 @@ pub fn execute(
     reply: &mut Encoder<'_>,
 ) {
     let done = match row.function {
-        // The arguments of a transaction are its commands.
+        // A transaction skips the arity check, because its arguments are its encoded commands.
         Some(function) if table::parse::takes(row, args.len()) || row.id == Id::Exec => {
             keyspace.begins(row.id);
             function(&mut Call { row, args, keyspace, reply })

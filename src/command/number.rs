@@ -17,7 +17,7 @@ pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }
 
-/// Parses an integer whose sign selects a mode, so that it must have an absolute value.
+/// Parses an integer whose sign selects a mode. Its absolute value must fit in an `i64` too.
 pub(super) fn parse_signed_count(text: &[u8]) -> Result<i64, CommandError> {
     let error = "ERR value is out of range, value must between -9223372036854775807 and \
                  9223372036854775807";

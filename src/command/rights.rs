@@ -1,7 +1,7 @@
 //! A user's permissions for commands, keys, channels and databases.
 //!
 //! A user has one or more [`Selector`]s. A request is allowed if a single selector allows all of
-//! it; selectors never add up.
+//! it; the permissions of different selectors are never combined.
 //!
 //! The front end checks each request. The selectors also travel with a script as [`Rights`] (see
 //! [`restricted_script`](super::restricted_script)), so their encoding is part of the protocol
@@ -91,7 +91,7 @@ pub(crate) enum AclDenial {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Violation<'a> {
     pub(crate) reason: AclDenial,
-    /// The number of keys or channels before it.
+    /// The number of keys or channels that precede the denied one in the request.
     position: usize,
     /// The key, the channel, the number of a database, or else the command's name.
     pub(crate) object: &'a [u8],
@@ -103,8 +103,8 @@ impl<'a> Violation<'a> {
     }
 }
 
-/// Checks a request in the database `db`. As in Redis, the error is that of the selector that came
-/// closest to allowing it.
+/// Checks a request in the database `db`. As in Redis, a denial reports the error of the selector
+/// that came closest to allowing the request.
 pub(crate) fn check<'s, 'a>(
     selectors: impl IntoIterator<Item = &'s Selector>,
     row: &CommandSpec,
@@ -147,7 +147,8 @@ impl Rights {
         check(&self.selectors, row, args, self.db).map_err(|violation| violation.reason)
     }
 
-    /// Follows the script into another database, given a command that it ran and the reply.
+    /// Updates the selected database if the script's command was a successful `SELECT`, given that
+    /// command and its reply.
     pub(crate) fn follow_select(&mut self, args: &[&[u8]], reply: &[u8]) {
         if let [name, number] = args
             && name.eq_ignore_ascii_case(b"select")
@@ -158,7 +159,8 @@ impl Rights {
     }
 }
 
-/// Returns the database that an argument names. It accepts every spelling that any command does.
+/// Returns the database that an argument names. Accepts every form of the number that any command
+/// accepts.
 fn named_db(number: &[u8]) -> Option<Db> {
     let number: i64 = str::from_utf8(number).ok()?.parse().ok()?;
     Db::new(u8::try_from(number).ok()?)
@@ -245,8 +247,8 @@ impl Selector {
             || self.first_arguments.iter().any(is_given)
     }
 
-    /// Returns the argument that names a forbidden database, or the command's name if it would use
-    /// one without naming it.
+    /// Returns the argument that names a forbidden database, or the command's name if the command
+    /// would use a forbidden database without naming it.
     fn forbidden_database<'a>(
         &self,
         row: &CommandSpec,

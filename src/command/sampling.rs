@@ -57,8 +57,8 @@ pub(super) fn batches(count: usize) -> impl Iterator<Item = usize> {
     std::iter::repeat_n(BATCH, whole).chain([count % BATCH].into_iter().filter(|rest| *rest > 0))
 }
 
-/// The maximum number of items that one command draws with repetition. It blocks other clients
-/// meanwhile.
+/// The maximum number of items that one command draws with repetition. The limit exists because the
+/// command blocks other clients while it runs.
 pub(super) const REPEATING_MAX: usize = 200_000;
 
 /// The number of items that a client requests.

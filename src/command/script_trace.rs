@@ -30,11 +30,11 @@ pub(crate) struct ScriptTrace {
     /// Command numbers, each with its number of calls.
     calls: Vec<(u16, u64)>,
     pub(crate) lookups: Lookups,
-    /// The first commands, as far as they fit.
+    /// The script's first commands, as many as fit the size limit.
     commands: Vec<TracedCommand>,
-    /// Whether commands are missing.
+    /// Whether some commands were left out because of the size limit.
     is_cut: bool,
-    /// The bytes that further commands may take.
+    /// The number of bytes that are still available for further commands.
     #[serde(skip)]
     room: usize,
 }

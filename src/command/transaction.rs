@@ -19,7 +19,7 @@ use crate::command::table::{self, Id};
 use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
 
-/// The released name of [`WatchedState`].
+/// The name that earlier releases used for [`WatchedState`].
 #[doc(hidden)]
 pub use self::WatchedState as Seen;
 
@@ -150,7 +150,8 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
 ///
 /// The key may be followed by an earlier state in which it was missing. The reply is then null,
-/// unless the key has stayed missing: only deletions and flushes have touched it since.
+/// unless the key has stayed missing, which means that only deletions and flushes have affected it
+/// since that state.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
     let now = call.keyspace.seen(key);
@@ -217,9 +218,9 @@ pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
         || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
 }
 
-/// Returns whether an unanswered transaction may be sent again. It may if it only reads, or if it
-/// overwrites each key before any other use of it. A second run then has the same result as the
-/// first.
+/// Returns whether an unanswered transaction may be sent again. This is safe if the transaction
+/// only reads, or if its first use of each key overwrites that key. A second run then has the same
+/// result as the first.
 pub(super) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
     if !steps().any(|step| step.row.is_write()) {

@@ -109,8 +109,8 @@ fn range_and_names(row: &Setting) -> String {
     )
 }
 
-/// The date of a man page that has none. With an empty string, the next argument would be read as
-/// the date.
+/// The placeholder for the date of a man page without a date. With an empty string, the next
+/// argument would be read as the date.
 pub const NO_DATE: &str = " ";
 
 /// The page chickadee.toml(5), in roff.

@@ -1,11 +1,13 @@
 //! The value of `log.level`: a level, and other levels for some targets.
 //!
 //! The parser of `tracing` takes an unknown word for the name of a target, and logs only the
-//! targets that a filter names. Either would silently turn off the log, the audit log included.
+//! targets that a filter names. So a misspelt level, or a filter without a default level, would
+//! silently turn off the log, including the audit log.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// Released log targets of modules that have moved, each with its current target.
+/// The log targets that earlier releases used for modules that have moved, each with its current
+/// target.
 const TARGET_ALIASES: &[(&str, &str)] = &[
     ("channels", "pubsub"),
     ("clock", "runtime::clock"),
@@ -47,7 +49,8 @@ pub fn parse(text: &str) -> Result<Targets, String> {
     directives.join(",").parse().map_err(|error| wrong(&error))
 }
 
-/// Returns a directive, followed by the same directive for the current names of its target.
+/// Returns a directive. If its target is the old name of a module, copies of the directive for the
+/// current names follow it.
 fn with_aliases(directive: String) -> Vec<String> {
     let translate = |(old, new): &(&str, &str)| {
         let rest = directive.strip_prefix("chickadee::")?.strip_prefix(old)?;

@@ -71,7 +71,8 @@ pub struct Config {
     /// Section `memory`.
     pub memory: MemoryConfig,
     /// `memory.protect`: prefixes of the keys that are never evicted. It is not a field of
-    /// [`MemoryConfig`], because that type is released as `Copy`.
+    /// [`MemoryConfig`], because that type implements `Copy` in earlier releases and must keep
+    /// doing so.
     pub protected_prefixes: Vec<String>,
     /// Section `script`.
     pub script: ScriptConfig,
@@ -129,8 +130,8 @@ impl Config {
         .collect()
     }
 
-    /// Returns `facts` with the fact `name` set to `text`. A fact has the name, type and range of
-    /// its setting in section `cluster`.
+    /// Returns `facts` with the fact `name` set to `text`. A fact is a setting that all nodes
+    /// share. It has the same name, type and range as in section `cluster`.
     ///
     /// # Errors
     ///
@@ -218,13 +219,13 @@ pub struct NodeConfig {
 /// The cluster to form or to join.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// `cluster.name`, a cluster fact.
+    /// `cluster.name`, a cluster-wide setting.
     pub name: ClusterName,
     /// `cluster.join`: the peer addresses of seeds as `host:port`, resolved at each attempt.
     pub join: Vec<String>,
     /// `serve --form`: form a cluster now if no member answers.
     pub form: bool,
-    /// `cluster.replicas`, a cluster fact: copies, the primary's included.
+    /// `cluster.replicas`, a cluster-wide setting: the number of copies, including the primary's.
     pub replicas: u8,
     /// `cluster.acks`.
     pub acks: Acks,
@@ -232,11 +233,11 @@ pub struct ClusterConfig {
     pub acks_shortfall: AcksShortfall,
     /// `cluster.minority`.
     pub minority: MinorityPolicy,
-    /// `cluster.virtual_nodes`, a cluster fact.
+    /// `cluster.virtual_nodes`, a cluster-wide setting.
     pub virtual_nodes: u16,
-    /// `cluster.ring_grace`, a cluster fact.
+    /// `cluster.ring_grace`, a cluster-wide setting.
     pub ring_grace: Duration,
-    /// `cluster.tombstone_grace`, a cluster fact.
+    /// `cluster.tombstone_grace`, a cluster-wide setting.
     pub tombstone_grace: Duration,
     /// `cluster.repair_interval`: the time between two repair rounds over all slots.
     pub repair_interval: Duration,
@@ -292,7 +293,8 @@ pub enum MinorityPolicy {
 pub struct SecurityConfig {
     /// `security.secret_file`.
     pub secret_file: Option<PathBuf>,
-    /// `security.cert_file`: the certificate for peers, where none is derived from the secret.
+    /// `security.cert_file`: the certificate for peers, used instead of one that is derived from
+    /// the secret.
     pub cert_file: Option<PathBuf>,
     /// `security.key_file`.
     pub key_file: Option<PathBuf>,
@@ -309,7 +311,7 @@ pub struct GossipConfig {
     pub advertise: Option<SocketAddr>,
     /// `gossip.profile`.
     pub profile: GossipProfile,
-    /// `gossip.probe_interval`; `None` = the profile's.
+    /// `gossip.probe_interval`; `None` uses the interval of the profile.
     pub probe_interval: Option<Duration>,
 }
 
@@ -331,7 +333,8 @@ pub struct PeerConfig {
     pub advertise: Option<SocketAddr>,
     /// `peer.call_timeout`: how long a proxied operation may take at one peer.
     pub call_timeout: Duration,
-    /// `peer.lanes`: threads that dial one peer; 0 = 4.
+    /// `peer.lanes`: the number of shard threads that keep their own connection to each peer; 0
+    /// selects the default of 4.
     pub lanes: usize,
     /// `peer.max_mtu`: the ceiling of MTU discovery; 0 = none.
     pub max_mtu: u16,
@@ -346,7 +349,8 @@ pub struct PeerConfig {
 pub struct ClientConfig {
     /// `client.listen`.
     pub listen: Vec<SocketAddr>,
-    /// `client.cluster_listen`; empty = the client port + 10000, else any.
+    /// `client.cluster_listen`; if empty, the client port + 10000, or a free port if that is not a
+    /// valid port.
     pub cluster_listen: Vec<SocketAddr>,
     /// `client.advertise`.
     pub advertise: Option<SocketAddr>,
@@ -384,7 +388,8 @@ pub struct ClientConfig {
     pub max_value_size: ByteSize,
     /// `client.cluster_commands`.
     pub cluster_commands: ClusterCommands,
-    /// `client.moving_address`: name another node in `MOVING`.
+    /// `client.moving_address`: whether the `MOVING` notification of a stopping node includes
+    /// another node's address.
     pub moving_address: bool,
     /// `client.danger_allow_anonymous`: listen beyond loopback without a password.
     pub danger_allow_anonymous: bool,

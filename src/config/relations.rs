@@ -59,7 +59,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         return fault("client.output_buffer_limit", message);
     }
     if client.buffers_limit.0 < client.max_value_size.0.saturating_mul(2) {
-        // The buffers must hold a request of that size and its reply.
+        // The buffers must hold a request with a value of the maximum size, and its reply.
         let value = client.max_value_size;
         let message = format!("must be at least twice client.max_value_size ({value})");
         return fault("client.buffers_limit", message);
@@ -113,9 +113,9 @@ fn trust_of_clients(client: &ClientConfig) -> Option<(&'static str, &'static str
     None
 }
 
-/// Returns the key and the error message of a sentinel port whose clients could not reach the
-/// master that it names. So a sentinel port is never more exposed than a client port, whose rules
-/// for passwords and certificates cover it.
+/// Returns the key and the error message if a sentinel port would send its clients to a client port
+/// that they cannot reach. This rule also ensures that a sentinel port is never more exposed than a
+/// client port, so the client port's rules for passwords and certificates protect both.
 fn masters_of_sentinels(
     sentinel: &SentinelConfig,
     client: &ClientConfig,

@@ -201,7 +201,8 @@ impl Kind {
     fn parse_list(self, raw: &Raw) -> Result<Value, String> {
         let parts = raw.0.iter().flat_map(|text| text.split(',')).map(str::trim);
         let (parts, empty): (Vec<&str>, Vec<&str>) = parts.partition(|part| !part.is_empty());
-        // An accidentally empty variable would form a one-node cluster beside the real one.
+        // With an accidentally empty variable, the node would form a one-node cluster beside the
+        // real one.
         if matches!(self, Self::Seeds) && !empty.is_empty() {
             return Err(EMPTY_SEED.to_owned());
         }
@@ -236,7 +237,7 @@ fn parse_path(text: &str) -> Result<Value, String> {
     Ok(Value::Texts(vec![text.to_owned()]))
 }
 
-/// Refuses a pattern, which would protect nothing.
+/// Refuses a glob pattern. Prefixes are matched literally, so a pattern would protect no key.
 fn parse_prefix(text: &str) -> Result<String, String> {
     if text.ends_with('*') {
         return Err(format!("{text:?} is a pattern: write the prefix without `*`"));
@@ -286,7 +287,8 @@ fn parse_seed(text: &str) -> Result<String, String> {
     if text.contains(char::is_whitespace) {
         return Err(advise("separate seeds with commas"));
     }
-    // Any other last group may well belong to the address.
+    // Refuse a bare IPv6 address only if its last group looks like a port. In all other cases, that
+    // group is taken as part of the address.
     if let Some((host, port)) = text.rsplit_once(':')
         && host.parse::<std::net::Ipv6Addr>().is_ok_and(|host| {
             port.parse::<u16>().is_ok_and(|port| port == SEED_PORT || host.is_loopback())

@@ -15,7 +15,7 @@ macro_rules! aliases {
             help: concat!("Deprecated alias of `", $metric, "`."),
         }),+];
 
-        /// The metric that each row repeats. It has no labels.
+        /// The current metric whose value each alias reports. That metric has no labels.
         const REPEATED: &[&str] = &[$($metric),+];
     };
 }

@@ -68,7 +68,7 @@ pub struct Row {
     pub name: &'static str,
     /// The metric's type.
     pub kind: Kind,
-    /// The series' labels, from closed sets.
+    /// The series' labels, whose values come from fixed sets.
     pub labels: &'static [(&'static str, &'static str)],
     /// The `HELP` text. It covers the whole metric, and is the same in all rows of one name.
     pub help: &'static str,

@@ -1,6 +1,6 @@
 //! Series whose labels name members or builds. They are rendered as text at each scrape and never
-//! registered, because a recorder cannot forget a departed member. Their label values are empty
-//! here.
+//! registered, because a recorder cannot forget a departed member. The rows in this module have
+//! empty label values.
 
 use crate::metrics::{Kind, Row};
 

@@ -139,7 +139,8 @@ fn read_body(file: &mut (dyn Read + Send)) -> Result<Option<Vec<u8>>, SnapshotEr
     exactly(file, &mut length)?;
     let length = u32::from_le_bytes(length);
     if length == 0 {
-        // No data may follow the end marker. If any does, this was a corrupted length.
+        // No data may follow the end marker. If data does follow, the zero was a corrupted length
+        // and not the end marker.
         let behind = file.take(1).read_to_end(&mut Vec::new())?;
         return if behind == 0 { Ok(None) } else { Err(SnapshotError::Damaged) };
     }
@@ -217,7 +218,8 @@ mod tests {
         assert_eq!(bodies(&storage).0, [b"one"]);
     }
 
-    /// Otherwise the remaining bodies would be dropped without an error.
+    /// If the zero were accepted as the end marker, the remaining bodies would be dropped without
+    /// an error.
     #[test]
     fn a_length_corrupted_to_zero_is_an_error() {
         let mut bytes = written(&[b"one", b"two"]).read(NAME).unwrap().unwrap();

@@ -272,7 +272,8 @@ impl NewFile for NewDiskFile {
 impl Drop for NewDiskFile {
     fn drop(&mut self) {
         if !self.committed {
-            // The file could fill the disk. If the removal fails, the next write replaces it.
+            // Remove the temporary file, which could otherwise fill the disk. If the removal fails,
+            // the next write replaces it.
             let _may_be_gone = fs::remove_file(&self.temporary);
         }
     }

@@ -1,4 +1,4 @@
-//! Reads an RDB file, in as many pieces as it arrives in.
+//! Reads an RDB file incrementally, as its bytes arrive.
 
 use crate::types::WallMillis;
 
@@ -44,7 +44,8 @@ pub struct KeyHead<'a> {
     pub kind: ValueKind,
     /// The number of the value's encoding.
     pub type_byte: u8,
-    /// The offset at which the encoded value starts. It ends with the step that yields `KeyEnd`.
+    /// The offset at which the encoded value starts. The value ends with the step that yields
+    /// `KeyEnd`.
     pub value_offset: u64,
     /// Whether modules have attached metadata to the key. It is skipped.
     pub has_metadata: bool,
@@ -62,7 +63,8 @@ pub enum Step {
 /// The position within a file.
 ///
 /// Call [`read`](Self::read) with the unconsumed input until [`is_finished`](Self::is_finished).
-/// The checksum is the last step, so all records are visited before it can show damage.
+/// The checksum is verified in the last step, so all records have been visited before a mismatch is
+/// detected.
 #[derive(Debug, Default)]
 pub struct FileReader {
     state: State,
@@ -70,7 +72,7 @@ pub struct FileReader {
     offset: u64,
     crc: u64,
     db: u64,
-    /// What has been announced for the next key.
+    /// The properties of the next key, from the records that precede it.
     expires_at: Option<WallMillis>,
     has_metadata: bool,
 }

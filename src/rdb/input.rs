@@ -14,7 +14,7 @@ const DIGITS_MAX: usize = 20;
 pub(super) struct Input<'a> {
     rest: &'a [u8],
     string_max: usize,
-    /// The bytes to which further compressed strings may expand.
+    /// The number of bytes that further compressed strings may still decompress to.
     expansion_left: usize,
 }
 
@@ -141,7 +141,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// Reads a time in milliseconds. One before 1970 becomes 1970.
+    /// Reads a time in milliseconds. A time before 1970 becomes 1970.
     pub(super) fn time(&mut self) -> Result<WallMillis, Fault> {
         Ok(WallMillis(u64::try_from(i64::from_le_bytes(self.array()?)).unwrap_or(0)))
     }

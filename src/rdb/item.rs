@@ -40,7 +40,8 @@ impl fmt::Display for ValueKind {
     }
 }
 
-/// The name of a module's type: nine characters of 6 bits each, above a version of 10 bits.
+/// The name of a module's type: nine characters of 6 bits each, stored in the bits above a 10-bit
+/// version number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModuleName(pub(super) u64);
 
@@ -106,7 +107,7 @@ pub enum Item<'a> {
     Entry {
         /// The id.
         id: StreamId,
-        /// Names and values in turn; at least one pair.
+        /// Alternating names and values; at least one pair.
         fields: &'a [&'a [u8]],
     },
     /// The counters of a stream.
@@ -127,15 +128,16 @@ pub enum Item<'a> {
         /// The number of entries up to `last`, if known.
         read: Option<u64>,
     },
-    /// A consumer of the latest group. The one with an empty name holds the entries that `XNACK`
-    /// has released.
+    /// A consumer of the latest group. The consumer with an empty name holds the entries that
+    /// `XNACK` has released.
     Consumer {
         /// The name.
         name: &'a [u8],
         /// The time of its last command.
         seen_at: WallMillis,
     },
-    /// An entry that the latest consumer has not acknowledged. It may have left the stream.
+    /// An entry that the latest consumer has not acknowledged. The entry may have been deleted from
+    /// the stream.
     Pending {
         /// The id of the entry.
         id: StreamId,

@@ -11,7 +11,7 @@ use super::error::Fault;
 use super::input::{Input, Text};
 
 const END: u8 = 0xFF;
-/// The count in the header of a listpack or ziplist that has too many elements for it.
+/// The count in the header of a listpack or ziplist that has too many elements for that field.
 const UNCOUNTED: u16 = u16::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl<'a> Elements<'a> {
             Packing::Intset => integer(&mut self.input, self.width),
         };
         self.count += 1;
-        // The string is complete, so an element that is cut off is damage.
+        // The string is complete, so a truncated element means that the data is corrupt.
         element.map(Some).map_err(|_| self.packing.malformed())
     }
 
@@ -163,8 +163,8 @@ fn listpack_element<'a>(input: &mut Input<'a>) -> Result<Element<'a>, Fault> {
         0xF4 => integer(input, 8)?,
         _ => return Err(Packing::Listpack.malformed()),
     };
-    // The size follows in groups of 7 bits. At three boundaries, some releases write one more
-    // group, which is zero and comes first.
+    // The element's size follows it, in groups of 7 bits. At three boundary sizes, some Redis
+    // releases write one extra group, which is zero and comes first.
     let size = before - input.rest().len();
     let groups = size.ilog2() as usize / 7 + 1;
     let is_padded = input.rest().first() == Some(&0);

@@ -78,7 +78,8 @@ impl<'a> Payload<'a> {
     }
 
     /// Like [`read`](Self::read), but stops at the first error of `visit`, and decompresses at most
-    /// `expansion_max` bytes. That includes what yields no item, such as deleted stream entries.
+    /// `expansion_max` bytes. This limit includes data that yields no item, such as deleted stream
+    /// entries.
     ///
     /// The items can be far larger than the payload, because of compression and because stream
     /// entries share their field names. A caller that keeps them must limit their total.

@@ -40,7 +40,8 @@ pub(super) struct StreamReader {
     deliveries: Vec<Delivery>,
 }
 
-/// What comes next. `left` counts down the repetitions of a phase.
+/// The part of the stream that is read next. `left` is the number of remaining repetitions of that
+/// phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Nodes { left: u64 },
@@ -267,7 +268,8 @@ fn read_producer_count(input: &mut Input<'_>, visit: &mut Visitor<'_>) -> Result
     Ok(Phase::Producers { left })
 }
 
-/// Reads the number of fields of an entry. No command can add an entry with more than the limit.
+/// Reads the number of fields of an entry. The number is limited, because no command could add an
+/// entry with more fields.
 fn field_count(elements: &mut Elements<'_>) -> Result<usize, Fault> {
     let count = usize::try_from(elements.integer()?).ok();
     count.filter(|count| (1..=REQUEST_ARGS_MAX / 2).contains(count)).ok_or(BAD_NODE)

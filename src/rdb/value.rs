@@ -31,7 +31,7 @@ pub(super) enum Layout {
     TextScore,
     BinaryScore,
     Field,
-    /// An expiry relative to the least one in the hash, then a field.
+    /// An expiry relative to the earliest expiry in the hash, then a field.
     FieldAfterExpiry {
         least: u64,
     },
@@ -207,7 +207,7 @@ fn read_part(layout: Layout, input: &mut Input<'_>, visit: &mut Visitor<'_>) -> 
 fn read_field(layout: Layout, input: &mut Input<'_>, visit: &mut Visitor<'_>) -> Result<(), Fault> {
     let mut expires_at = None;
     if let Layout::FieldAfterExpiry { least } = layout {
-        // Zero means no expiry, so the distances start at one.
+        // Zero means no expiry, so the offsets from the earliest expiry start at one.
         expires_at = input.length()?.checked_sub(1).map(|later| least.saturating_add(later));
     }
     let name = input.string()?;

@@ -385,7 +385,7 @@ impl<'a> Encoder<'a> {
 
 /// The number of trailing zeros up to which a large number is written without an exponent.
 const ZEROS_MAX: i32 = 7;
-/// The corresponding limit for decimal places.
+/// The number of decimal places up to which a small number is written without an exponent.
 const PLACES_MAX: i32 = 7;
 
 /// Returns the shortest text that parses back to `value`, formatted as in Redis 7.2 and later.

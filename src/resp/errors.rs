@@ -61,7 +61,8 @@ did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
 pub(crate) const TRANSACTION_NEEDS_MEMORY: &str =
     "ERR the transaction needs too much memory; nothing that it wrote was stored";
-/// A part of a transaction over several slots did not run. Redis has no transactions across nodes.
+/// A watched key changed while a transaction over several slots was running, so a part of the
+/// transaction did not run. Redis has no such error, because it has no transactions across nodes.
 pub(crate) const WATCHED_CHANGED: &str = "ERR a watched key was changed after the first slots of this \
 transaction had run: this command did not run";
 /// The connection limit is reached.

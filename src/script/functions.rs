@@ -64,7 +64,8 @@ pub(super) struct Loader {
     pub(super) environment: Library,
     /// `redis.register_function`. While a library loads, its upvalue is the table of registrations.
     register: Rc<Native>,
-    /// `redis.log`. Its upvalue silences it while a library loads again.
+    /// `redis.log`. Its upvalue suppresses the output while a library's top-level code runs again
+    /// before a call.
     log: Rc<Native>,
 }
 

@@ -34,7 +34,8 @@ pub(super) fn add(library: &Library) -> Rc<Table> {
     define_instance(&library.add("cjson", &[]))
 }
 
-/// Fills `table` with functions that share new settings, and returns those.
+/// Fills `table` with the `cjson` functions, which share a new table of settings. Returns that
+/// table of settings.
 fn define_instance(table: &Table) -> Rc<Table> {
     let settings = Table::new(0);
     for (name, run) in FUNCTIONS {
@@ -94,7 +95,8 @@ impl Writer {
                 match self.array_length(vm, table)? {
                     Some(length) if length > 0 => {
                         for index in 1..=length {
-                            // The settings may allow an array that is nearly all gaps.
+                            // Check the memory limit here, because the settings may allow a huge
+                            // array that consists almost entirely of gaps.
                             vm.reserve_append(self.out.len(), 0)?;
                             self.out.push(if index == 1 { b'[' } else { b',' });
                             self.value(vm, &table.get_at(index), depth + 1)?;

@@ -121,7 +121,8 @@ fn parse(
         (Domain::Integers { min, max }, _) => {
             let value = usize::try_from(vm.integer(arguments, number)?).ok();
             value.filter(|value| (min..=max).contains(value)).ok_or_else(|| {
-                // lua-cjson names the first argument, whichever is wrong.
+                // Like lua-cjson, the error names the first argument, regardless of which argument
+                // is wrong.
                 vm.bad_argument(0, &format!("expected integer between {min} and {max}"))
             })
         }

@@ -9,8 +9,8 @@
 //! - `functions`: function libraries, and the environment in which they load.
 //! - `redis`: `redis.call` and the rest of the `redis` table.
 //! - `replies`: conversion between replies and Lua values.
-//! - `json`, `msgpack`, `structs`, `bits`: the libraries that Redis bundles. `json_settings`
-//!   has the settings of the first.
+//! - `json`, `msgpack`, `structs`, `bits`: the libraries that Redis bundles. `json_settings` has
+//!   the settings of `cjson`.
 //! - `texts`: the cache of scripts that clients call by hash.
 
 #![warn(clippy::indexing_slicing)]
@@ -200,7 +200,8 @@ impl CompileCache {
             .map_err(|error| format!("ERR Error compiling script (new function): {error}"))
     }
 
-    /// No text is both a script and a library, because their first lines differ.
+    /// Compiles a library. It can share the cache with scripts, because the first lines of
+    /// libraries and scripts always differ.
     fn library(&mut self, text: &[u8]) -> Result<Value, String> {
         self.compile(text, functions::CHUNK_NAME)
             .map_err(|error| format!("ERR Error compiling function: {error}"))

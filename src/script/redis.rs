@@ -50,8 +50,8 @@ pub(super) fn add(library: &Library) {
     library.add("os", &[("clock", clock)]);
 }
 
-/// Registers the part of the table that the top-level code of a function library sees, apart from
-/// its functions.
+/// Registers the part of the table that the top-level code of a function library sees, except for
+/// the functions in that table.
 pub(super) fn add_for_loading(library: &Library) -> Rc<Table> {
     let table = library.add("redis", &[]);
     complete(library, &table);
@@ -59,7 +59,8 @@ pub(super) fn add_for_loading(library: &Library) -> Rc<Table> {
     table
 }
 
-/// Adds what both environments have: constants, Valkey's name for the table, and the handler.
+/// Adds what scripts and loading libraries have in common: constants, Valkey's name for the table,
+/// and the handler for undefined globals.
 fn complete(library: &Library, table: &Rc<Table>) {
     for (name, number) in [
         ("LOG_DEBUG", 0.0),
@@ -210,7 +211,7 @@ fn sha1hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// Implements `redis.log`. It writes nothing while it has a true upvalue.
+/// Implements `redis.log`. It writes nothing while its upvalue is `true`.
 pub(super) fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count < 2 {
         return Err(redis_error(vm, "ERR redis.log() requires two arguments or more."));

@@ -51,7 +51,8 @@ pub enum IdentityError {
 /// Converts the cluster name to a single DNS label.
 ///
 /// A name that is a valid label is used in lower case. Any other name is replaced by a hash. If two
-/// names collide, the hello and the different authorities still distinguish them.
+/// names collide, the clusters are still distinguished by the hello message at the start of a
+/// connection, and by their different authorities.
 pub(crate) fn cluster_label(cluster: &ClusterName) -> String {
     let name = cluster.as_str();
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')

@@ -133,7 +133,8 @@ impl PemFile<'_> {
             if found.is_empty() {
                 return Err(self.at_line(Some(line), cause));
             }
-            // Running nodes have such files. To read it now would trust another authority.
+            // Only warn, because running nodes already have such files. Starting to read the
+            // skipped certificate would make them trust an additional authority.
             tracing::warn!(file = %self.path.display(), line, cause, "a certificate is not used");
         }
         match found.len() {
@@ -224,7 +225,7 @@ impl PemFile<'_> {
         if secret && mode & FORBIDDEN_MODE != 0 {
             return Err(PemError::Exposed { setting, path: path.to_owned(), mode });
         }
-        // The text around the sections may be in any encoding of single bytes.
+        // The text around the sections may be in any single-byte encoding.
         let mut bytes = Zeroizing::new(if text_file::is_wide(file.bytes()) {
             file.text().map_err(|error| self.unusable(&error))?.as_bytes().to_vec()
         } else {

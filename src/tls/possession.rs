@@ -17,7 +17,7 @@ use super::secret::Secret;
 /// The label for exporting the session's keying material (RFC 5705).
 const LABEL: &[u8] = b"EXPORTER-chickadee-secret";
 
-/// A proof code, as sent in the hello and its acknowledgement.
+/// A proof code, as sent in a connection's hello message and its acknowledgement.
 pub(crate) type Code = [u8; 32];
 
 /// The side of a connection that proves possession of the secret.

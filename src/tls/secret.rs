@@ -101,8 +101,8 @@ impl Secret {
         if mode & FORBIDDEN_MODE != 0 {
             return Err(SecretError::Exposed { path: path.to_owned(), mode });
         }
-        // These bytes are kept: without them, nodes that already run with this file would reject
-        // this node.
+        // Warn about bytes that an editor has probably added, but keep them in the secret.
+        // Otherwise nodes that already run with this file would reject this node.
         if let Some(cause) = incidental_bytes(file.bytes()) {
             tracing::warn!(
                 file = %path.display(),
@@ -301,7 +301,8 @@ mod tests {
         assert_eq!(format!("{:?}", secret()), "Secret(…)");
     }
 
-    /// Running clusters derive their keys from such a file.
+    /// Running clusters may have derived their keys from a file with the mark, so removing it would
+    /// change those keys.
     #[test]
     fn a_byte_order_mark_is_noticed_and_stays_part_of_the_secret() {
         let text = format!("\u{feff}{}", "07".repeat(SECRET_MIN));

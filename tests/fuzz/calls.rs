@@ -71,7 +71,8 @@ pub(crate) fn with_node(work: impl FnOnce(&Node)) {
 /// Checks that each call has a decodable response, and each command exactly one reply.
 pub(crate) fn calls(input: &[u8]) {
     with_node(|node| {
-        // A flush waits for the replicas of each slot, and nothing drains their queues.
+        // Allow for full replication queues: a flush is queued for the replicas of each slot, and
+        // nothing drains those queues here.
         let allowed = 5 * LISTS + 4 * REPLICATION_QUEUE_MAX + 512 * input.len();
         let Some(answer) = within(allowed, || node.call(input)) else { return };
         let Some(response) = Response::decode(&answer) else { panic!("not an answer: {answer:?}") };

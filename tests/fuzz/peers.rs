@@ -69,8 +69,8 @@ fn batch(mut bytes: &[u8]) {
         let again: Vec<_> = groups(&written).collect();
         let [Ok(again)] = again.as_slice() else { panic!("{group:?} is read as {again:?}") };
         assert_eq!((&*again.items, again.number), (&*group.items, group.number));
-        // The end of a sync has several encodings: its numbers have variable length, and one of
-        // them may stand for the number of its group.
+        // The item that ends a sync has several valid encodings, so its bytes are not compared. Its
+        // numbers have variable length, and one of them may stand for the number of its group.
         if group.items.iter().any(|item| matches!(item.op, ReplicationOp::Synced { .. })) {
             let is_whole = |end: &usize| matches!(groups(&bytes[..*end]).next(), Some(Ok(_)));
             bytes = &bytes[(1..=bytes.len()).find(is_whole).expect("it was read")..];

@@ -80,8 +80,8 @@ fn an_unknown_variable_is_refused_with_the_nearest_name() {
     assert!(err.contains("did you mean \"CHICKADEE_CLUSTER_REPLICAS\"?"), "{err}");
 }
 
-/// A node whose seeds were lost on the way must not form its own cluster. The test only checks the
-/// settings, so that a failure starts no node.
+/// A node whose list of seeds is empty by accident must not form its own cluster. The test only
+/// checks the settings, so that a failure starts no node.
 #[test]
 fn an_empty_seed_is_refused_from_every_source() {
     let folder = tempfile::tempdir().unwrap();

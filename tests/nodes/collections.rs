@@ -242,8 +242,8 @@ fn expired_fields_leave_no_key_behind() {
     assert_eq!(run(&mut client, "sadd {h}b member"), Reply::Int(1));
 }
 
-/// Empty arguments have no payload, but the command must still count as large: it travels outside
-/// the lane.
+/// Empty arguments have no payload, but the command must still count as large: it does not use the
+/// lane (the ordered connection for small calls).
 #[test]
 fn a_command_with_many_empty_arguments_keeps_its_pipeline_order() {
     let cluster = Cluster::started(2, &[]);

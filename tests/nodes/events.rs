@@ -211,11 +211,12 @@ fn every_key_of_a_mass_expiry_is_reported_once() {
     let cluster = Cluster::started(2, &["client.notify_keyspace_events=Ex"]);
     let mut listener = cluster.client(0);
     let mut writer = cluster.client(0);
-    // Once this returns, the node reads both logs.
+    // Once this returns, the node reads the event logs of both nodes.
     let _tracking = tracking_clients(&cluster, 0, "");
     listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
     let mut unheard: BTreeSet<String> = (0..KEYS).map(|number| format!("{number:02000}")).collect();
-    // The keys share one expiry. A slow machine only spreads them over several.
+    // All keys get the same expiry time. On a slow machine they get several different times, which
+    // is harmless.
     for names in unheard.iter().collect::<Vec<_>>().chunks(500) {
         let Reply::Array(Some(time)) = writer.run(&["TIME"]) else { panic!("TIME has two parts") };
         let seconds: u64 = time[0].text().unwrap().parse().unwrap();

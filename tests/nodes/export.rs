@@ -99,7 +99,8 @@ fn finish(export: Child) -> Summary {
     Summary { code: output.status.code(), counts, notes: String::from_utf8(output.stderr).unwrap() }
 }
 
-/// Starts an export that something holds up, and waits until it is the node's only client.
+/// Starts an export that the caller expects to stall, and waits until it has connected as the
+/// node's only client.
 fn start_held_up(node: &Node, backup: &Backup) -> Child {
     let has_clients = || node.metric("chickadee_clients", "") > 0.0;
     wait_for("earlier clients have gone", || (!has_clients()).then_some(()));
@@ -274,7 +275,7 @@ fn values_that_exceed_a_reply_are_exported_in_pieces_also_while_they_change() {
     let mut loaded = backup.load(Server::Redis8).unwrap();
     for (key, parts) in &mut loaded.0 {
         parts.retain(|part| !part.contains("new"));
-        // The counters of the stream have moved on.
+        // The stream's counters have changed meanwhile, so compare only the parts before them.
         let compared = if key == "0/stream" { 599 } else { usize::MAX };
         assert!(parts.iter().take(compared).eq(expected.0[key].iter().take(compared)), "{key}");
     }

@@ -88,7 +88,8 @@ fn a_function_is_atomic_over_keys_of_any_slots() {
             };
             matches!(&stats[1], Reply::Array(Some(it)) if it[1] == bulk("endless")).then_some(())
         });
-        // If this waited for the function, that would reach its time limit instead of being killed.
+        // This script must not wait for the endless function. If it did, the function would reach
+        // its time limit instead of being killed.
         let long = "for i = 1, 1e6 do end return 1";
         assert_eq!(observer.run(&["eval", long, "1", "{a}other"]), Reply::Int(1));
     }

@@ -137,7 +137,8 @@ fn a_script_walks_over_all_keys_and_uses_each_that_it_finds() {
             std::iter::once("mset".to_owned()).chain((0..1_000).flat_map(pair)).collect();
         assert_eq!(client.run(&command), ok());
     }
-    // The addition fails on a missing value, so no run gets past a key that is not locked yet.
+    // The script's addition fails on a missing value, so an attempt cannot continue past a key that
+    // is not locked yet.
     let flush = "local cursor, sum = '0', 0
         repeat
             local page = redis.call('scan', cursor, 'match', 'page:*')
@@ -197,8 +198,8 @@ fn a_transaction_that_does_not_fit_writes_nothing() {
     assert_eq!(["0", "large"].map(|key| client.run(&["exists", key])), [1, 0].map(Reply::Int));
 }
 
-/// Symfony's tag cache saves an item like this. If the tag names the item too early, an
-/// invalidation deletes nothing, and the item then survives without its tag.
+/// Symfony's tag cache saves an item like this. If the tag's set lists the item before the item
+/// exists, an invalidation deletes nothing, and the item then survives without its tag.
 #[test]
 fn a_pipelined_reference_waits_for_the_value_that_it_names() {
     let cluster = Cluster::started(2, &UNHURRIED);

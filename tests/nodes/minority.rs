@@ -1,4 +1,5 @@
-//! A node that sees only a minority says so, and refuses commands if it is told to.
+//! A node that reaches only a minority of its cluster reports that, and refuses commands if it is
+//! configured to.
 
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, Node, wait_for};

@@ -240,7 +240,7 @@ fn denials_are_logged_as_redis_logs_them() {
     let [ours, theirs] = ask(&mut admin, "acl getuser split").map(|user| items(user).split_off(2));
     assert_eq!(ours, theirs, "all fields but the flags");
 
-    // An unknown name may be a password.
+    // An unknown user name must not be logged, because it may be a password.
     assert!(user[0].run(&["AUTH", "a-password", "split"]).is_error());
     let entry = items(items(admin[0].run(&["ACL", "LOG"])).remove(0));
     assert_eq!(entry[8..10], [bulk("username"), bulk("(unknown)")]);

@@ -195,7 +195,7 @@ fn over_tls_only_tls_ports_are_named() {
         let mut client =
             TlsClient::connect(node.address(which), &authority.file, None, &[&TLS13]).unwrap();
         let mut ports_in = |line: &str| {
-            // The reply to `PING` marks the end of the first one.
+            // The reply to `PING` marks the end of the reply to `line`.
             client.ask(&format!("{line}\r\nPING")).unwrap();
             let lines = std::iter::repeat_with(|| client.line().unwrap());
             let lines: Vec<String> = lines.take_while(|line| line != "+PONG").collect();

@@ -120,8 +120,8 @@ fn every_wrong_password_is_counted_in_the_log() {
     assert_eq!(client.run(&["AUTH", "secret"]), ok());
 }
 
-/// Such a write must not hold the thread and the shard lock while the kernel allocates its zeros.
-/// Many in a row would cost both nodes their primary roles.
+/// A write that creates a long string of zeros must not hold the thread and the shard lock while
+/// the kernel allocates its zeros. Many in a row would make both nodes lose their primary roles.
 #[test]
 fn many_long_values_of_zeros_do_not_stall_the_node() {
     let cluster = Cluster::started(2, &["memory.limit=256MiB"]);

@@ -290,7 +290,7 @@ fn a_script_is_bound_to_the_selectors_and_databases_of_its_user() {
     assert_eq!(error(&app.run(&["SELECT", "2"])), "NOPERM No permissions to access database");
 }
 
-/// Starts two nodes with the user `app`, and returns a connection of it.
+/// Starts two nodes with the user `app`, and returns a connection that is logged in as that user.
 fn cluster_with_app(folder: &Path, rules: &str) -> (Cluster, Client) {
     let file = folder.join("users.acl");
     fs::write(&file, format!("user default on nopass ~* &* +@all\nuser app on >a {rules}\n"))

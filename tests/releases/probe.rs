@@ -98,7 +98,7 @@ impl Surface {
             Value::Bool(_) => "boolean",
             Value::Number(_) => "number",
             Value::String(_) => "string",
-            // A move is listed only while it lasts, so a probe cannot count on seeing one.
+            // A slot move is listed only while it is in progress, so a probe may not see one.
             Value::Array(_) if name.ends_with("present.moves") => "array",
             Value::Array(items) => {
                 for item in items.iter().take(ROWS_READ) {
@@ -207,7 +207,7 @@ impl Surface {
     }
 
     fn add_routes(&mut self, node: &Node) {
-        // These appear a moment after the nodes have met.
+        // These figures appear only a moment after the nodes have connected.
         wait_for("the node has measured its peer", || {
             let peer = node.json("/v1/peers")?[0].take();
             let figures = ["rtt_seconds", "clock_offset_seconds", "last_seen"];
@@ -246,7 +246,8 @@ impl Surface {
                     format!("{name}={value}")
                 }
             };
-            // Each label alone: a later release may add another one beside it.
+            // Record each label separately, because a later release may add further labels to the
+            // series.
             for label in sample.labels.iter().map(label) {
                 self.add(format!("series {}{{{label}}}", sample.name));
             }

@@ -41,7 +41,7 @@ pub(crate) fn cluster_of(program: &Path, count: usize) -> Cluster {
     for _ in 0..count {
         cluster.add(&[]);
     }
-    // The command line of the same release knows the names of its fields.
+    // Use the same release's command line, because it knows the field names of that release.
     let goal = if count == 1 { "ready" } else { "replicated" };
     for node in cluster.nodes.iter().rev() {
         ask(program, node, &format!("status --wait {goal}"));

@@ -9,7 +9,8 @@ use crate::support::{PROGRAM, wait_for};
 
 /// The names of cc93d0a that conflict with 83c2581. The upgrade page of the manual lists them.
 const SUPERSEDED: &[&str] = &[
-    // Both label values together would count twice in a sum over the label.
+    // If both the old and the new label value existed, a sum over the label would count each
+    // handover twice.
     "series chickadee_handovers_total{result=released}",
     "series chickadee_slots{role=owner}",
     // Other names need `admin.hosts`, which protects the page from DNS rebinding.
@@ -86,7 +87,8 @@ fn the_names_that_83c2581_dropped_are_reported() {
 #[test]
 fn a_deprecated_name_has_the_value_of_the_current_one() {
     let mut cluster = cluster_of(Path::new(PROGRAM), 2);
-    // With the other node paused, this one is the primary of slots that do not prefer it.
+    // With the other node paused, this one is the primary of slots for which it is not the
+    // preferred primary.
     assert_eq!(cluster.nodes[1].terminate(), Some(0));
     let node = &cluster.nodes[0];
     let ring = wait_for("one node has every slot", || {

@@ -26,7 +26,7 @@ impl Writer {
         self.rounds.load(Ordering::SeqCst)
     }
 
-    /// Writes one round. Fails if a write does.
+    /// Writes one round. Fails if any write fails.
     pub(crate) fn write_round(&self, client: &mut Client) {
         let round = self.rounds();
         let own = format!("{}:{round}", self.name);

@@ -29,7 +29,7 @@ const PADDING: usize = 150;
 /// Longer than a transaction may take.
 const TIMEOUT: Duration = Duration::from_secs(14);
 
-/// A transfer with all keys declared, or with the target found by the script.
+/// A script for a transfer. Either all its keys are declared, or it finds the target key itself.
 const TRANSFER: &str = "local from, to = ARGV[1], ARGV[2]
 redis.call('DECRBY', KEYS[1], 1) redis.call('RPUSH', KEYS[2], '-' .. ARGV[3])
 redis.call('INCRBY', 'balance:' .. to, 1) redis.call('RPUSH', 'journal:' .. to, '+' .. ARGV[3])
@@ -278,7 +278,7 @@ impl Teller<'_> {
         }
     }
 
-    /// Occasionally flushes another database, which releases the locks of all transactions.
+    /// Occasionally flushes another database, which also releases the locks of all transactions.
     async fn flush(&mut self) {
         if self.rng.random_ratio(1, 8) {
             let commands = [vec!["SELECT", "9"], vec!["FLUSHDB"], vec!["SELECT", "0"]];

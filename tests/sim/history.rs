@@ -147,7 +147,7 @@ pub(crate) struct History {
     pub(crate) client: usize,
     /// Whether the client only writes pairs of keys.
     pub(crate) only_pairs: bool,
-    /// Whether every other operation runs as a script, if it has a script form.
+    /// Whether every second operation runs as a script, if it has a script form.
     has_scripts: bool,
     number: u64,
     values: BTreeMap<String, AllowedValues>,

@@ -1,9 +1,9 @@
 //! Deterministic simulation: clusters of real nodes on a simulated network and clock.
 //!
 //! Each seed gives a *world* of three or four nodes (gossip, QUIC with mutual TLS, RESP over TCP).
-//! Most worlds have two copies of each slot. Some have one or three, and two of three may be enough
-//! for an acknowledgement. Six clients write to a few slots and record the replies. The seed also
-//! draws episodes of faults (`faults`):
+//! Most worlds have two copies of each slot. Some have one or three, and with three, a write may be
+//! acknowledged once two copies have it. Six clients write to a few slots and record the replies.
+//! The seed also draws episodes of faults (`faults`):
 //!
 //! - crashes and graceful restarts;
 //! - partitions in one or both directions, stalls, lag and clock skew;
@@ -146,7 +146,7 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 }
 
 /// Tests the simulation itself: each protocol rule is disabled in turn, and some seed must fail. A
-/// rule that few random worlds depend on gets a script that does.
+/// rule that few random worlds depend on gets a fixed script that depends on it.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_broken_rule_is_found() {

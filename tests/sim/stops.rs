@@ -45,7 +45,7 @@ fn draw(seed: u64) -> Script {
     let mut stopping: Vec<usize> = (0..nodes).collect();
     stopping.shuffle(&mut rng);
     stopping.truncate(rng.random_range(2..=nodes));
-    // All at once, as a script does it, or one after the other.
+    // The nodes stop either all at once, as a shell script would stop them, or one after the other.
     let spread = if rng.random_bool(0.3) { 200 } else { 5_000 };
     let first_level = rng.random_bool(0.25);
     // A node that is away for longer than the ring's grace period needs a custodian for its slots.

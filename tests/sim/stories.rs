@@ -119,8 +119,9 @@ fn a_node_that_was_declared_dead_reverts_no_write() {
     run_story(&strict(&[&[mute(10_443)]]));
 }
 
-/// A new node at the address of a member ends that member at once, long before gossip would. The
-/// others must lose no data by that, and the first seed node must not form a second cluster.
+/// When a new node appears at the address of a member, that member is declared dead at once, long
+/// before gossip would detect it. The other nodes must lose no data as a result, and the first seed
+/// node must not form a second cluster.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_lost_its_folder_is_replaced_by_itself() {
@@ -130,9 +131,10 @@ fn a_node_that_lost_its_folder_is_replaced_by_itself() {
     run_story(&Script { troubles: troubles.to_vec(), ..strict(&[]) });
 }
 
-/// A node joins while another is mute, so the mute node does not learn its address. A call that
-/// cannot be made must not count as unanswered. Otherwise the mute node considers the new one
-/// unreachable, lifts its fence without asking any node, and deposes all primaries.
+/// A node joins while another is mute (its outgoing traffic is dropped), so the mute node does not
+/// learn the new node's address. A call that cannot be made must not count as unanswered. Otherwise
+/// the mute node considers the new one unreachable, lifts its fence without asking any node, and
+/// deposes all primaries.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_member_that_cannot_be_called_still_counts_as_reachable() {
@@ -142,7 +144,8 @@ fn a_member_that_cannot_be_called_still_counts_as_reachable() {
     run_story_with(&strict(&[&[mute, join]]), 127..128);
 }
 
-/// Lets a node leave while another is mute, so that one node remains on each side.
+/// Lets a node leave while another is mute (its outgoing traffic is dropped), so that one node
+/// remains on each side of the partition.
 pub(crate) fn mute_and_leave() -> Script {
     let mute = Fault { after: 381, ..fault(Kind::OneWay { mute: true }, 2, 13_578) };
     strict(&[&[mute, Fault { after: 11_431, ..fault(Kind::Leave, 0, 0) }]])
@@ -196,9 +199,10 @@ fn a_node_without_any_answer_stays_fenced() {
     run_story_with(&Script { lopsided: true, ..script }, 0..5);
 }
 
-/// A node stalls while another, which has just restarted, becomes active. The stalled node declares
-/// it dead and removes it from the ring under its earlier revision. The later revision must get its
-/// position back.
+/// A node stalls while another, which has just restarted, becomes active. The stalled node knows
+/// only the restarted node's identity from before that change, declares it dead, and removes it
+/// from the ring. Once the newer identity is known, the restarted node must get its position on the
+/// ring back.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_turns_active_while_declared_dead_returns_to_the_ring() {
@@ -228,16 +232,17 @@ fn a_tie_of_two_terms_is_settled_without_a_write() {
 }
 
 /// A node must not take primary roles while it is fenced, even in a round that began before the
-/// fence. That would lose acknowledged writes after a crash and a partition of eight seconds.
+/// fence. Taking them would lose acknowledged writes after a crash and a partition of eight
+/// seconds.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_fenced_node_takes_no_primary_role() {
     run_story(&strict(&[&[fault(Kind::Crash, 2, 362)], &[fault(Kind::Cut, 1, 8_469)]]));
 }
 
-/// A partitioned node suspects the others, which cannot refute it. It must not declare them dead
-/// when it returns: they would be fenced, and slots would have no primary, seconds after the
-/// cluster has settled.
+/// A partitioned node suspects the others, which cannot refute the suspicion. It must not declare
+/// them dead when it returns: they would be fenced, and slots would have no primary, seconds after
+/// the cluster has settled.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_back_from_a_partition_considers_the_others_alive() {
@@ -370,7 +375,8 @@ fn a_wrong_clock_expires_no_key_early() {
     run_story(&Script { saving: true, ..script });
 }
 
-/// Writing the node file must not block the thread that the fence's tick depends on.
+/// Writing the node file must not block the thread whose regular tick detects stalls, or the node
+/// would fence itself.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_slow_disk_fences_nobody() {

@@ -262,7 +262,7 @@ impl World {
         }
         for client in 0..CLIENTS {
             let seed = self.seed.wrapping_mul(37).wrapping_add(client as u64);
-            // Only every other world has scripts: bugs in commands are easier to diagnose without
+            // Only every second world has scripts: bugs in commands are easier to diagnose without
             // them.
             let has_scripts = self.seed % 2 == 1;
             let client_history = History::new(client, self.script.only_pairs, has_scripts);

@@ -36,7 +36,7 @@ pub(crate) struct Model {
 
 impl Step {
     /// Draws step `number` at random, over `keys` keys. Some values are padded by `long` bytes, so
-    /// that they travel outside the lane.
+    /// that they are too large for the lane (the ordered connection for small calls).
     pub(crate) fn draw(rng: &mut StdRng, keys: usize, number: usize, long: usize) -> Self {
         if !rng.random_ratio(1, 40) {
             return Self::draw_one(rng, keys, number, long);

@@ -126,7 +126,8 @@ pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
     });
     let sets_some = outcomes.contains(&SET);
     if !sets_some {
-        // The only possible change is the removal of fields, so notify clients of an `HDEL`.
+        // The only possible change is the removal of fields, so send the keyspace notification of
+        // `HDEL`.
         call.keyspace.begins(Id::HDel);
     }
     call.keyspace.change_hash(key, |hash| {

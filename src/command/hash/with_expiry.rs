@@ -140,8 +140,8 @@ fn get_and_change(
     if changed.is_empty() { Ok(()) } else { change_lifetime(call, key, &changed, lifetime) }
 }
 
-/// Changes the lifetime of existing fields, with the notification of the command that does only
-/// that.
+/// Changes the lifetime of existing fields, and sends the keyspace notification of the equivalent
+/// `HPERSIST`, `HEXPIRE` or `HDEL`.
 fn change_lifetime(
     call: &mut Call<'_, '_>,
     key: &[u8],

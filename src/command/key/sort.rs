@@ -175,7 +175,8 @@ fn read_elements(
         }
         Some(Value::Collection(Kind::Set, blocks)) => {
             if options.keeps_order {
-                // A set has no order of its own. Redis sorts it too, in a script or for `STORE`.
+                // A set has no order of its own. Sort it anyway, as Redis does in a script or for
+                // `STORE`.
                 (options.keeps_order, options.by_text, options.weights) = (false, true, None);
             }
             SetRef::new(blocks, seed).iter().map(<[u8]>::to_vec).collect()

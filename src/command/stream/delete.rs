@@ -123,7 +123,7 @@ pub(in crate::command) fn delete(call: &mut Call<'_, '_>) -> CommandResult {
         has_deleted |= was_there;
         if was_there || group.is_some() { DELETED } else { NOT_FOUND }
     };
-    // Changes to the pending lists alone have no notification.
+    // A change that affects only the pending lists sends no keyspace notification.
     call.keyspace.begins(Id::XAck);
     let codes: Vec<i64> = call
         .keyspace

@@ -17,8 +17,8 @@ use crate::command::table::parse::streams;
 use crate::command::table::spec::CommandSpec;
 use crate::resp::Proto;
 
-/// The maximum number of entries that one command delivers to a consumer from each stream. It
-/// blocks other clients meanwhile.
+/// The maximum number of entries that one command delivers to a consumer from each stream. The
+/// limit exists because the command blocks other clients while it runs.
 pub(in crate::command) const DELIVERED_MAX: usize = 10_000;
 
 /// The maximum timeout in milliseconds: about nine thousand years.

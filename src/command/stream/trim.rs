@@ -49,7 +49,8 @@ pub(super) struct Trim {
 }
 
 impl TrimOptions {
-    /// Parses the options after the key. Also returns the arguments from the first that is none.
+    /// Parses the options after the key. Also returns the remaining arguments, starting at the
+    /// first one that is not an option.
     pub(super) fn parse(command: Id, mut args: Args<'_>) -> Result<(Self, Args<'_>), CommandError> {
         let mut options = Self::default();
         while let Some((option, tail)) = args.split_first() {
@@ -125,7 +126,8 @@ impl TrimOptions {
     }
 }
 
-/// Returns whether a request of `XTRIM` or `XADD` says how to treat the references of groups.
+/// Returns whether a request of `XTRIM` or `XADD` has an option for entries that consumer groups
+/// still refer to.
 pub(in crate::command) fn names_references(command: Id, args: Args<'_>) -> bool {
     let options = TrimOptions::parse(command, args.get(2..).unwrap_or_default());
     options.is_ok_and(|(options, _)| options.references.is_some())
@@ -187,8 +189,8 @@ impl Trim {
     }
 }
 
-/// Returns how many of the first `limit` entries would fill whole nodes in Redis, which removes no
-/// part of a node under a limit.
+/// Returns how many of the first `limit` entries would fill whole stream nodes in Redis. With a
+/// limit, Redis removes only whole stream nodes.
 fn in_whole_nodes(stream: StreamRef<'_>, limit: usize) -> usize {
     let mut whole = 0_usize;
     let mut bytes = 0_usize;

@@ -15,9 +15,10 @@ const NO_OVERFLOW: CommandError = CommandError::Refused("ERR Invalid OVERFLOW ty
 const ONLY_GET: CommandError =
     CommandError::Refused("ERR BITFIELD_RO only supports the GET subcommand");
 
-/// The span in bytes up to which all fields of a command are written in one write.
+/// If all fields of a command lie within this many bytes, they are stored in a single write.
 const WINDOW: usize = 64 * 1024;
-/// The maximum number of fields in a command with a wider span, where each needs its own write.
+/// The maximum number of fields in a command whose fields lie farther apart, because each then
+/// needs its own write.
 const SCATTERED_MAX: usize = 64;
 
 /// The handling of a number that does not fit its field.

@@ -6,7 +6,8 @@ use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 
-/// The maximum number of byte pairs to compare. This blocks the slot for a few milliseconds.
+/// The maximum number of byte pairs to compare. That many comparisons block the slot for a few
+/// milliseconds.
 const PAIRS_MAX: usize = 4 * 1024 * 1024;
 
 /// A common substring: its start in each string, and its length.

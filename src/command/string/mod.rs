@@ -291,7 +291,8 @@ pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
             let old = if options.keep_ttl { call.keyspace.peek(key) } else { None };
             let kept = old.and_then(|entry| entry.expires_at);
             match call.store(key, value, expires_at.or(kept)) {
-                // The key is missing, as it should be. An error would leave the command half done.
+                // `TooManyTombstones` means that the key is already missing, which is the intended
+                // result. Returning the error would leave the command half done.
                 Ok(()) | Err(CommandError::TooManyTombstones) => {}
                 Err(error) => return Err(error),
             }

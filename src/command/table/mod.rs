@@ -145,14 +145,14 @@ macro_rules! commands {
         #[repr(u16)]
         pub enum Id {
             $($id = $wire, $($($sub_id = $sub_wire,)+)?)+
-            // The specs of these are in `restricted_script`.
+            // The specs of these internal commands are in `restricted_script`.
             EvalLimited = 1000,
             EvalShaLimited = 1001,
             EvalRoLimited = 1002,
             EvalShaRoLimited = 1003,
             FCallLimited = 1102,
             FCallRoLimited = 1103,
-            // The specs of these are in `ledger_age`.
+            // The specs of these internal commands are in `ledger_age`.
             MGetAged = 1005,
             ExistsAged = 1006,
         }
@@ -1063,7 +1063,8 @@ mod tests {
 
     use super::*;
 
-    /// Nodes of the first release would be sent a command that they do not know.
+    /// A command added to level 1 could be sent to nodes of the first release, which do not know
+    /// it.
     #[test]
     fn no_command_that_involves_other_nodes_is_added_to_level_one() {
         let rows = ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));

@@ -124,7 +124,7 @@ pub(crate) fn streams<'s, 'a>(
     args: Part<'s, 'a>,
 ) -> Option<(Part<'s, 'a>, Part<'s, 'a>)> {
     let mut options = args.get(1..).filter(|_| row.keys.streams_from > 0)?;
-    // A group or a consumer may have the name of any option.
+    // Skip the names of the group and the consumer, because either may equal the name of an option.
     let named = loop {
         let (option, tail) = options.split_first()?;
         let arguments = match option.to_ascii_lowercase().as_slice() {
@@ -154,7 +154,7 @@ const fn store_options_at(row: &CommandSpec) -> Option<usize> {
 fn stored_at<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let mut options = args.get(store_options_at(row)?..)?;
     let mut target = None;
-    // The value of an option may be the name of another one.
+    // Skip the value of each option, because it may equal the name of another option.
     while let [option, rest @ ..] = options {
         let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
         let stores = is("STORE") || row.id != Id::Sort && is("STOREDIST");

@@ -5,7 +5,7 @@ use crate::command::table::Id;
 use crate::resp::errors;
 use crate::types::level::FIRST_LEVEL;
 
-/// The released name of [`CommandSpec`].
+/// The name that earlier releases used for [`CommandSpec`].
 #[doc(hidden)]
 pub use self::CommandSpec as Row;
 
@@ -79,7 +79,7 @@ impl CommandSpec {
     }
 
     /// Returns whether a script may call the command. The flags are those of Redis 7.0, but since
-    /// 7.2 a script may call a command that waits, which then returns at once.
+    /// 7.2 a script may call a blocking command, which then returns without waiting.
     pub(crate) const fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.has(Flags::NOSCRIPT)
             || self.flags.has(Flags::BLOCKING)

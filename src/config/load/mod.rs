@@ -260,7 +260,8 @@ fn blank_client() -> ClientConfig {
     }
 }
 
-/// Returns a `Config` that has the machine's defaults, and placeholders for those of the table.
+/// Returns a `Config` that has the machine's defaults, and placeholders for the settings whose
+/// defaults come from the table.
 fn blank(machine: &Machine, form: bool) -> Config {
     let none = || std::net::SocketAddr::from(([127, 0, 0, 1], 0));
     let zero = std::time::Duration::ZERO;
@@ -436,7 +437,7 @@ fn is_service_variable(name: &str, text: &str) -> bool {
         | [.., "PORT", _, "TCP" | "UDP" | "SCTP", "PROTO" | "PORT" | "ADDR"] => true,
         [.., "PORT", number, "TCP" | "UDP" | "SCTP"] => is_number(number),
         [.., "PORT"] => text.contains("://"),
-        // The form that ends in the name of a port.
+        // A variable for a named port: `…_SERVICE_PORT_<name>`.
         words => words.windows(2).any(|pair| pair == ["SERVICE", "PORT"]) && is_number(text),
     }
 }

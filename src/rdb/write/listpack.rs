@@ -53,8 +53,10 @@ impl Listpack {
         self.elements.extend_from_slice(tag);
         self.elements.extend_from_slice(data);
         let size = tag.len() + data.len();
-        // Redis 7.0 skips the size by these bounds, which are one lower than 7 bits a group allow.
-        // Redis 8.8 and Valkey 9.1 expect one group less at a bound. No form suits both.
+        // The element's size follows it, in groups of 7 bits. Redis 7.0 derives the number of
+        // groups from these bounds, which are one lower than 7 bits per group would allow. For a
+        // size exactly at a bound, Redis 8.8 and Valkey 9.1 expect one group fewer, so no encoding
+        // suits all three servers.
         let groups = match size {
             0..0x80 => 1,
             0x80..0x3FFF => 2,

@@ -63,8 +63,8 @@ impl Dialect {
     /// Appends what precedes the number of fields of a hash.
     pub(crate) fn put_hash_head(self, out: &mut Vec<u8>) {
         if self == Self::Redis {
-            // Each expiry is stored as `expiry - base + 1`. With this base it is the expiry itself,
-            // and the earliest one need not be known in advance.
+            // Each expiry is stored as `expiry - base + 1`. With a base of 1, the stored number is
+            // the expiry itself, so the earliest expiry need not be known in advance.
             out.extend_from_slice(&1_u64.to_le_bytes());
         }
     }
@@ -99,7 +99,8 @@ pub(crate) fn put_length(out: &mut Vec<u8>, length: u64) {
     }
 }
 
-/// Encodes a count in its longest form. A writer can reserve that, and fill it in after the items.
+/// Encodes a count in its longest form. A writer can reserve these bytes, and fill them in after it
+/// has written the items.
 pub(crate) fn wide_length(length: u64) -> [u8; 9] {
     let mut bytes = [0x81; 9];
     let [_, number @ ..] = &mut bytes;

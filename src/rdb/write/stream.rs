@@ -6,7 +6,8 @@ use crate::types::WallMillis;
 use super::listpack::Listpack;
 use super::{put_length, put_string};
 
-/// The number of entries and the size in bytes at which a node is closed: Redis's defaults.
+/// The number of entries and the size in bytes at which a stream node (a group of entries in one
+/// listpack) is closed: Redis's defaults.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
@@ -54,10 +55,10 @@ pub(crate) struct Delivery {
     pub count: u64,
 }
 
-/// A writer of the part of a stream that follows its number of nodes.
+/// A writer of a stream's encoding, except for the number of stream nodes at its start.
 ///
-/// Call [`push`](Self::push) for each entry, then [`finish`](Self::finish), which returns that
-/// number. The caller may empty the buffer between calls.
+/// Call [`push`](Self::push) for each entry, then [`finish`](Self::finish), which returns the
+/// number of stream nodes. The caller may empty the buffer between calls.
 #[derive(Debug, Default)]
 pub(crate) struct StreamWriter {
     open: Option<Node>,
@@ -76,7 +77,7 @@ struct Node {
 }
 
 impl StreamWriter {
-    /// Adds an entry with a higher id than all before. `fields` are names and values in turn.
+    /// Adds an entry with a higher id than all before. `fields` are alternating names and values.
     pub(crate) fn push(&mut self, out: &mut Vec<u8>, id: StreamId, fields: &[&[u8]]) {
         let (pairs, _) = fields.as_chunks::<2>();
         let node = self.open.get_or_insert_with(|| Node {
@@ -149,7 +150,8 @@ impl Node {
             }
             entries.push_text(value);
         }
-        // The number of elements above, by which a reader steps backwards.
+        // The number of listpack elements that this entry has written, which lets a reader step
+        // backwards.
         entries.push_count(3 + if shares_names { pairs.len() } else { 2 * pairs.len() + 1 });
         self.count += 1;
     }

@@ -166,7 +166,7 @@ fn sort(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     }
     let mut values = table.array().to_vec();
     let sorted = Sort { order, values: &mut values }.run(vm);
-    // After an error the table stays partially sorted.
+    // Store the values even if the sort has failed, which leaves the table partially sorted.
     table.set_list(0, values.into_iter());
     sorted
 }

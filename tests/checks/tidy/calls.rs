@@ -87,8 +87,9 @@ fn calls(files: &[&Source]) -> Calls {
         }
         for object in &types {
             called(&file.code, object).for_each(|name| note(object, name));
-            // Where the type is not named, a variable of that name may be something else. A field
-            // is not, and neither is its accessor.
+            // If the file does not mention the type, a variable with the type's usual name may have
+            // another type. A field or an accessor with that name is always taken to have this
+            // type.
             let is_named = word_positions(&file.code, object).next().is_some();
             for variable in variable_names(object) {
                 let fields = file.code.replace(&format!(".{variable}()"), &format!(".{variable}"));

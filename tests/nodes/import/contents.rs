@@ -79,7 +79,7 @@ fn describe(client: &mut Client, key: &[u8]) -> Vec<String> {
     let kind = text(&ask("TYPE KEY"));
     let mut parts: Vec<String> = match kind.as_str() {
         "string" => match text(&ask("GET KEY")) {
-            // The bytes include a cache of the count.
+            // The bytes of a HyperLogLog include a cached count, so compare the counts instead.
             value if value.starts_with("HYLL") => vec![text(&ask("PFCOUNT KEY"))],
             value => vec![value],
         },

@@ -59,8 +59,8 @@ const REDIS_8_WRITES: &str = "INCREX limited; XADD trimmed #-1 a 1; XDELEX trimm
     XGROUP CREATE nacked g# $ MKSTREAM; XADD nacked #-1 a 1; XREADGROUP GROUP g# c STREAMS nacked >;
     XNACK nacked g# FAIL IDS 1 #-1; XCLAIM nacked g# c 0 #-1; XGROUP DESTROY nacked g#";
 
-/// After this many writes, a writer rests one pause longer between its rounds. An import on a
-/// loaded machine could not catch up with a constant rate.
+/// Each time a writer has made this many more writes, it waits one more pause between its rounds.
+/// An import on a loaded machine could not catch up with a constant rate.
 const WRITES_PER_PAUSE: usize = 1500;
 
 pub(crate) fn library(name: &str) -> String {

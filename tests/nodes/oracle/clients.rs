@@ -123,7 +123,7 @@ fn invalidations_reach_a_resp3_client_that_has_not_subscribed() {
             // Enabling tracking again keeps the tracked keys.
             ask(&mut reader, &format!("get k{number}\n{track}\nset k{number} v"));
             let key = format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n$2\r\nk{number}\r\n");
-            // A node that has just begun to follow events invalidates everything.
+            // A node that has just begun to receive key events may invalidate all keys instead.
             let all = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
             let message = String::from_utf8(told.ask(b"", 1)).unwrap();
             assert!(message == key || message == all, "{before}, {after}: {message}");

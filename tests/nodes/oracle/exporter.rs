@@ -10,8 +10,8 @@ use super::Pair;
 
 use crate::support::skip::skip;
 
-/// Series that a node has no true value for: its memory comes from the system's allocator, its
-/// threads share all work, and it keeps no count of system calls.
+/// Series for which a node has no meaningful value, because its memory comes from the system's
+/// allocator, its threads share all work, and it keeps no count of system calls.
 const NOT_AT_A_NODE: &[&str] = &[
     "redis_allocator_",
     "redis_client_recent_max_",

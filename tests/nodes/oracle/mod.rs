@@ -1,6 +1,6 @@
 //! Sends the same requests to Chickadee and to a real server, and compares the replies byte for
 //! byte. The server is Redis 7.0, unless a test names Redis 8 or Valkey for what 7.0 lacks or
-//! answers otherwise. A test is skipped if its server is missing.
+//! answers differently. A test is skipped if its server is missing.
 //!
 //! This file has the harness, and the tests of strings, keys and the protocol. Then come `types`,
 //! `bits` and `streams` (values), `transactions`, `scripts` and `slots` (several commands or keys),

@@ -21,7 +21,7 @@ fn ask(side: &mut Side, line: &str) -> Reply {
 fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<String> {
     ask(client, "config set notify-keyspace-events KA");
     ask(&mut listener, "psubscribe __keyspace*");
-    // A node reports events from a moment after the subscription.
+    // A node starts to report events only a moment after the subscription.
     wait_for("events are reported", || {
         ask(client, "set mark 1");
         listener.stream.set_nonblocking(true).unwrap();
@@ -39,7 +39,7 @@ fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<S
     });
     let events = events.take_while(|event| event != "mark del");
     let mut events: Vec<_> = events.filter(|event| event != "mark set").collect();
-    // Only the events of one key have an order.
+    // Events are ordered only within one key.
     events.sort_by_key(|event| event.split(' ').next().map(str::to_owned));
     events
 }
@@ -132,7 +132,8 @@ fn arguments_at_their_limits() {
     compare(&mut pair, "sadd set a; hset hash a 1; zadd sorted 1 a; rpush list a; set text a");
     let half = i64::MAX / 2;
     for count in [i64::MIN, -i64::MAX, -half - 1, -half, half, half + 1, i64::MAX] {
-        // With a key, Redis would try to build a reply of that size.
+        // Use a missing key for negative counts. For an existing key, Redis would try to build a
+        // reply of that size.
         let keys = if count < 0 { ["none"; 3] } else { ["set", "hash", "sorted"] };
         let [set, hash, sorted] = keys.map(|key| format!("{key} {count}"));
         compare(

@@ -50,7 +50,7 @@ fn lines(random: &mut SeededRng) -> Vec<String> {
     std::iter::repeat_with(|| line(random)).filter(is_ordered).take(count).collect()
 }
 
-/// Gives each key a value of more blocks than travel with a lock.
+/// Gives each key a value with more blocks than are sent along with a key lock.
 fn fill(pair: &mut Pair, random: &mut SeededRng) {
     for key in KEYS {
         let command = random.pick(&["rpush", "sadd", "zadd", "hset"]);

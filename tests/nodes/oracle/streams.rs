@@ -214,7 +214,7 @@ fn timeless(command: &str, reply: &Reply) -> String {
             if command.starts_with("xpending") && parts.len() == 4 {
                 parts[2].clear();
             }
-            // Redis 8 has fields for features that 7.4 lacks, and tracks a second time.
+            // Redis 8 has fields for features that 7.4 lacks, and tracks `active-time` separately.
             let is_newer = |name: &String| {
                 ["idmp-", "pids-", "iids-", "nacked-", "active-time"]
                     .iter()

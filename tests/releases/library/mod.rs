@@ -1,7 +1,7 @@
 //! Programs written against the crate root of earlier releases still compile and run.
 //!
-//! Each file compiles against the releases that it names. Do not adapt one to a change of the
-//! library: that it needs a change means that an embedding program would, too.
+//! Each file compiles against the releases that it names. Do not adapt a file to a change of the
+//! library. If the file needs a change, so would the programs that embed the library.
 
 mod both;
 mod only_83c2581;

@@ -173,7 +173,8 @@ fn stop_and_continue(shortfall: &str) {
         scenario.fault();
         scenario.cluster.nodes[stopped].signal("STOP");
         sleep(part);
-        // Their commands now wait in its sockets until it resumes.
+        // The commands of reconnected clients now wait in the suspended node's sockets until it
+        // resumes.
         for _ in 0..2 {
             scenario.spread(&ALL);
             sleep(part);

@@ -14,7 +14,8 @@ use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
 
 /// The connection limit of a node.
 const CLIENTS: usize = 40;
-/// How long a node stays stalled once it is suspected. It is too short to be declared dead.
+/// How long a node stays stalled once it is suspected. The stall is too short for the node to be
+/// declared dead.
 const STALL: Duration = Duration::from_millis(2_500);
 /// The length of each stall of a node that is merely slow.
 const BRIEF_STALL: Duration = Duration::from_millis(60);

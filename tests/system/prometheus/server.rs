@@ -31,7 +31,7 @@ impl Prometheus {
         });
         let shortened = shortened.collect::<Vec<_>>().join("\n");
         let shortened = shortened.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
-        // Several times `SHORT_REPAIR_INTERVAL`.
+        // The new threshold is several times `SHORT_REPAIR_INTERVAL`.
         let shortened = shortened.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
         fs::write(folder.path().join("rules.yml"), shortened).unwrap();
         let config = format!(

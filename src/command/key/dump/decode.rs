@@ -24,7 +24,7 @@ struct ValueBuilder {
     blocks: OwnBlocks,
     seed: u64,
     now: WallMillis,
-    /// The bytes that further items may have.
+    /// The number of bytes that are still available for further items.
     capacity: usize,
     has_items: bool,
     /// The name and state of the latest consumer group.

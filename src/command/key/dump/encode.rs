@@ -31,7 +31,8 @@ pub(super) fn encode(
     match value {
         Value::String(text) if text.len() > limit => return None,
         Value::String(text) => {
-            // Leave capacity for the frame, so that a large string is copied once.
+            // Reserve capacity for the bytes around the string too, so that a large string is
+            // copied only once.
             body.out.reserve_exact(text.len().saturating_add(32));
             body.out.push(TYPE_STRING);
             put_string(&mut body.out, text);

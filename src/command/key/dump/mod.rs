@@ -1,8 +1,8 @@
 //! `DUMP` and `RESTORE`.
 //!
 //! A payload has the format of Redis, which `encode` writes and `decode` reads. At cluster level 1,
-//! `DUMP` writes the format of `level_one` instead: nodes of the first release read no other, and
-//! fetch values from their peers with `DUMP`. `RESTORE` reads both at every level.
+//! `DUMP` writes the format of `level_one` instead: nodes of the first release read only that
+//! format, and they fetch values from their peers with `DUMP`. `RESTORE` reads both at every level.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -31,9 +31,11 @@ struct RestoreOptions {
     is_instant: bool,
 }
 
-/// Converts a payload of cluster level 1 to the format of Redis. Returns `None` if it is not one.
+/// Converts a payload of cluster level 1 to the format of Redis. Returns `None` if the payload is
+/// not in the format of level 1.
 pub(crate) fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
-    // At this time no field has expired, and any seed serves a value that is not stored.
+    // Use time 0, at which no field has expired. The hash seed does not matter, because the value
+    // is not stored.
     let now = WallMillis(0);
     let owned = level_one::decode(payload, 0, now)?;
     encode::encode(owned.view().value, 0, now, usize::MAX)

@@ -1,5 +1,5 @@
-//! Tests of payloads that no server writes. `tests/nodes/export.rs` exchanges the others with real
-//! servers.
+//! Tests of payloads that no real server would write. `tests/nodes/export.rs` tests ordinary
+//! payloads against real servers.
 
 use crate::command::{MemoryKeyspace, OwnedEntries, execute, table};
 use crate::rdb::format::{TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};

@@ -374,8 +374,8 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Reserves the register `free` again. It holds the intermediate result, unless that is a
-    /// variable.
+    /// Reserves the register `free` again. The register holds the intermediate result, unless that
+    /// result is a variable, which has its own register.
     fn reserve_again(&mut self, free: Register) -> Result<Register> {
         self.free = free;
         self.reserve()

@@ -341,8 +341,8 @@ impl Compiler<'_> {
                     self.code.lines.pop();
                     self.emit(Op::TailCall(function, count));
                 }
-                // A tail call needs this too, because only script functions replace the running
-                // frame.
+                // A tail call needs the `Return` too. Only a script function replaces the running
+                // frame; a native function returns here.
                 self.emit(Op::Return(at, OPEN));
                 return Ok(());
             }
