@@ -6,6 +6,9 @@
 use crate::command::script_trace::Lookups;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 
+/// The most digits that always fit into a `u64`.
+const MAX_DIGITS: usize = 19;
+
 /// The properties of a read command that are needed to interpret its reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Read {
@@ -48,8 +51,9 @@ impl Read {
 /// number 0.
 fn header(reply: &[u8]) -> Option<(u64, &[u8])> {
     let end = reply.iter().position(|byte| *byte == b'\r')?;
-    let number = str::from_utf8(reply.get(1..end)?).ok()?.parse().unwrap_or(0);
-    Some((number, reply.get(end + 2..)?))
+    let digits = reply.get(1..end)?.iter().take_while(|byte| byte.is_ascii_digit());
+    let append = |number: u64, digit: &u8| number * 10 + u64::from(digit - b'0');
+    Some((digits.take(MAX_DIGITS).fold(0, append), reply.get(end + 2..)?))
 }
 
 /// Returns the number of strings in an array of strings and nulls.

@@ -39,7 +39,15 @@ const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
 pub(in crate::cluster) const INITIAL_CAPACITY: usize = 2048;
 
-/// The bundles of one connection.
+/// The cluster level from which a bundle may hold commands such as `DEL` and `MGET`.
+const FAN_OUT_LEVEL: u16 = 2;
+
+/// Returns whether a command may be part of a bundle.
+pub(in crate::cluster) const fn may_be_bundled(row: &CommandSpec) -> bool {
+    matches!(row.runs, Runs::Slot | Runs::FanOut(_)) && !row.lengthens()
+}
+
+/// The bundles of one connection, or of one command that is split by slot.
 #[derive(Default)]
 pub struct Bundles(Mutex<BundleList>);
 
@@ -101,7 +109,8 @@ impl ClusterHandle {
     ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
-        if call.row.runs != Runs::Slot || call.row.lengthens() || run.part_len() > BUNDLE_PART_MAX {
+        let is_understood = call.row.runs == Runs::Slot || self.shared.level() >= FAN_OUT_LEVEL;
+        if !may_be_bundled(call.row) || !is_understood || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }
         let member = BundledCommand { row: call.row, turn: call.order.join(run.slot, Some(route)) };

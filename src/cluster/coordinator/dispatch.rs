@@ -20,7 +20,8 @@ impl ClusterHandle {
         if !self.shared.transient_memory.has_capacity(args_len(call.args)) {
             return call.refuse(&errors::try_again(MEMORY_BUSY), out);
         }
-        if let Some(bundles) = call.bundles.filter(|_| call.row.runs != Runs::Slot) {
+        let may_join_bundle = matches!(call.row.runs, Runs::Slot | Runs::FanOut(_));
+        if let Some(bundles) = call.bundles.filter(|_| !may_join_bundle) {
             // This command's parts must not overtake earlier commands that are still in a bundle.
             self.send_open(bundles);
         }

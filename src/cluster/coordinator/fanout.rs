@@ -2,11 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::future::{Join, Ready, join, ready};
-use futures_util::stream::FuturesUnordered;
-
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transaction::Program;
@@ -15,13 +10,13 @@ use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Merge, ledger_age};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
-use crate::runtime::tasks::BoxFuture;
 use crate::types::Instant;
 
+use super::bundle::Bundles;
 use super::call::operation_of;
 use super::merge::ReplyMerger;
 use super::ordering::OrderGuard;
-use super::outcome::not_sent;
+use super::pending_parts::PendingParts;
 use super::split::{CommandSplitter, OwnedArgs};
 
 /// A split command whose first parts have been started.
@@ -30,8 +25,7 @@ struct FanOut {
     parts: CommandSplitter,
     guards: Vec<OrderGuard>,
     merged: ReplyMerger,
-    /// The parts in flight: the positions of their values, and their replies.
-    in_flight: FuturesUnordered<Join<Ready<Vec<usize>>, BoxFuture<'static, Bytes>>>,
+    in_flight: PendingParts,
     /// Local writes that await acknowledgements.
     written: Vec<PendingWrite>,
     /// The command that the parts run.
@@ -42,7 +36,7 @@ struct FanOut {
 }
 
 impl ClusterHandle {
-    /// Splits a command by slot and starts its parts.
+    /// Splits a command by slot and starts its parts. Those for one node travel in one bundle.
     ///
     /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
     /// [`FAN_OUT_STEP`] keys. Every part has its position in the connection's command order before
@@ -54,9 +48,17 @@ impl ClusterHandle {
         out: &mut Vec<u8>,
     ) -> StartResult {
         let mut parts = CommandSplitter::of(call.row, call.args);
+        if let Some(slot) = parts.only_slot() {
+            return self.route_operation(call, operation_of(call, slot), out);
+        }
+        if let Some(earlier) = call.bundles {
+            // The parts must not overtake earlier commands that are still in a bundle.
+            self.send_open(earlier);
+        }
+        let bundles = Bundles::default();
         let total = keys(call.row, call.args).count();
         let mut merged = ReplyMerger::new(merge, total, call.proto, call.reply_limit);
-        let in_flight = FuturesUnordered::new();
+        let mut in_flight = PendingParts::default();
         let mut written = Vec::new();
         let aged =
             ledger_age::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
@@ -71,14 +73,11 @@ impl ClusterHandle {
             && !can_skip_rest(call.row, &merged)
             && let Some(part) = parts.next(arg)
         {
-            if part.positions.len() == total {
-                return self.route_operation(call, operation_of(call, part.slot), out);
-            }
             let call = CommandCall {
                 row,
                 args: &part.args,
                 reply_limit: merged.reply_limit(),
-                bundles: None,
+                bundles: Some(&bundles),
                 ..*call
             };
             let mut reply = Vec::new();
@@ -88,9 +87,12 @@ impl ClusterHandle {
                     merged.add(&part.positions, reply.into());
                     written.push(awaited);
                 }
-                StartResult::Waiting(reply) => in_flight.push(join(ready(part.positions), reply)),
-                StartResult::Bundled(_) => merged.add(&part.positions, not_sent(call.proto)),
+                StartResult::Waiting(reply) => in_flight.push(part.positions, reply),
+                StartResult::Bundled(place) => in_flight.push_bundled(part.positions, place),
             }
+        }
+        for sent in self.send_bundles(&bundles) {
+            in_flight.add_bundle(sent);
         }
         let slots = parts.slots().filter(|_| !can_skip_rest(call.row, &merged));
         let guards: Vec<OrderGuard> = slots.map(|slot| call.order.join(slot, None)).collect();
@@ -140,10 +142,9 @@ impl ClusterHandle {
                     let alone = CommandCall::standalone(row, args, guards, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
                     let reply = cache.run_in_turn(&call, part.slot, guard);
-                    in_flight.push(join(ready(part.positions), reply));
-                } else if let Some((places, reply)) = in_flight.next().await {
-                    merged.add(&places, reply);
-                    looked_at += places.len();
+                    in_flight.push(part.positions, reply);
+                } else if let Some(keys) = in_flight.merge_next(&mut merged).await {
+                    looked_at += keys;
                     if looked_at >= FAN_OUT_STEP {
                         looked_at = 0;
                         tokio::task::yield_now().await;

@@ -37,6 +37,7 @@ pub(super) mod send;
 pub(super) mod fanout;
 pub(super) mod flush;
 pub(super) mod merge;
+mod pending_parts;
 pub(super) mod publish;
 pub(super) mod scan;
 pub(super) mod split;

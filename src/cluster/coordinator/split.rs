@@ -1,6 +1,7 @@
 //! Splits a multi-key command into parts. Each has a bounded number of keys, all of one slot.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::command::CommandSpec;
 use crate::command::table::parse::keys;
@@ -8,13 +9,15 @@ use crate::limits::FAN_OUT_STEP;
 use crate::ring::slot_of;
 use crate::types::Slot;
 
+/// The positions of a part's values in the reply. Most parts have one key.
+pub(in crate::cluster) type Positions = SmallVec<[usize; 2]>;
+
 /// A part of a command.
 pub(in crate::cluster) struct CommandPart<'a> {
     pub(in crate::cluster) slot: Slot,
     /// The command's name and the part's arguments.
-    pub(in crate::cluster) args: Vec<&'a [u8]>,
-    /// The positions of the part's values in the reply.
-    pub(in crate::cluster) positions: Vec<usize>,
+    pub(in crate::cluster) args: SmallVec<[&'a [u8]; 3]>,
+    pub(in crate::cluster) positions: Positions,
 }
 
 /// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
@@ -41,6 +44,12 @@ impl CommandSplitter {
         Self { row, keys, consumed: 0 }
     }
 
+    /// Returns the slot of a command that makes only one part.
+    pub(in crate::cluster) fn only_slot(&self) -> Option<Slot> {
+        let slot = self.keys.first()?.0;
+        (self.keys.last()?.0 == slot && self.keys.len() <= FAN_OUT_STEP).then_some(slot)
+    }
+
     /// Returns the number of keys in the parts yielded so far.
     pub(in crate::cluster) const fn consumed(&self) -> usize {
         self.consumed
@@ -61,11 +70,11 @@ impl CommandSplitter {
         let rest = self.keys.get(self.consumed..)?;
         let slot = rest.first()?.0;
         let keys = rest.iter().take(FAN_OUT_STEP).take_while(|(other, _)| *other == slot);
-        let positions: Vec<usize> = keys.map(|(_, place)| *place).collect();
+        let positions: Positions = keys.map(|(_, place)| *place).collect();
         self.consumed += positions.len();
         let first = usize::from(self.row.keys.first);
         let step = usize::from(self.row.keys.step);
-        let mut args = Vec::with_capacity(1 + positions.len() * step);
+        let mut args = SmallVec::with_capacity(1 + positions.len() * step);
         args.push(arg(0));
         for place in &positions {
             let at = first + place * step;
@@ -114,6 +123,7 @@ mod tests {
         args.extend(names.iter().flat_map(|name| [name.as_bytes(), b"2"]));
         let copied = OwnedArgs::of(&args);
         let mut parts = CommandSplitter::of(lookup(b"mset").unwrap(), &args);
+        assert_eq!(parts.only_slot(), None);
         let slots: Vec<Slot> = parts.slots().collect();
         let mut all = Vec::new();
         while let Some(part) = parts.next(|at| copied.get(at)) {
@@ -131,6 +141,6 @@ mod tests {
             (FAN_OUT_STEP, 2 * FAN_OUT_STEP + 1)
         );
         assert_eq!(all[1].args[..3], [&b"mset"[..], b"{a}0", b"2"]);
-        assert_eq!(all[2].positions, [FAN_OUT_STEP + 1]);
+        assert_eq!(all[2].positions[..], [FAN_OUT_STEP + 1]);
     }
 }

@@ -253,7 +253,7 @@ impl Execution {
         let mut parts = CommandSplitter::of(row, &args);
         while let Some(part) = parts.next(|at| args.get(at).copied().unwrap_or_default()) {
             let own = part.args.into_iter().map(Bytes::copy_from_slice).collect();
-            self.part(part.slot).put(row, db, place, part.positions, own);
+            self.part(part.slot).put(row, db, place, part.positions.into_vec(), own);
         }
     }
 

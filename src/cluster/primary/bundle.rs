@@ -4,13 +4,13 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::ClusterHandle;
-use crate::cluster::coordinator::bundle::{INITIAL_CAPACITY, REPLY, RESPONSE};
+use crate::cluster::coordinator::bundle::{INITIAL_CAPACITY, REPLY, RESPONSE, may_be_bundled};
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::primary::execute::{ExecutionResult, Operation};
 use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transient_memory::MemoryPermit;
+use crate::command::CommandSpec;
 use crate::command::table::{self, parse};
-use crate::command::{CommandSpec, Runs};
 use crate::limits::READ_AHEAD_MAX;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::{parts, put};
@@ -83,9 +83,7 @@ impl ClusterHandle {
         let BundleAnswer { out, permits, written, numbers, refused } = answering;
         let mut permit = None;
         put(out, |out| {
-            let Some((row, run)) =
-                one.filter(|(row, _)| row.runs == Runs::Slot && !row.lengthens())
-            else {
+            let Some((row, run)) = one.filter(|(row, _)| may_be_bundled(row)) else {
                 out.push(RESPONSE);
                 return out.extend_from_slice(&Response::Unsupported.encode());
             };
