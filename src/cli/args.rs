@@ -298,10 +298,21 @@ pub(super) enum Data {
         db: InDatabase,
     },
     /// Delete keys, and print how many existed
+    #[command(after_help = examples![
+        "chickadee del user:7 user:8" => "two keys",
+        "chickadee del --pattern 'page:*' --dry-run" => "count the keys with a prefix",
+        "chickadee del --pattern 'page:*'" => "delete them, on all nodes",
+    ])]
     Del {
         /// The keys
-        #[arg(required = true)]
+        #[arg(required_unless_present = "pattern")]
         keys: Vec<String>,
+        /// Delete all keys that match this glob pattern instead
+        #[arg(long, conflicts_with = "keys")]
+        pattern: Option<String>,
+        /// Only count the keys that match the pattern
+        #[arg(long, requires = "pattern", conflicts_with = "keys")]
+        dry_run: bool,
         #[command(flatten)]
         db: InDatabase,
     },

@@ -34,6 +34,13 @@ impl RingMembers {
         Ok(Self { members: admin_client.get("/v1/members").await?, ring })
     }
 
+    /// Returns the names of the ring's nodes that do not answer now, or have stopped or restarted.
+    pub(super) async fn absent(&self, admin_client: &AdminClient) -> Result<Vec<String>, Failure> {
+        let convergence = admin_client.get_if_offered("/v1/converged").await?;
+        let members = admin_client.get("/v1/members").await?;
+        Ok(self.interrupted(&members, &convergence.unwrap_or_default()))
+    }
+
     /// Fails if a slot may have lost all its copies, that is, if the number of nodes on the ring
     /// that have stopped or restarted reaches the number of copies per slot.
     ///

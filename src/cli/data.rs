@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Data;
 use crate::cli::connection::Endpoint;
+use crate::cli::delete_pattern::{PatternArgs, delete_pattern};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
 use crate::cli::resp_client::RespClient;
@@ -35,7 +36,13 @@ pub(super) async fn data(
             let value = value_of(value)?;
             set(&mut connect(admin_client, db.db).await?, key, &value, *ttl, output).await
         }
-        Data::Del { keys, db } => del(&mut connect(admin_client, db.db).await?, keys, output).await,
+        Data::Del { pattern: Some(pattern), dry_run, db, .. } => {
+            let args = PatternArgs { pattern, db: db.db, is_dry_run: *dry_run };
+            delete_pattern(admin_client, connect(admin_client, db.db).await?, args, output).await
+        }
+        Data::Del { keys, db, .. } => {
+            del(&mut connect(admin_client, db.db).await?, keys, output).await
+        }
         Data::Ttl { key, db } => ttl(&mut connect(admin_client, db.db).await?, key, output).await,
         Data::Scan { pattern, db } => {
             scan(&mut connect(admin_client, db.db).await?, pattern, output).await

@@ -11,7 +11,7 @@
 //! | `connection` | RESP over TCP or TLS, to a node or to another server |
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
 //! | `inspect`, `report`, `wait`, `top`, `doctor` | verbs that inspect |
-//! | `actions`, `keys`, `data` | verbs that change a node, or use its keys |
+//! | `actions`, `keys`, `data`, `delete_pattern` | verbs that change a node, or use its keys |
 //! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `import/` | copies a Redis or its file into the cluster |
 //! | `copies` | notices that the cluster has lost data during either |
@@ -26,6 +26,7 @@ mod cert;
 mod connection;
 mod copies;
 mod data;
+mod delete_pattern;
 mod dev;
 mod dev_nodes;
 mod doctor;

@@ -32,9 +32,14 @@ impl RespClient {
 
     /// Runs one command; an error reply is a failure.
     pub(super) async fn run(&mut self, parts: &[&[u8]]) -> Result<Reply, Failure> {
-        let reply = within(TIMEOUT, self.connection.call(parts)).await;
-        let reply = self.outcome(reply)?;
+        let reply = self.call(parts).await?;
         error_text(&reply).map_or(Ok(reply), |text| Err(refusal(text)))
+    }
+
+    /// Runs one command, and returns its reply, which may be an error.
+    pub(super) async fn call(&mut self, parts: &[&[u8]]) -> Result<Reply, Failure> {
+        let reply = within(TIMEOUT, self.connection.call(parts)).await;
+        self.outcome(reply)
     }
 
     /// Sends encoded commands without waiting for their replies.

@@ -141,6 +141,7 @@ impl Serve for PeerService {
             }
             Request::Handover { slots } => self.cache.serve_handover(from.node, &slots),
             Request::Keys(_) => shared.serve_keys(request),
+            Request::DeleteKeys(_) => self.cache.serve_delete_keys(request, budget),
             Request::Flush { db, slots } => self.flush(db, slots, budget),
             Request::Explain { slot, key: Raw(key) } => respond_now(&Response::Explained(
                 explain_local(&shared.store, &shared.clock, slot, key),

@@ -65,6 +65,15 @@ impl KeyPattern {
         };
         format!("{access}{}", self.pattern)
     }
+
+    /// Returns whether this pattern certainly matches every key that `other` matches: both are
+    /// equal, or this one is a literal prefix of `other` followed by `*`.
+    fn covers(&self, other: &[u8]) -> bool {
+        let prefix = self.pattern.strip_suffix('*');
+        let prefix = prefix.filter(|prefix| !prefix.contains(['*', '?', '[', '\\']));
+        self.pattern.as_bytes() == other
+            || prefix.is_some_and(|it| other.starts_with(it.as_bytes()))
+    }
 }
 
 /// A command that is allowed only with this first argument, as in `+select|0`.
@@ -242,6 +251,12 @@ impl Selector {
             first.command == row.id.wire()
                 && args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(first.argument.as_bytes()))
         };
+        // Rules that deny `SCAN` or `DEL` would be useless if their combination were allowed.
+        if row.id == Id::DelMatch
+            && ![Id::Scan, Id::Del].iter().all(|id| self.commands.has(id.row()))
+        {
+            return false;
+        }
         self.commands.has(row)
             || row.flags.has(Flags::NO_AUTH)
             || self.first_arguments.iter().any(is_given)
@@ -284,6 +299,11 @@ impl Selector {
         {
             return Err(Violation { reason: AclDenial::Key, position, object });
         }
+        if let (Id::DelMatch, [_, _, pattern, ..]) = (row.id, args)
+            && !self.keys.iter().any(|own| own.write && own.covers(pattern))
+        {
+            return Err(Violation::first(AclDenial::Key, pattern));
+        }
         let reads_all = |pattern: &KeyPattern| pattern.read && pattern.pattern == "*";
         if parse::reads_other_keys(row, args) && !self.keys.iter().any(reads_all) {
             return Err(Violation::first(AclDenial::Key, b"*"));
@@ -321,6 +341,33 @@ mod tests {
         assert_eq!(check("own*", "sort_ro own by secret*"), Err(AclDenial::Key));
         assert_eq!(check("own*", "sort_ro own get # get secret*"), Err(AclDenial::Key));
         assert_eq!(check("*", "sort_ro own get secret*"), Ok(()));
+    }
+
+    #[test]
+    fn deleting_by_pattern_needs_the_right_to_delete_every_possible_match() {
+        let selector = |rule: &str| {
+            let keys = vec![KeyPattern { read: false, write: true, pattern: rule.to_owned() }];
+            Selector { commands: CommandSet::all(), keys, ..Selector::default() }
+        };
+        let check = |selector: &Selector, pattern: &str| {
+            let args: [&[u8]; 3] = [b"delmatch", b"0", pattern.as_bytes()];
+            selector.check(Id::DelMatch.row(), &args, Db::default()).map_err(|it| it.reason)
+        };
+        for (rule, pattern) in [("app:*", "app:page:*"), ("*", "?"), ("*:tmp", "*:tmp")] {
+            assert_eq!(check(&selector(rule), pattern), Ok(()), "{rule} {pattern}");
+        }
+        for (rule, pattern) in
+            [("app:*", "app*"), ("a?", "a*"), ("a\\*", "a\\b*"), ("[a*", "[a*b]*")]
+        {
+            assert_eq!(check(&selector(rule), pattern), Err(AclDenial::Key), "{rule} {pattern}");
+        }
+        for denied in [Id::Del, Id::Scan, Id::DelMatch] {
+            let mut selector = selector("*");
+            selector.put_command(denied.row(), false);
+            assert_eq!(check(&selector, "a*"), Err(AclDenial::Command));
+        }
+        let elsewhere = Selector { databases: Some(vec![1]), ..selector("*") };
+        assert_eq!(check(&elsewhere, "a*"), Err(AclDenial::Database));
     }
 
     /// Nodes of different releases exchange these bytes, so they must never change.

@@ -31,6 +31,7 @@ impl ClusterHandle {
         match call.row.runs {
             Runs::Slot => self.resolve_slot(call, out),
             Runs::FanOut(merge) => self.start_fan_out(call, merge, out),
+            Runs::Keyspace if call.row.id == Id::DelMatch => self.start_delete_match(call, out),
             Runs::Keyspace => self.start_keyspace_command(call, out),
             Runs::Nodes
                 if call.row.name.starts_with("function") && call.row.id != Id::FunctionKill =>

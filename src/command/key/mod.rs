@@ -6,6 +6,7 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+pub(crate) mod delete_match;
 pub(crate) mod dump;
 pub(super) mod object;
 pub mod scan;

@@ -321,6 +321,9 @@ commands! {
     37 Keys "keys" 2, Keyspace, none, READONLY | KEYSPACE | DANGEROUS,
         Generic "1.0.0" "Find all keys matching the given pattern"
         ["request_policy:all_shards", "nondeterministic_output_order"];
+    1400 DelMatch "delmatch" -3, Keyspace, none, WRITE | NOSCRIPT | NO_MULTI | KEYSPACE | DANGEROUS,
+        Generic "7.4.0" "Incrementally delete the keys that match a pattern"
+        ["nondeterministic_output"];
     38 DbSize "dbsize" 1, Keyspace, none, READONLY | FAST | KEYSPACE,
         Server "1.0.0" "Return the number of keys in the selected database"
         ["request_policy:all_shards", "response_policy:agg_sum"];
@@ -1140,7 +1143,7 @@ mod tests {
              del=22 unlink=23 exists=24 touch=25 type=26 ttl=27 pttl=28 \
              expiretime=29 pexpiretime=30 expire=31 pexpire=32 expireat=33 pexpireat=34 persist=35 \
              object|encoding=281 object|freq=282 object|idletime=283 object|refcount=284 \
-             memory|usage=291 scan=36 keys=37 dbsize=38 randomkey=39 flushdb=40 flushall=41 watch=44 exec=45 eval=48 evalsha=49 \
+             memory|usage=291 scan=36 keys=37 delmatch=1400 dbsize=38 randomkey=39 flushdb=40 flushall=41 watch=44 exec=45 eval=48 evalsha=49 \
              eval_ro=50 evalsha_ro=51 fcall=1100 fcall_ro=1101 \
              cluster|countkeysinslot=1301 cluster|getkeysinslot=1302 \
              hset=400 hsetnx=401 hget=402 hmset=403 hmget=404 hgetall=405 hdel=406 hlen=407 \

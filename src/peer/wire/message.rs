@@ -12,6 +12,7 @@
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
+//! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests`, `List`, `Fetch` | primary → replica | `Digests`, `Listed`, `Fetched` |
 //! | `Member` | any → any | `Member` |
@@ -238,6 +239,8 @@ pub enum Request<'a> {
         /// Whether to encode it in RESP3.
         resp3: bool,
     },
+    /// Deletes the matching keys of one page, and waits for the replicas. Returns their number.
+    DeleteKeys(KeysRequest<'a>),
 }
 
 /// The state of a requested snapshot.

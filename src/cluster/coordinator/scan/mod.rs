@@ -10,6 +10,7 @@
 //! resume on another node. Every key that exists throughout the scan is found exactly once. On the
 //! cluster port a scan covers only the slots whose primary is this node.
 
+mod delete;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -68,6 +69,13 @@ struct KeyScan<'a> {
     deadline: Instant,
 }
 
+/// The result of one `SCAN` call.
+struct ScanResult {
+    /// The cursor for the next call, or 0 at the end.
+    cursor: u64,
+    names: Vec<Vec<u8>>,
+}
+
 /// Slots, grouped by the node to ask and by whether it is to answer as a replica.
 type Routes = BTreeMap<(NodeId, bool), SlotSet>;
 
@@ -122,7 +130,10 @@ impl ClusterHandle {
         reply: &mut Encoder<'_>,
     ) -> Result<(), String> {
         match command {
-            KeyspaceCommand::Scan(options) => self.scan(db, options, port, reply).await?,
+            KeyspaceCommand::Scan(options) => {
+                let found = self.scan(db, options, port).await?;
+                Scan::reply(found.cursor, &found.names, reply);
+            }
             KeyspaceCommand::Keys(pattern) => {
                 keys_reply(&self.all_keys(db, pattern, port, reply.room()).await?, reply);
             }
@@ -228,13 +239,7 @@ impl ClusterHandle {
     ///
     /// The first round asks only the node that has the next slots. Later rounds cover as many
     /// further slots as should hold the missing keys, estimated from the density so far.
-    async fn scan(
-        &self,
-        db: Db,
-        options: &Scan<'_>,
-        port: Port,
-        reply: &mut Encoder<'_>,
-    ) -> Result<(), String> {
+    async fn scan(&self, db: Db, options: &Scan<'_>, port: Port) -> Result<ScanResult, String> {
         let wanted = usize::try_from(options.count).unwrap_or(usize::MAX).min(SCAN_COUNT_MAX);
         let pattern = options.pattern.unwrap_or(b"*");
         let mut looked_at = 0;
@@ -277,8 +282,7 @@ impl ClusterHandle {
                 found.push(name);
             }
         }
-        Scan::reply(next.map_or(0, Cursor::to_number), &found, reply);
-        Ok(())
+        Ok(ScanResult { cursor: next.map_or(0, Cursor::to_number), names: found })
     }
 
     /// Returns the scan position of a key.
@@ -400,10 +404,7 @@ impl<'a> KeyScan<'a> {
         let mut own = Vec::new();
         let mut calls: Vec<(NodeId, SlotSet, Call)> = Vec::new();
         for ((node, failover), slots) in routes {
-            let is_here = |(slot, _): &(&Slot, &u64)| slots.contains(**slot);
-            let begun = self.resume_at.iter().filter(is_here).map(|(slot, hash)| (*slot, *hash));
-            let begun = begun.collect();
-            let asked = KeysRequest { db: self.db, slots, resume_at: begun, failover, names };
+            let asked = KeysRequest { failover, ..self.request(slots, names) };
             if node == me {
                 own.push(asked);
             } else {
@@ -428,6 +429,13 @@ impl<'a> KeyScan<'a> {
         }
         self.tries += usize::from(!self.refused.is_empty());
         (pages, progressed)
+    }
+
+    /// Returns the request for the next page of `slots` from their primary.
+    fn request<'n>(&self, slots: SlotSet, names: Option<KeyNameFilter<'n>>) -> KeysRequest<'n> {
+        let begun = self.resume_at.iter().filter(|(slot, _)| slots.contains(**slot));
+        let resume_at = begun.map(|(slot, hash)| (*slot, *hash)).collect();
+        KeysRequest { db: self.db, slots, resume_at, failover: false, names }
     }
 
     fn read(&self, node: NodeId, answer: Answer) -> Option<Page> {

@@ -9,7 +9,6 @@ use crate::cluster::tests::{node, put, table_of};
 use crate::command::key::scan::Scan;
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::{Proto, Reply};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::store::SlotCopy;
@@ -92,17 +91,9 @@ impl World {
 
 /// Runs one `SCAN` call. Returns the next cursor and the names.
 async fn step(cache: &ClusterHandle, cursor: u64, count: u64) -> (u64, Vec<Vec<u8>>) {
-    let mut out = Vec::new();
     let options = Scan { cursor, count, pattern: None, kind: None };
-    let mut reply = Encoder::new(&mut out, Proto::Resp2);
-    cache.scan(Db::default(), &options, Port::Client, &mut reply).await.unwrap();
-    let Ok(Some((Reply::Array(parts), _))) = Reply::decode(&out) else { panic!("{out:?}") };
-    let [Reply::Bulk(cursor), Reply::Array(names)] = &parts[..] else { panic!("{parts:?}") };
-    let names = names.iter().map(|name| match name {
-        Reply::Bulk(name) => name.clone(),
-        other => panic!("{other:?}"),
-    });
-    (str::from_utf8(cursor).unwrap().parse().unwrap(), names.collect())
+    let found = cache.scan(Db::default(), &options, Port::Client).await.unwrap();
+    (found.cursor, found.names)
 }
 
 fn some_names() -> impl Iterator<Item = String> {
