@@ -27,6 +27,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const KEYBOARD_INTERVAL: Duration = Duration::from_millis(100);
 /// The height of the history plot.
 const PLOT_ROWS: u16 = 4;
+/// The least width of a column.
+const COLUMN_MIN: u16 = 6;
+/// The greatest width of a column.
+const COLUMN_MAX: u16 = 40;
 
 /// The content of the screen.
 #[derive(Default)]
@@ -135,18 +139,24 @@ fn draw(frame: &mut Frame<'_>, screen: &Screen) {
     }
     let Overview { present, past } = &screen.overview;
     let rows = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
-    let [head, verdict, nodes, plot, rest] = Layout::vertical([
-        Constraint::Length(2),
-        Constraint::Length(4),
-        Constraint::Length(rows(present.nodes.len()) + 2),
-        Constraint::Length(PLOT_ROWS + 2),
+    let width = frame.area().width;
+    let head_lines = wrapped(vec![title(screen), gaps(screen)], width);
+    let verdict_lines = wrapped(sentences(screen), width);
+    let total_lines = wrapped(vec![Line::raw(totals(&screen.overview))], width);
+    let [head, verdict, nodes, total, plot, rest] = Layout::vertical([
+        Constraint::Length(rows(head_lines.len())),
+        Constraint::Length(rows(verdict_lines.len() + 1)),
+        Constraint::Length(rows(present.nodes.len() + 2)),
+        Constraint::Length(rows(total_lines.len())),
+        Constraint::Length(PLOT_ROWS + 1),
         Constraint::Min(0),
     ])
     .areas(frame.area());
-    frame.render_widget(Paragraph::new(vec![title(screen), gaps(screen)]), head);
-    frame.render_widget(Paragraph::new(sentences(screen)), verdict);
+    frame.render_widget(Paragraph::new(head_lines), head);
+    frame.render_widget(Paragraph::new(verdict_lines), verdict);
     frame.render_widget(table(screen, nodes.width), nodes);
-    draw_past(frame, screen, plot);
+    frame.render_widget(Paragraph::new(total_lines), total);
+    draw_past(frame, screen, Rect { height: plot.height.min(PLOT_ROWS), ..plot });
     let mut lines: Vec<Line<'_>> = present
         .moves
         .iter()
@@ -159,7 +169,29 @@ fn draw(frame: &mut Frame<'_>, screen: &Screen) {
         let text = format!("{}  {}", clock(event.at), in_utc(&event.text));
         Line::styled(printable(text.as_bytes()), screen.style(event.level))
     }));
-    frame.render_widget(Paragraph::new(lines), rest);
+    frame.render_widget(Paragraph::new(wrapped(lines, width)), rest);
+}
+
+/// Breaks the lines that are wider than `width` between words. Their continuations are indented.
+fn wrapped(lines: Vec<Line<'_>>, width: u16) -> Vec<Line<'_>> {
+    let width = usize::from(width);
+    let mut result = Vec::new();
+    for line in lines {
+        if line.width() <= width {
+            result.push(line);
+            continue;
+        }
+        let mut row = String::new();
+        for word in line.to_string().split_inclusive(' ') {
+            let is_full = Span::raw(&row).width() + Span::raw(word.trim_end()).width() > width;
+            if is_full && !row.trim().is_empty() {
+                result.push(Line::styled(std::mem::replace(&mut row, "  ".to_owned()), line.style));
+            }
+            row.push_str(word);
+        }
+        result.push(Line::styled(row, line.style));
+    }
+    result
 }
 
 /// Formats a time in milliseconds since 1970 as `HH:MM:SS`.
@@ -200,26 +232,27 @@ fn sentences(screen: &Screen) -> Vec<Line<'_>> {
     ]
 }
 
-/// A column: its header, its width, and the function that formats its cells.
-type Column = (&'static str, u16, fn(&NodeRow) -> String);
+/// A column: its header, and the function that formats its cells.
+type Column = (&'static str, fn(&NodeRow) -> String);
 
 /// The columns, most important first. A narrow terminal shows only the first ones.
-const COLUMNS: [Column; 10] = [
-    ("NODE", 16, |node| printable(node.name.as_bytes())),
-    ("STATE", 22, |node| match &node.why {
+const COLUMNS: [Column; 11] = [
+    ("NODE", |node| printable(node.name.as_bytes())),
+    ("STATE", |node| match &node.why {
         Some(why) => format!("{}: {why}", node.state),
         None => node.state.clone(),
     }),
-    ("CMD/S", 7, |node| figure(node, |it| short(it.commands))),
-    ("P99", 7, |node| figure(node, |it| it.p99_seconds.map_or_else(|| "-".to_owned(), span))),
-    ("MEMORY", 20, |node| {
+    ("CMD/S", |node| figure(node, |it| short(it.commands))),
+    ("CPU", |node| figure(node, |it| it.cpu_cores.map_or_else(|| "-".to_owned(), percent))),
+    ("P99", |node| figure(node, |it| it.p99_seconds.map_or_else(|| "-".to_owned(), span))),
+    ("MEMORY", |node| {
         figure(node, |it| format!("{} of {}", ByteSize(it.used_bytes), ByteSize(it.limit_bytes)))
     }),
-    ("SERVES", 7, |node| node.serves.to_string()),
-    ("ONLY HERE", 9, |node| node.only.to_string()),
-    ("COPIES", 7, |node| node.copies.to_string()),
-    ("CLIENTS", 7, |node| figure(node, |it| it.clients.to_string())),
-    ("KEYS", 7, |node| {
+    ("SERVES", |node| node.serves.to_string()),
+    ("ONLY HERE", |node| node.only.to_string()),
+    ("COPIES", |node| node.copies.to_string()),
+    ("CLIENTS", |node| figure(node, |it| it.clients.to_string())),
+    ("KEYS", |node| {
         #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
         figure(node, |it| short(it.keys as f64))
     }),
@@ -230,37 +263,51 @@ fn figure(node: &NodeRow, format_figure: impl Fn(&RowFigures) -> String) -> Stri
     node.figures.as_ref().map_or_else(|| "-".to_owned(), format_figure)
 }
 
+fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
 fn table(screen: &Screen, width: u16) -> Table<'_> {
     let mut left = width;
-    let fit = COLUMNS.iter().take_while(|(_, width, _)| {
-        let fits = left >= *width;
+    let widths = COLUMNS.iter().map_while(|(head, cell)| {
+        let cells = screen.overview.present.nodes.iter().map(|node| Span::raw(cell(node)).width());
+        let width = u16::try_from(cells.fold(head.len(), usize::max)).unwrap_or(u16::MAX);
+        // Widths change in steps, so that the columns do not move with every new digit.
+        let width = width.clamp(COLUMN_MIN, COLUMN_MAX).next_multiple_of(2);
+        let fits = left >= width;
         left = left.saturating_sub(width + 1);
-        fits
+        fits.then_some(Constraint::Length(width))
     });
-    let fit: Vec<&Column> = fit.collect();
+    let widths: Vec<Constraint> = widths.collect();
+    let fit = &COLUMNS[..widths.len()];
     let rows = screen.overview.present.nodes.iter().map(|node| {
         let is_well = node.level == Level::Well;
         let style = if is_well { Style::default() } else { screen.style(node.level) };
-        Row::new(fit.iter().map(|(_, _, cell)| cell(node))).style(style)
+        Row::new(fit.iter().map(|(_, cell)| cell(node))).style(style)
     });
     let faint = Style::default().add_modifier(Modifier::DIM);
     let head = Row::new(fit.iter().map(|(head, ..)| *head)).style(faint);
-    let widths = fit.iter().map(|(_, width, _)| Constraint::Length(*width));
     Table::new(rows, widths).header(head).column_spacing(1)
 }
 
-fn draw_past(frame: &mut Frame<'_>, screen: &Screen, area: Rect) {
-    let past = &screen.overview.past;
-    let [head, plot] =
-        Layout::vertical([Constraint::Length(1), Constraint::Length(PLOT_ROWS)]).areas(area);
+/// Returns the sentence with the figures of the whole cluster.
+fn totals(Overview { present, past }: &Overview) -> String {
     let last = |values: &[Option<f64>]| values.iter().rev().flatten().next().copied();
-    let commands = last(&past.commands).map_or_else(|| "-".to_owned(), short);
+    let rate = |values: &[Option<f64>]| last(values).map_or_else(|| "-".to_owned(), short);
+    #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
+    let keys = present.keys.map_or_else(|| "-".to_owned(), |keys| short(keys as f64));
     let hits =
         last(&past.hits).map_or_else(|| "-".to_owned(), |part| format!("{:.1} %", part * 100.0));
-    let failures = last(&past.failures).map_or_else(|| "-".to_owned(), short);
-    let text =
-        format!("{commands} commands a second, {hits} of reads hit, {failures} errors a second");
-    frame.render_widget(Paragraph::new(text), head);
+    format!(
+        "{keys} keys, {hits} of reads hit; a second: {} commands, {} evictions, {} errors",
+        rate(&past.commands),
+        rate(&past.evictions),
+        rate(&past.failures)
+    )
+}
+
+fn draw_past(frame: &mut Frame<'_>, screen: &Screen, plot: Rect) {
+    let past = &screen.overview.past;
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
     let values: Vec<u64> = past.commands.iter().map(|rate| rate.unwrap_or(0.0) as u64).collect();
     // Keep the newest values if not all fit.
@@ -304,5 +351,23 @@ mod tests {
         assert!(shown(&screen).contains("From another release: serves is missing"));
         screen.poll_error = Some("no node answers at a:1".to_owned());
         assert!(shown(&screen).contains("node1 does not answer any more."));
+    }
+
+    #[test]
+    fn long_sentences_are_wrapped_at_80_columns() {
+        let sentence = |word: &str| format!("{}the end of {word}.", "A long sentence. ".repeat(6));
+        let mut overview = Overview::default();
+        let [said, cost, advice, text] = ["said", "cost", "advice", "event"].map(sentence);
+        overview.present.verdict = Verdict { level: Level::Care, said, cost, advice };
+        overview.past.events =
+            vec![JournalEvent { at: 0, kind: Kind::Suspect, level: Level::Care, text }];
+        let screen = Screen { overview, ..Screen::default() };
+        let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
+        terminal.draw(|frame| draw(frame, &screen)).unwrap();
+        let text = terminal.backend().to_string();
+        for word in ["said", "cost", "advice", "event"] {
+            assert!(text.contains(&format!("the end of {word}.")), "{text}");
+        }
+        assert_eq!(text.matches("sentence.").count(), 24, "{text}");
     }
 }

@@ -21,6 +21,7 @@ use super::key_events::log::EventLog;
 use super::overview_input::MemberFigures;
 use super::ownership::Ownership;
 use super::primary::missed_deletions::MissedDeletions;
+use super::primary::peer_operations::PeerOperations;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
 use super::registry::Registry;
@@ -80,6 +81,7 @@ impl ClusterState {
             waits: WaitQueues::new(Arc::clone(&clock)),
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
+            peer_operations: PeerOperations::default(),
             missed_deletions: MissedDeletions::default(),
             clock,
             rng: parts.rng,

@@ -213,6 +213,11 @@ impl ClusterState {
         GoneCounts { expired: self.removals.expired(), evicted: self.removals.evicted() }
     }
 
+    /// Returns the number of operations that other nodes have sent to this one.
+    pub(crate) fn operations_for_peers(&self) -> u64 {
+        self.peer_operations.total()
+    }
+
     /// Returns the progress as of the last reconciler round.
     #[expect(deprecated, reason = "fills the alias")]
     pub fn progress(&self) -> Progress {

@@ -114,6 +114,10 @@ impl Serve for PeerService {
             return respond_now(&Response::Unsupported);
         };
         let shared = &self.cache.shared;
+        // A bundle counts its own operations.
+        if matches!(decoded, Request::Run(_) | Request::RunLong(_) | Request::Round(_)) {
+            shared.peer_operations.add(1);
+        }
         match decoded {
             Request::Run(run) => self.run(&run, budget),
             Request::RunAll(Raw(bundle)) => self.cache.execute_bundle(bundle),

@@ -29,6 +29,7 @@ use super::key_events::log::EventLog;
 use super::overview_input::MemberFigures;
 use super::ownership::Ownership;
 use super::primary::missed_deletions::MissedDeletions;
+use super::primary::peer_operations::PeerOperations;
 use super::primary::removals::RemovalCounts;
 use super::recovery::Recovery;
 use super::registry::Registry;
@@ -125,6 +126,8 @@ pub struct ClusterState {
     /// The hashes that have fields with an expiry time.
     pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
+    /// The count of operations received from other nodes.
+    pub(super) peer_operations: PeerOperations,
     pub(super) missed_deletions: MissedDeletions,
     pub(super) clocks: Clocks,
     /// The figures that each member last reported.

@@ -15,7 +15,7 @@
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend`, `sentinel` | connect the Redis server to the cluster layer |
 //! | `overrides` | applies the values of `CONFIG SET` |
-//! | `admin_source`, `actions`, `overview`, `liveness` | status and admin actions |
+//! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
 //! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
@@ -37,6 +37,7 @@ mod golden;
 mod key_file;
 mod library_file;
 mod liveness;
+mod load;
 mod member_tables;
 mod minority;
 mod node_file_writer;

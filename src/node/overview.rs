@@ -13,6 +13,7 @@ use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
 use super::NodeState;
 use super::backend::served_databases;
+use super::load::{LoadMeter, LoadSample};
 
 /// How often the overview is rebuilt.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,6 +87,7 @@ impl NodeState {
             let mut majority = MajorityTracker::default();
             let mut last = Span::default();
             let mut evictions = EvictionRun::default();
+            let mut load = LoadMeter::default();
             let (mut sample, _) = inner.count(last, &mut evictions);
             loop {
                 let (now, mut figures) = inner.count(last, &mut evictions);
@@ -93,6 +95,12 @@ impl NodeState {
                     last = sample.finish_span(now);
                     figures.last = last;
                 }
+                load.record(LoadSample {
+                    at: inner.clock.now(),
+                    cpu_time: inner.clock.cpu_time(),
+                    proxied: inner.shared.operations_for_peers(),
+                });
+                load.report(&mut figures);
                 inner.shared.tell(figures);
                 let overview = {
                     let mut observer = lock(&inner.observer);

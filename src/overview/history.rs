@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::{NodeId, SPAN_SECONDS, Span, WallMillis};
+use crate::types::{FigureId, Figures, NodeId, SPAN_SECONDS, Span, WallMillis};
 
 use super::scene::Scene;
 
@@ -27,7 +27,8 @@ impl History {
     pub(super) fn note(&mut self, scene: &Scene) {
         let oldest = Span::number_at(scene.now).saturating_sub(SPANS);
         for member in &scene.members {
-            let Some(last) = member.figures.as_ref().map(|figures| figures.last) else { continue };
+            let Some(figures) = &member.figures else { continue };
+            let last = figures.last;
             // A node's clock may be wrong until the node has compared it with those of the other
             // members.
             let is_known = self.added.get(&member.node).is_some_and(|added| *added >= last.number);
@@ -38,9 +39,10 @@ impl History {
             self.add(&last);
             let points = self.nodes.entry(member.node).or_default();
             let number = last.number / SPANS_OF_POINT;
+            let work = last.commands.saturating_add(proxied_in_span(figures));
             match points.back_mut().filter(|(known, _)| *known == number) {
-                Some((_, commands)) => *commands += last.commands,
-                None => points.push_back((number, last.commands)),
+                Some((_, commands)) => *commands = commands.saturating_add(work),
+                None => points.push_back((number, work)),
             }
         }
         while self.spans.front().is_some_and(|span| span.number < oldest) {
@@ -87,6 +89,11 @@ impl History {
     pub(super) fn failures(&self) -> u64 {
         self.spans.iter().map(|span| span.failures).sum()
     }
+}
+
+/// Returns the number of operations that other nodes proxy to a node in one span.
+pub(super) fn proxied_in_span(figures: &Figures) -> u64 {
+    figures.get(FigureId::PROXIED_RATE).unwrap_or(0).saturating_mul(SPAN_SECONDS)
 }
 
 #[cfg(test)]

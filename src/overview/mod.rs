@@ -37,7 +37,7 @@ pub use scene::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
 pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
 
-use history::History;
+use history::{History, proxied_in_span};
 use journal::Journal;
 use verdict::{Observations, verdict_on};
 
@@ -93,6 +93,10 @@ pub struct Present {
     pub nodes: Vec<Row>,
     /// The transfers of slots that are in progress or planned.
     pub moves: Vec<Move>,
+    /// The keys that the answering nodes serve. Copies are not counted. `None` if the node's
+    /// release does not send it.
+    #[serde(default)]
+    pub keys: Option<u64>,
 }
 
 /// A node.
@@ -145,8 +149,14 @@ pub struct RowFigures {
     pub clients: u32,
     /// The 99th percentile of command latency, in seconds; `None` if there were no commands.
     pub p99_seconds: Option<f64>,
-    /// Commands per second.
+    /// Commands per second: those of its own clients, and those that other nodes proxy to it.
     pub commands: f64,
+    /// The part of `commands` that other nodes proxy to it.
+    #[serde(default)]
+    pub proxied_commands: f64,
+    /// The CPU use of its process, in cores; `None` if it is not known.
+    #[serde(default)]
+    pub cpu_cores: Option<f64>,
     /// Seconds since its start; `None` if its release does not send them.
     #[serde(default)]
     pub uptime_seconds: Option<u64>,
@@ -247,6 +257,7 @@ impl Observer {
             verdict,
             moves: moves(&scene, recovery_eta),
             nodes: scene.members.iter().map(row).collect(),
+            keys: Some(served_keys(&scene)),
         };
         Overview { present, past: self.past(&scene) }
     }
@@ -329,6 +340,19 @@ impl Observer {
     }
 }
 
+/// Returns the number of keys in the slots of which a healthy member is the primary.
+fn served_keys(scene: &Scene) -> u64 {
+    let figures =
+        scene.members.iter().filter(|it| it.is_well()).filter_map(|it| it.figures.as_ref());
+    let databases = figures.flat_map(|figures| &figures.databases);
+    databases.fold(0, |total, (_, keys, _)| total.saturating_add(*keys))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a share for people")]
+fn cores(permille: u64) -> f64 {
+    permille as f64 / 1_000.0
+}
+
 fn row(member: &Member) -> Row {
     let (state, level, why) = state_of(member);
     let figures = member.figures.as_ref().filter(|_| member.is_well()).map(|figures| RowFigures {
@@ -337,7 +361,9 @@ fn row(member: &Member) -> Row {
         keys: figures.keys,
         clients: figures.clients,
         p99_seconds: p99(&figures.last),
-        commands: per_second(figures.last.commands),
+        commands: per_second(figures.last.commands.saturating_add(proxied_in_span(figures))),
+        proxied_commands: per_second(proxied_in_span(figures)),
+        cpu_cores: figures.get(FigureId::CPU_PERMILLE).map(cores),
         uptime_seconds: figures.get(FigureId::UPTIME_SECONDS),
     });
     Row {
@@ -463,7 +489,7 @@ fn past(history: &History, now: WallMillis) -> Past {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Figures;
+    use crate::types::{Db, Figures};
 
     pub(super) const NOW: WallMillis = WallMillis(1_795_000_000_123);
     pub(super) const MINUTE: u64 = 60_000;
@@ -497,6 +523,26 @@ mod tests {
             members: (0..nodes).map(member).collect(),
             ..Scene::default()
         }
+    }
+
+    #[test]
+    fn proxied_work_counts_for_its_node_and_keys_count_once() {
+        let mut scene = scene(3);
+        for member in &mut scene.members {
+            let databases = vec![(Db::default(), 40, 0)];
+            member.figures = Some(Figures { keys: 80, databases, ..Figures::default() });
+        }
+        let figures = scene.members[1].figures.as_mut().unwrap();
+        figures.last = Span { number: Span::number_at(NOW) - 2, commands: 50, ..Span::default() };
+        figures.set(FigureId::PROXIED_RATE, 300);
+        figures.set(FigureId::CPU_PERMILLE, 1_250);
+        scene.members[2].state = MemberState::Dead;
+        let Overview { present, past } = Observer::default().observe(scene);
+        let shown = present.nodes[1].figures.as_ref().unwrap();
+        let rates = [Some(shown.commands), Some(shown.proxied_commands), shown.cpu_cores];
+        assert_eq!(rates.map(|rate| format!("{:.2}", rate.unwrap())), ["310.00", "300.00", "1.25"]);
+        assert_eq!(past.commands.last(), Some(&Some(10.0)), "the cluster counts a command once");
+        assert_eq!(present.keys, Some(80));
     }
 
     #[test]

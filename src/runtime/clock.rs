@@ -24,6 +24,10 @@ pub trait Clock: Send + Sync + 'static {
     }
     /// Converts `at` to the runtime's instant, for use with its timers.
     fn timer(&self, at: Instant) -> tokio::time::Instant;
+    /// Returns the CPU time that the process has used, or `None` if this clock does not know it.
+    fn cpu_time(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// A shared clock.
@@ -75,6 +79,11 @@ impl Clock for SystemClock {
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {
         self.origin + at.since_origin()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn cpu_time(&self) -> Option<Duration> {
+        rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok()
     }
 }
 
@@ -194,6 +203,10 @@ impl Clock for SteadyClock {
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {
         self.system.timer(at)
+    }
+
+    fn cpu_time(&self) -> Option<Duration> {
+        self.system.cpu_time()
     }
 }
 

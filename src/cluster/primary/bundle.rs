@@ -69,6 +69,7 @@ impl ClusterHandle {
                 number += 1;
             }
         }
+        self.shared.peer_operations.add(number);
         answering.into_answer(self)
     }
 

@@ -22,5 +22,6 @@ pub(super) mod execute;
 pub(super) mod keyspace;
 pub(super) mod local;
 pub(super) mod missed_deletions;
+pub(super) mod peer_operations;
 mod proxied;
 pub(super) mod removals;

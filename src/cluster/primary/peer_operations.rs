@@ -1,0 +1,19 @@
+//! Counts the operations that other nodes send to this one.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The number of operations received from peers. A step of a transaction counts as one.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct PeerOperations(AtomicU64);
+
+impl PeerOperations {
+    /// Counts the operations of one request.
+    pub(in crate::cluster) fn add(&self, operations: usize) {
+        self.0.fetch_add(operations as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the count since the node's start.
+    pub(in crate::cluster) fn total(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}

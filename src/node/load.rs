@@ -1,0 +1,76 @@
+//! Measures how busy this node is: its CPU time, and the work that it does for other nodes.
+
+use std::time::Duration;
+
+use crate::types::{FigureId, Figures, Instant, SPAN_SECONDS};
+
+/// The counters of a node at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LoadSample {
+    pub(super) at: Instant,
+    /// The CPU time of the process, or `None` in a simulation.
+    pub(super) cpu_time: Option<Duration>,
+    /// The operations that the node has executed for other nodes.
+    pub(super) proxied: u64,
+}
+
+/// Turns counters into rates over intervals of at least one span.
+#[derive(Debug, Default)]
+pub(super) struct LoadMeter {
+    /// The sample that began the current interval.
+    start: Option<LoadSample>,
+    /// The thousandths of a core that the process used in the last interval.
+    cpu_permille: Option<u64>,
+    /// The operations a second for other nodes in the last interval.
+    proxied_rate: u64,
+}
+
+impl LoadMeter {
+    /// Records a sample. It ends the current interval if that is long enough.
+    pub(super) fn record(&mut self, sample: LoadSample) {
+        let start = *self.start.get_or_insert(sample);
+        let elapsed = sample.at.saturating_since(start.at);
+        if elapsed < Duration::from_secs(SPAN_SECONDS) {
+            return;
+        }
+        let per_second =
+            |count: u128| u64::try_from(count * 1_000 / elapsed.as_millis()).unwrap_or(u64::MAX);
+        let used = sample.cpu_time.zip(start.cpu_time).map(|(now, then)| now.saturating_sub(then));
+        self.cpu_permille = used.map(|used| per_second(used.as_millis()));
+        self.proxied_rate = per_second(sample.proxied.saturating_sub(start.proxied).into());
+        self.start = Some(sample);
+    }
+
+    /// Adds the rates of the last interval to the figures that the node reports.
+    pub(super) fn report(&self, figures: &mut Figures) {
+        if let Some(permille) = self.cpu_permille {
+            figures.set(FigureId::CPU_PERMILLE, permille);
+        }
+        if self.proxied_rate > 0 {
+            figures.set(FigureId::PROXIED_RATE, self.proxied_rate);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_cover_the_last_complete_interval() {
+        let mut meter = LoadMeter::default();
+        let mut rates_at = |seconds, cpu_millis, proxied| {
+            let at = Instant::default() + Duration::from_secs(seconds);
+            let cpu_time = Some(Duration::from_millis(cpu_millis));
+            meter.record(LoadSample { at, cpu_time, proxied });
+            let mut figures = Figures::default();
+            meter.report(&mut figures);
+            [FigureId::CPU_PERMILLE, FigureId::PROXIED_RATE].map(|id| figures.get(id))
+        };
+        assert_eq!(rates_at(0, 700, 40), [None, None]);
+        assert_eq!(rates_at(4, 900, 90), [None, None]);
+        assert_eq!(rates_at(8, 12_700, 840), [Some(1_500), Some(100)]);
+        assert_eq!(rates_at(9, 12_700, 840), [Some(1_500), Some(100)]);
+        assert_eq!(rates_at(13, 12_700, 840), [Some(0), None]);
+    }
+}
