@@ -136,11 +136,14 @@ impl Acceptor {
             let intake = Arc::clone(&self.intake);
             self.context.tasks.spawn("peer connection", async move {
                 let address = incoming.remote_address();
-                let accepted = timeout(HANDSHAKE_TIMEOUT, handshake(&context, incoming)).await;
+                let began = context.clock.now();
+                let limit = context.stretch(HANDSHAKE_TIMEOUT);
+                let accepted = timeout(limit, handshake(&context, incoming)).await;
                 drop(guard);
                 match accepted {
                     Ok(Ok(accepted)) => {
                         context.metrics.handshakes_ok.increment(1);
+                        context.handshake_times.record(began, context.clock.now());
                         serve_connection(context, accepted, serve).await;
                     }
                     Ok(Err(reason)) => {

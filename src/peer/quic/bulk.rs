@@ -41,7 +41,8 @@ pub(super) async fn open(
 ) -> Result<BulkStream, CallError> {
     let unknown = || CallError::Unreachable("address is not known".to_owned());
     let address = context.directory.locate(to).ok_or_else(unknown)?;
-    let dialled = dialer.dial(address, Target::Node(to), Purpose::Bulk, budget).await?;
+    let dialled =
+        dialer.dial(address, Target::Node(to), Purpose::Bulk, context.stretch(budget)).await?;
     let (stream, pump) =
         pump(&context, dialled.registered, dialled.send, dialled.recv, Direction::Out);
     context.tasks.spawn("bulk stream", pump);

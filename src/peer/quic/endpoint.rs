@@ -27,6 +27,7 @@ use crate::types::NodeId;
 use crate::types::text::escape_and_truncate;
 
 use super::connections::{Direction, RegisteredConnection};
+use super::handshake_times::TIMEOUT_MAX;
 use super::stream::{self, ReadError};
 use super::{Context, TransportError, TransportOptions};
 
@@ -50,7 +51,7 @@ const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 /// The round-trip time assumed before the first measurement.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// The time limit for dialling, up to the acknowledged hello.
+/// The time limit for dialling, up to the acknowledged hello. It grows while handshakes are slow.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The number of lanes that a thread dials at once. Nodes that all dial each other at the same time
@@ -270,8 +271,9 @@ impl Dialer {
         node: NodeId,
     ) -> Result<OutgoingConnection, CallError> {
         let turn = self.lane_dials.acquire().await;
-        let mut dial = pin!(self.dial(address, Target::Node(node), Purpose::Lane, DIAL_TIMEOUT));
-        if let Ok(result) = tokio::time::timeout(LANE_DIAL_TURN, &mut dial).await {
+        let mut dial = pin!(self.dial(address, Target::Node(node), Purpose::Lane, TIMEOUT_MAX));
+        let turn_time = self.context.stretch(LANE_DIAL_TURN);
+        if let Ok(result) = tokio::time::timeout(turn_time, &mut dial).await {
             return result;
         }
         drop(turn);
@@ -288,10 +290,12 @@ impl Dialer {
         timeout: Duration,
     ) -> Result<OutgoingConnection, CallError> {
         let metrics = &self.context.metrics;
-        let timeout = timeout.min(DIAL_TIMEOUT);
+        let timeout = timeout.min(self.context.stretch(DIAL_TIMEOUT));
+        let began = self.context.clock.now();
         match tokio::time::timeout(timeout, self.handshake(address, target, purpose)).await {
             Ok(Ok(dialled)) => {
                 metrics.handshakes_ok.increment(1);
+                self.context.handshake_times.record(began, self.context.clock.now());
                 Ok(dialled)
             }
             Ok(Err(error)) => {
@@ -367,6 +371,11 @@ impl Dialer {
 }
 
 impl Context {
+    /// Returns a time limit for handshakes, lengthened while they are slow.
+    pub(super) fn stretch(&self, limit: Duration) -> Duration {
+        self.handshake_times.stretch(self.clock.now(), limit)
+    }
+
     /// Returns the protocol versions that a connection may use.
     ///
     /// Data is exchanged only at the cluster's level. A call to an address may use any version, so

@@ -20,6 +20,7 @@
 //! The files, in reading order:
 //!
 //! - `endpoint`, `connections`: configuration and dialling, and the registry of open connections.
+//! - `handshake_times`: the timeouts of handshakes under overload.
 //! - `pool`, `lane`, `in_flight`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
 //! - `bulk`: bulk streams.
@@ -49,6 +50,7 @@ mod bulk;
 mod connections;
 mod endpoint;
 mod freshness;
+mod handshake_times;
 mod in_flight;
 mod lane;
 mod pool;
@@ -60,6 +62,7 @@ use accept::AcceptQueues;
 pub(crate) use accept::Acceptor;
 use connections::Connections;
 use endpoint::close;
+use handshake_times::HandshakeTimes;
 use pool::Pool;
 
 /// The default number of threads that dial each peer.
@@ -168,6 +171,7 @@ struct Context {
     /// Creates and verifies the proofs that a node knows the cluster secret.
     possession: Possession,
     connections: Connections,
+    handshake_times: HandshakeTimes,
     /// A latch that is released when the transport closes.
     closed: Latch,
 }
@@ -223,6 +227,7 @@ impl Transport {
             proof: credentials.proof(),
             possession,
             connections: Connections::default(),
+            handshake_times: HandshakeTimes::default(),
             closed: Latch::new(),
         });
         let lanes = if options.lanes == 0 { LANES_DEFAULT } else { options.lanes };

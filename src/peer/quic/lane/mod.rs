@@ -264,7 +264,7 @@ impl Lane {
     /// began while the peer was down would take too long: it retransmits at growing intervals,
     /// while writes are already waiting for the peer.
     async fn dial_back(&self, first: u64) -> Result<OutgoingConnection, CallError> {
-        tokio::time::sleep(BACKOFF_MIN).await;
+        tokio::time::sleep(self.context.stretch(BACKOFF_MIN)).await;
         self.context.connections.arrival(self.node, first).await;
         self.dial().await
     }
