@@ -30,6 +30,12 @@ const SWEEP_STEP: usize = 512;
 const SWEEP_STEP_WITH_EVENTS: usize = 32;
 /// The number of sweeps between two runs of the less frequent tasks.
 const SLOW_TASKS_EVERY: u32 = 10;
+/// The number of sweeps between two reviews of the shards' sizes.
+const SIZE_REVIEW_EVERY: u32 = 50;
+/// The maximum number of cleaning steps in one shard between two sweeps.
+const TIDY_STEPS_MAX: usize = 32;
+/// The maximum number of steps in which one run removes the old tombstones of a shard.
+const REAP_STEPS_MAX: usize = 8;
 /// The minimum age at which a tombstone is removed, in milliseconds.
 const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
 
@@ -44,7 +50,7 @@ pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
             shared.sweep().await;
         }
         shared.events.stop_if_idle(shared.clock.now());
-        cache.compact_store().await;
+        cache.compact_store(sweeps.is_multiple_of(SIZE_REVIEW_EVERY)).await;
         cache.relieve().await;
         shared.store.release_memory();
         shared.update_slot_gauges(&mut shown);
@@ -62,10 +68,16 @@ pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
 }
 
 impl ClusterHandle {
-    /// Compacts the pages that a mass expiry left sparse. Holds each shard lock only briefly.
-    async fn compact_store(&self) {
+    /// Compacts the pages that removals left sparse. Holds each shard lock only briefly.
+    async fn compact_store(&self, reviews_sizes: bool) {
         for index in 0..self.shared.store.shards() {
-            while self.shared.store.lock_shard(index).tidy() {
+            if reviews_sizes {
+                self.shared.store.lock_shard(index).review_size();
+            }
+            for _ in 0..TIDY_STEPS_MAX {
+                if !self.shared.store.lock_shard(index).tidy() {
+                    break;
+                }
                 tokio::task::yield_now().await;
             }
         }
@@ -145,9 +157,13 @@ impl ClusterState {
         };
         let older_than = hlc::reading_at(WallMillis(wall.0.saturating_sub(grace)));
         for index in 0..self.store.shards() {
-            let reaped =
-                self.store.lock_shard(index).reap_tombstones(older_than, SWEEP_STEP, is_incomplete);
-            if reaped > 0 {
+            let reap = || {
+                self.store.lock_shard(index).reap_tombstones(older_than, SWEEP_STEP, is_incomplete)
+            };
+            for _ in 0..REAP_STEPS_MAX {
+                if reap() == 0 {
+                    break;
+                }
                 tokio::task::yield_now().await;
             }
         }

@@ -189,14 +189,14 @@ impl Shard {
         self.garbage.is_pending() || self.log.is_freeing()
     }
 
-    /// Takes a cleaning step if a quarter of the shard is dead, as after a mass expiry. Returns
-    /// whether there was work to do. It evicts nothing.
+    /// Takes a cleaning step if a quarter of the shard is dead, or if it is being compacted after
+    /// its data has shrunk. Returns whether there was work to do. It evicts nothing.
     pub fn tidy(&mut self) -> bool {
         if self.garbage.has_detached_entries() {
             return false;
         }
-        if self.eviction.victim.is_none() && self.log.dead() * TIDY_DIVISOR >= self.log.bytes() {
-            self.eviction.victim = self.take_sparsest();
+        if self.shrinkage.is_compacting() || self.log.dead() * TIDY_DIVISOR >= self.log.bytes() {
+            self.begin_cleaning();
         }
         let Some(victim) = self.eviction.victim.filter(|victim| victim.cleans) else {
             return false;
@@ -206,6 +206,18 @@ impl Shard {
         self.empty(victim, STORE_EVICT_STEP * 8, &mut step, &mut |_| Remains::Nothing);
         self.charge();
         true
+    }
+
+    /// Makes a page to be cleaned the victim, if one is worth it.
+    fn begin_cleaning(&mut self) {
+        if let Some(victim) = &mut self.eviction.victim {
+            // Eviction may have stopped in this page, and resumes only when memory is short again.
+            victim.cleans = true;
+            victim.segment.end = None;
+        } else {
+            self.eviction.victim = self.take_sparsest();
+            self.shrinkage.count_page(self.eviction.victim.is_some());
+        }
     }
 
     /// Changes the policy. If the new policy exempts fewer entries, all entries of the retained

@@ -11,6 +11,8 @@ use super::entry::charged_for;
 const WAYS: usize = 8;
 /// The ghost's capacity, in tenths of the shard's entries.
 const TENTHS: usize = 9;
+/// The ghost is oversized if it could remember this many times as many keys as it should.
+const OVERSIZED_FACTOR: usize = 4;
 /// The lowest bit of the key hash that selects the bucket.
 const BUCKET_BITS_FROM: u32 = 24;
 /// The lowest bit of the key hash that forms the fingerprint.
@@ -56,6 +58,13 @@ impl Ghost {
         let bucket = &mut self.buckets[index];
         bucket.copy_within(0..ways - 1, 1);
         bucket[0] = fingerprint(hash);
+    }
+
+    /// Forgets all keys and frees the buckets if they are far too many for `entries` entries.
+    pub(super) fn clear_if_oversized(&mut self, entries: usize) {
+        if self.buckets.len() * WAYS > OVERSIZED_FACTOR * target_len(entries) {
+            *self = Self { hits: self.hits, ..Self::default() };
+        }
     }
 
     pub(super) fn contains(&self, hash: u64) -> bool {

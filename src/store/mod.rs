@@ -30,7 +30,7 @@
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `arrival` |
 //! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
-//! | other removals | `removal`, `expire`, `garbage` |
+//! | other removals | `removal`, `expire`, `garbage`, `shrink` |
 
 mod arrival;
 mod balance;
@@ -58,6 +58,7 @@ mod queue;
 mod reclaim;
 mod removal;
 mod shard;
+mod shrink;
 mod slabs;
 mod stamps;
 mod table;

@@ -25,6 +25,7 @@ use super::large_values::OutsideValue;
 use super::pages::Log;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
+use super::shrink::Shrinkage;
 use super::table::{KeyReader, SlotTable};
 use super::{MemoryKinds, Policy, ShardLayout};
 
@@ -83,6 +84,7 @@ pub struct Shard {
     pub(super) garbage: Garbage,
     pub(super) eviction: Eviction,
     pub(super) sweep: Sweep,
+    pub(super) shrinkage: Shrinkage,
     /// A reusable scratch buffer for changing small collections.
     pub(super) draft: OwnBlocks,
 }
@@ -113,6 +115,7 @@ impl Shard {
             garbage: Garbage::default(),
             eviction: Eviction::new(layout.slots()),
             sweep: Sweep::default(),
+            shrinkage: Shrinkage::default(),
             draft: OwnBlocks::default(),
         }
     }

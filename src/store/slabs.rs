@@ -39,6 +39,11 @@ const SLACK_QUARTERS: usize = 5;
 const SLACK_DIVISOR: usize = 16;
 /// The number of slabs considered for evacuation.
 const CANDIDATES: usize = 4;
+/// A slab is evacuated regardless of the others if it uses at most 1/N of its resident bytes, after
+/// [`RESIDENT_SLACK`] is subtracted from them.
+const UNUSED_DIVISOR: usize = 4;
+/// Resident free bytes that are tolerated in every slab.
+const RESIDENT_SLACK: usize = STORE_SLAB / 8;
 
 /// Returns the length of the extent that is allocated for `bytes`.
 pub(super) const fn extent_len(bytes: usize) -> usize {
@@ -92,12 +97,19 @@ struct Slab {
     /// The number of extents in use; `taken` is their total length.
     extents: usize,
     taken: usize,
+    /// The end of the last extent that was ever in use. The memory after it is not resident.
+    touched: usize,
 }
 
 impl Slab {
     /// Returns whether the slab is allocated, rather than a vacant number.
     fn has_memory(&self) -> bool {
         self.extents > 0 || !self.free.is_empty()
+    }
+
+    /// Returns whether a few extents keep much memory resident.
+    const fn is_mostly_unused(&self) -> bool {
+        self.extents > 0 && self.taken * UNUSED_DIVISOR + RESIDENT_SLACK <= self.touched
     }
 
     /// Returns whether the free space is fragmented, so that moving the contents to a new slab
@@ -144,6 +156,7 @@ impl Slabs {
         let slab = self.slab(index);
         slab.extents += 1;
         slab.taken += length;
+        slab.touched = slab.touched.max(at as usize + length);
         let mut rest = slab.free.remove(&at).expect("BUG: a block is in no slab");
         let bytes = rest.split_to(length);
         if available > length {
@@ -182,24 +195,27 @@ impl Slabs {
 
     /// Chooses a slab to evacuate, if there is enough free space to make that worthwhile.
     fn choose(&mut self) {
+        let unused = || self.all.iter().position(Slab::is_mostly_unused).map(narrow);
+        let Some(index) = self.surplus_slab().or_else(unused) else { return };
+        for (at, block) in &self.all[index as usize].free {
+            self.blocks.remove(&(block.len(), index, *at));
+        }
+        self.evacuating = Some(index);
+    }
+
+    /// Returns one of the emptiest slabs, if all slabs together have too much free space.
+    fn surplus_slab(&self) -> Option<u32> {
         let slabs = self.all.iter().filter(|slab| slab.has_memory()).count();
         let taken: usize = self.all.iter().map(|slab| slab.taken).sum();
         let tolerated = STORE_SLAB * SLACK_QUARTERS / 4 + slabs * STORE_SLAB / SLACK_DIVISOR;
         if slabs * STORE_SLAB < taken + tolerated {
-            return;
+            return None;
         }
         let in_use = (0..).zip(&self.all).filter(|(_, slab)| slab.extents > 0);
         let mut candidates: Vec<_> = in_use.collect();
         candidates.sort_unstable_by_key(|(_, slab)| slab.taken);
         let mut candidates = candidates.into_iter().take(CANDIDATES);
-        let Some((index, slab)) = candidates.find(|(index, slab)| self.can_evacuate(*index, slab))
-        else {
-            return;
-        };
-        for (at, block) in &slab.free {
-            self.blocks.remove(&(block.len(), index, *at));
-        }
-        self.evacuating = Some(index);
+        candidates.find(|(index, slab)| self.can_evacuate(*index, slab)).map(|(index, _)| index)
     }
 
     /// Returns whether evacuating a slab frees memory: it is fragmented, or its contents fit into
@@ -413,7 +429,7 @@ mod tests {
         let in_slab = STORE_SLAB / PAGE;
         let mut pages: Vec<_> = (0..3 * in_slab).map(|_| pool.allocate(PAGE)).collect();
         assert_eq!((pool.slabs(), pool.slab_to_evacuate()), (3, None));
-        pages.drain(2 * in_slab + 9..).for_each(|page| pool.deallocate(page));
+        pages.drain(2 * in_slab + in_slab * 9 / 40..).for_each(|page| pool.deallocate(page));
         assert_eq!(pool.slab_to_evacuate(), None, "too little is free");
         pages.drain(in_slab / 4..in_slab).for_each(|page| pool.deallocate(page));
         assert_eq!(pool.evacuate(&mut pages), 1);

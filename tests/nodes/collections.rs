@@ -242,6 +242,26 @@ fn expired_fields_leave_no_key_behind() {
     assert_eq!(run(&mut client, "sadd {h}b member"), Reply::Int(1));
 }
 
+#[test]
+fn a_single_node_frees_thousands_of_expired_hashes_without_tombstones() {
+    const HASHES: usize = 4_000;
+    let cluster = Cluster::started(1, &["cluster.replicas=2"]);
+    let mut client = cluster.client(0);
+    for key in 0..HASHES {
+        let both = format!("HSET {key} f 1\r\nHPEXPIRE {key} 300 FIELDS 1 f\r\n");
+        client.send_raw(both.as_bytes()).unwrap();
+    }
+    for _ in 0..HASHES {
+        assert_eq!(client.receive().unwrap(), Reply::Int(1));
+        assert_eq!(client.receive().unwrap(), Reply::Array(Some(vec![Reply::Int(1)])));
+    }
+    let node = &cluster.nodes[0];
+    wait_for("the hashes and their pages are freed", || {
+        let is_empty = run(&mut client, "dbsize") == Reply::Int(0);
+        (is_empty && node.metric("chickadee_memory_used_bytes", "") < 1.0).then_some(())
+    });
+}
+
 /// Empty arguments have no payload, but the command must still count as large: it does not use the
 /// lane (the ordered connection for small calls).
 #[test]

@@ -17,7 +17,11 @@ use crate::store::{EntryRef, Store};
 use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
 
 /// The maximum number of hashes checked in one round.
-const HASHES_PER_ROUND: usize = 64;
+const HASHES_PER_ROUND: usize = 8_192;
+/// The number of fields after which a round checks no further hash.
+const FIELDS_PER_ROUND: usize = 200_000;
+/// The number of hashes that are checked without yielding.
+const HASHES_PER_STEP: usize = 16;
 /// The number of fields visited per acquisition of a lock.
 const STEP: usize = 500;
 /// The minimum interval between two checks of a hash, in milliseconds.
@@ -46,7 +50,15 @@ impl ClusterHandle {
         let (slot, from) = *walk;
         *walk = shared.ends.find_timed_hashes(&shared.store, &shared.clock, slot, from);
         let now = shared.clock.wall();
-        for _ in 0..HASHES_PER_ROUND {
+        let mut fields = 0;
+        for checked in 0..HASHES_PER_ROUND {
+            if checked % HASHES_PER_STEP == HASHES_PER_STEP - 1 {
+                tokio::task::yield_now().await;
+                // The remaining hashes wait until the readers of keyspace events have caught up.
+                if shared.events.are_wanted() && !shared.events.has_capacity(shared.clock.now()) {
+                    return;
+                }
+            }
             let Some(key) = shared.ends.pop_due(now) else { return };
             let mut cursor = 0;
             let mut next = None;
@@ -68,6 +80,10 @@ impl ClusterHandle {
             if let Some(next) = next {
                 let pause = PAUSE.saturating_add(count as u64 / FIELDS_PER_MILLI);
                 shared.ends.schedule(&key, next.max(WallMillis(now.0.saturating_add(pause))));
+            }
+            fields += count;
+            if fields >= FIELDS_PER_ROUND {
+                return;
             }
         }
     }

@@ -123,6 +123,11 @@ impl Log {
         self.dead
     }
 
+    /// Returns the number of allocated pages.
+    pub(super) const fn pages_in_use(&self) -> usize {
+        self.in_use
+    }
+
     /// Returns the number of pages that were ever opened.
     pub(super) const fn opened(&self) -> u64 {
         self.opened
@@ -354,6 +359,17 @@ impl Log {
         self.queues[main] = pages;
         self.weight[main] += std::mem::take(&mut self.weight[retained]);
         self.entries[main] += std::mem::take(&mut self.entries[retained]);
+    }
+
+    /// Closes and frees the open pages that have no live entry.
+    pub(super) fn free_empty_open_pages(&mut self) {
+        let queues = Queue::VALUES.into_iter().chain([Queue::Tombstones]);
+        for target in queues.flat_map(|queue| [Target::End(queue), Target::Compacted(queue)]) {
+            if let Some(number) = self.open_page(target).filter(|number| self.live(*number) == 0) {
+                self.close(target);
+                self.free_if_empty(number);
+            }
+        }
     }
 
     /// Closes the target's open page, and returns its number.

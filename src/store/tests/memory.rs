@@ -357,6 +357,81 @@ fn memory_comes_back_when_most_has_expired() {
     check(&store, of);
 }
 
+/// Runs what the maintenance loop does with an idle store, until nothing changes any more.
+fn settle(store: &Store) {
+    for _ in 0..3 {
+        for index in 0..store.shards() {
+            let mut shard = store.lock_shard(index);
+            while shard.free_garbage() {}
+            shard.review_size();
+            while shard.tidy() {}
+        }
+    }
+}
+
+#[test]
+fn a_shard_that_lost_a_third_of_its_slots_is_compacted() {
+    let store = store(1, 64 << 20, Policy::Evict);
+    let slots = [slot(75), slot(76), slot(77)];
+    for (number, of) in (0..30_000).zip(slots.into_iter().cycle()) {
+        store.lock(of).put(of, sized(&key_in(of, number), number + 1, 200).as_ref());
+    }
+    settle(&store);
+    let before = store.used();
+    store.lock(slots[0]).clear_slot(slots[0]);
+    settle(&store);
+    assert!(store.used() < before * 7 / 10, "{before} {}", store.used());
+    for of in &slots[1..] {
+        assert_eq!(store.lock(*of).header(*of).keys(), 10_000);
+        check(&store, *of);
+    }
+}
+
+/// Eviction stops in the middle of a page, which must not block the cleaning of the others.
+#[test]
+fn a_store_that_once_evicted_shrinks_after_a_mass_deletion() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let of = slot(77);
+    let mut count = 0;
+    while count < 60_000 || store.lock(of).eviction.victim().is_none() {
+        assert!(put_reserving(&store, of, &sized(&key_in(of, count), count + 1, 100)));
+        store.relieve(1, &Pins::default(), &mut ());
+        count += 1;
+    }
+    let delete = |number| store.lock(of).remove(of, key_in(of, number).stored(), Version::MAX);
+    store.lock(of).review_size();
+    for number in (0..count).filter(|number| number % 10 > 0) {
+        delete(number);
+    }
+    let keys = store.lock(of).header(of).keys();
+    settle(&store);
+    assert_eq!(store.lock(of).header(of).keys(), keys);
+    assert!(store.used() < store.limit() / 6, "{}", store.used());
+    check(&store, of);
+    for number in 0..count {
+        delete(number);
+    }
+    settle(&store);
+    assert_eq!(store.used(), 0, "no page, table or ghost is left");
+}
+
+#[test]
+fn a_few_entries_do_not_keep_the_only_slab_resident() {
+    let store = store(1, 64 << 20, Policy::Evict);
+    let of = slot(77);
+    for number in 0..2_000 {
+        store.lock(of).put(of, sized(&key_in(of, number), number + 1, 7_000).as_ref());
+    }
+    assert_eq!(store.budget.pool().slab_to_evacuate(), None);
+    for number in 20..2_000 {
+        assert!(store.lock(of).remove(of, key_in(of, number).stored(), Version::MAX));
+    }
+    assert_eq!(store.budget.pool().slab_to_evacuate(), Some(0));
+    store.release_memory();
+    assert_eq!((store.budget.pool().slab_to_evacuate(), store.budget.pool().slabs()), (None, 1));
+    check(&store, of);
+}
+
 #[test]
 fn memory_goes_back_to_the_system_when_most_is_gone() {
     let store = store(2, 160 << 20, Policy::Evict);

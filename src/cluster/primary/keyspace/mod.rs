@@ -631,7 +631,11 @@ impl Keyspace for SlotKeyspace<'_> {
         let found = self.look(name).filter(|_| self.shortage.is_none());
         let is_kept = found.is_some_and(|entry| entry.is_live(self.now));
         let was_live = found.is_some_and(|entry| is_visible(entry, self.now));
-        if self.leaves_tombstones() {
+        // The sweep removes a hash whose last field has expired. Like an expired key, it needs a
+        // tombstone only for other members.
+        let is_swept = is_kept && !was_live && self.command == Id::HDel;
+        let is_alone = || self.view.is_some_and(|view| view.table.members.len() == 1);
+        if self.leaves_tombstones() && !(is_swept && is_alone()) {
             if found.is_none() && !self.shared.store.has_room_for_tombstones() {
                 self.shared.metrics.store.refused.increment(1);
                 return Err(CommandError::TooManyTombstones);
