@@ -87,6 +87,13 @@ pub(crate) const REPLICATION_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The size in bytes at which a sync message is closed.
 pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
 
+/// The smallest payload that is compressed. A smaller one fits into one datagram anyway.
+pub(crate) const COMPRESSED_PAYLOAD_MIN: usize = 1024;
+
+/// The largest payload that is compressed, and the most that a compressed one may expand to.
+/// Compressing it occupies a thread for some tens of milliseconds.
+pub(crate) const COMPRESSED_PAYLOAD_MAX: usize = 16 * 1024 * 1024;
+
 /// Entries that a sync or a repair reads each time it locks a shard.
 pub(crate) const WALK_STEP: usize = 256;
 
@@ -204,6 +211,26 @@ pub(crate) const MAILBOX_MAX: usize = 32 * 1024 * 1024;
 /// Maximum channels and patterns to which one client subscribes. Redis has no such limit. A
 /// WebSocket server with one channel per user needs some tens of thousands.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 100_000;
+
+/// How long a publisher trusts a peer's summary of subscriptions. A longer lease needs fewer
+/// renewals, but delays `SUBSCRIBE` for longer when a publisher has died.
+pub(crate) const SUMMARY_LEASE: Duration = Duration::from_secs(1);
+
+/// How long the granting node honours that lease. The margin covers clocks of different speeds.
+pub(crate) const SUMMARY_LEASE_GRANTED: Duration = Duration::from_millis(1_050);
+
+/// Minimum bytes of a summary's filter.
+pub(crate) const SUMMARY_BYTES_MIN: usize = 256;
+
+/// Maximum bytes of a summary's filter. With 100,000 channels, 1 in 65 other names passes it.
+pub(crate) const SUMMARY_BYTES_MAX: usize = 128 * 1024;
+
+/// New channels that a node with few subscriptions announces one by one, between two builds of its
+/// summary.
+pub(crate) const SUMMARY_ADDITIONS_MIN: usize = 64;
+
+/// The same for a node with very many subscriptions, which builds its summary less often.
+pub(crate) const SUMMARY_ADDITIONS_MAX: usize = 1024;
 
 /// Maximum bytes of channel names that a node reports to another node.
 pub(crate) const CHANNEL_NAMES_BYTES: usize = 64 * 1024 * 1024;

@@ -16,6 +16,7 @@ use crate::store::Store;
 
 use super::blocking::queues::WaitQueues;
 use super::clocks::Clocks;
+use super::compression::CompressionPolicy;
 use super::field_expiry::index::FieldExpiryIndex;
 use super::key_events::log::EventLog;
 use super::overview_input::MemberFigures;
@@ -29,6 +30,7 @@ use super::replication::Replication;
 use super::script::Scripts;
 use super::snapshot_requests::SnapshotRequests;
 use super::state::{ClusterOptions, ClusterState};
+use super::summaries::Summaries;
 use super::transaction::Transactions;
 use super::transient_memory::TransientMemory;
 use super::view::View;
@@ -70,6 +72,8 @@ impl ClusterState {
             scripts: Scripts::new(parts.scripts, parts.spare_scripts, options.script_time, origin),
             transactions: Transactions::new(origin, parts.store.shards()),
             registry: Registry::default(),
+            summaries: Summaries::new(clock.now()),
+            compression: CompressionPolicy::default(),
             snapshot_requests: SnapshotRequests::default(),
             ownership,
             replication: Replication::new(),

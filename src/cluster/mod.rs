@@ -27,6 +27,7 @@
 //! - `serve`: dispatches the requests of peers.
 //! - `primary/`: executes operations and evicts entries.
 //! - `replication/`: delivers writes to the replicas and counts their acknowledgements.
+//! - `compression`: compresses replicated writes, syncs and repairs.
 //! - `transient_memory`: bounds the memory of commands in flight.
 //!
 //! Failures and membership changes:
@@ -39,6 +40,7 @@
 //! - `transaction/`: atomic commands, scripts and `MULTI` over several slots.
 //! - `script/`: `EVAL`, `FCALL` and related commands.
 //! - `blocking/`: commands that wait for a key, such as `BLPOP`.
+//! - `summaries/`: tells publishers which nodes have subscribers.
 //! - `key_events/`: keyspace events.
 //! - `field_expiry/`: expiry of hash fields.
 //! - `registry/`: the settings and function libraries that all nodes share.
@@ -61,6 +63,7 @@ mod state;
 mod view;
 
 // The path of a command.
+mod compression;
 mod coordinator;
 mod primary;
 mod replication;
@@ -79,6 +82,7 @@ mod level_one;
 mod registry;
 mod script;
 mod snapshot_requests;
+mod summaries;
 mod transaction;
 
 // Background work and reporting.

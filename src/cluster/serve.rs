@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::compression::decompress_from;
 use crate::cluster::coordinator::publish::serve_channels;
 use crate::cluster::facts::explain_local;
 use crate::cluster::recovery::repair::answer_list;
@@ -16,7 +17,7 @@ use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::store::Access;
-use crate::types::{Db, Instant, Slot, SlotSet};
+use crate::types::{Db, Instant, NodeId, Slot, SlotSet};
 
 use super::primary::execute::ExecutionResult;
 use super::{ClusterHandle, MemberPort};
@@ -94,6 +95,34 @@ impl PeerService {
         }))
     }
 
+    /// Applies a batch of a primary's writes.
+    fn replicate(&self, primary: NodeId, batch: &[u8]) -> ServerAnswer {
+        let response = self.cache.shared.apply_batch(primary, batch);
+        self.cache.evict_after_replication();
+        respond_now(&response)
+    }
+
+    fn replicate_compressed(&self, primary: NodeId, compressed: &[u8]) -> ServerAnswer {
+        match decompress_from(primary, compressed) {
+            Ok(batch) => self.replicate(primary, &batch),
+            Err(_) => respond_now(&Response::Unsupported),
+        }
+    }
+
+    fn explain(&self, slot: Slot, key: &[u8]) -> ServerAnswer {
+        let shared = &self.cache.shared;
+        respond_now(&Response::Explained(explain_local(&shared.store, &shared.clock, slot, key)))
+    }
+
+    fn digests(&self, slots: &SlotSet) -> ServerAnswer {
+        respond_now(&Response::Digests(digests(&self.cache.shared.store, slots)))
+    }
+
+    fn fetch(&self, peer: NodeId, slot: Slot, hashes: &[u64]) -> ServerAnswer {
+        let shared = &self.cache.shared;
+        ServerAnswer::Now(shared.fetch_answer(peer, &fetch_records(&shared.store, slot, hashes)))
+    }
+
     /// Flushes slots, and answers before the caller times out.
     fn flush(&self, db: Option<Db>, slots: SlotSet, budget: Duration) -> ServerAnswer {
         let cache = self.cache.clone();
@@ -135,11 +164,8 @@ impl Serve for PeerService {
             | Request::FlushScripts
             | Request::RunningFunction { .. }
             | Request::KillScripts => ServerAnswer::Now(shared.serve_scripts(&decoded)),
-            Request::Replicate(Raw(batch)) => {
-                let response = shared.apply_batch(from.node, batch);
-                self.cache.evict_after_replication();
-                respond_now(&response)
-            }
+            Request::Replicate(Raw(batch)) => self.replicate(from.node, batch),
+            Request::ReplicateCompressed(Raw(batch)) => self.replicate_compressed(from.node, batch),
             Request::SlotReport { known, heard } => {
                 respond_now(&shared.answer_report(known, heard))
             }
@@ -147,16 +173,10 @@ impl Serve for PeerService {
             Request::Keys(_) => shared.serve_keys(request),
             Request::DeleteKeys(_) => self.cache.serve_delete_keys(request, budget),
             Request::Flush { db, slots } => self.flush(db, slots, budget),
-            Request::Explain { slot, key: Raw(key) } => respond_now(&Response::Explained(
-                explain_local(&shared.store, &shared.clock, slot, key),
-            )),
-            Request::Digests { slots } => {
-                respond_now(&Response::Digests(digests(&shared.store, &slots)))
-            }
+            Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
+            Request::Digests { slots } => self.digests(&slots),
             Request::List { slot, from } => respond_now(&answer_list(&shared.store, slot, from)),
-            Request::Fetch { slot, hashes } => {
-                respond_now(&Response::Fetched(Raw(&fetch_records(&shared.store, slot, &hashes))))
-            }
+            Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
             Request::Terms { slots, claims } => respond_now(&Response::Terms(
                 shared.ownership.describe_copies(&shared.store, &slots, claims.as_deref()),
             )),
@@ -164,6 +184,8 @@ impl Serve for PeerService {
             Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
                 ServerAnswer::Now(serve_channels(&shared.metrics, &shared.channels, &decoded))
             }
+            Request::Summary { known } => respond_now(&self.cache.serve_summary(from.node, known)),
+            Request::Subscribed(entries) => respond_now(&shared.summaries.add(from.node, &entries)),
             Request::Events(place) => self.cache.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => self.cache.serve_waiting(&decoded),
             Request::Probe { node } => self.cache.probe(node),

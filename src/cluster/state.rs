@@ -24,6 +24,7 @@ use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Slot, Term, Wal
 
 use super::blocking::queues::WaitQueues;
 use super::clocks::Clocks;
+use super::compression::CompressionPolicy;
 use super::field_expiry::index::FieldExpiryIndex;
 use super::key_events::log::EventLog;
 use super::overview_input::MemberFigures;
@@ -37,6 +38,7 @@ use super::replication::Replication;
 use super::replication::link::ToDrive;
 use super::script::Scripts;
 use super::snapshot_requests::SnapshotRequests;
+use super::summaries::Summaries;
 use super::transaction::Transactions;
 use super::transient_memory::TransientMemory;
 use super::view::{Liveness, View};
@@ -118,6 +120,8 @@ pub struct ClusterState {
     pub(super) transactions: Transactions,
     pub(super) scripts: Scripts,
     pub(super) registry: Registry,
+    pub(super) summaries: Summaries,
+    pub(super) compression: CompressionPolicy,
     pub(super) snapshot_requests: SnapshotRequests,
     /// The events of keys of which this node is the primary.
     pub(super) events: EventLog,

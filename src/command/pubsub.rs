@@ -90,6 +90,11 @@ pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
     if channel.len() > CHANNEL_MAX { Err(CommandError::ChannelTooLong) } else { Ok(()) }
 }
 
+/// Returns whether a command adds subscriptions.
+pub(crate) const fn subscribes(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe)
+}
+
 /// Returns the channels of a request that need an ACL check, and whether they are patterns.
 pub(crate) fn channels<'s, 'a>(row: &CommandSpec, args: &'s [&'a [u8]]) -> (&'s [&'a [u8]], bool) {
     let names = match row.id {

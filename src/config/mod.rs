@@ -342,6 +342,20 @@ pub struct PeerConfig {
     pub disable_gso: bool,
     /// `peer.sync_rate`: bytes per second that syncs may send; 0 = unlimited.
     pub sync_rate: ByteSize,
+    /// `peer.compression`.
+    pub compression: Compression,
+}
+
+/// The peers to which a node sends syncs, repairs and large writes in compressed form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Compression {
+    /// Peers in other zones, and all peers with [`GossipProfile::Wan`].
+    Auto,
+    /// All peers, with LZ4.
+    Lz4,
+    /// No peer.
+    Off,
 }
 
 /// The ports for clients.

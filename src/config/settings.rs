@@ -10,7 +10,8 @@ use std::time::Duration;
 use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
 use crate::config::{
-    Acks, AcksShortfall, ClusterCommands, GossipProfile, LogFormat, MemoryPolicy, MinorityPolicy,
+    Acks, AcksShortfall, ClusterCommands, Compression, GossipProfile, LogFormat, MemoryPolicy,
+    MinorityPolicy,
 };
 use crate::types::{ByteSize, Notices, Weight};
 
@@ -26,6 +27,8 @@ const MINORITY: [(&str, MinorityPolicy); 2] =
     [("serve", MinorityPolicy::Serve), ("refuse", MinorityPolicy::Refuse)];
 const PROFILE: [(&str, GossipProfile); 2] =
     [("lan", GossipProfile::Lan), ("wan", GossipProfile::Wan)];
+const COMPRESSION: [(&str, Compression); 3] =
+    [("auto", Compression::Auto), ("lz4", Compression::Lz4), ("off", Compression::Off)];
 const POLICY: [(&str, MemoryPolicy); 3] = [
     ("evict", MemoryPolicy::Evict),
     ("evict-volatile", MemoryPolicy::EvictVolatile),
@@ -444,9 +447,23 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Size { min: 64 * KIB, max: 1 << 40, zero: Some("unlimited") },
         default: "0B",
         change: Change::Reload,
-        doc: "The bytes per second that syncs may send. Repair is not limited.",
+        doc: "The bytes per second that syncs may send, before compression. Repair is not limited.",
         put: |c, v| c.peer.sync_rate = v.size(),
         get: |c| Value::Size(c.peer.sync_rate),
+        ..BLANK
+    },
+    Setting {
+        key: "peer.compression",
+        kind: Kind::Choice(&["auto", "lz4", "off"]),
+        default: "auto",
+        change: Change::Reload,
+        doc: "Compresses the syncs, repairs and replicated writes that this node sends.",
+        more: "`auto` compresses if both nodes have a `node.zone` and the zones differ, or if \
+               `gossip.profile` is `wan`. `lz4` compresses for all peers. Messages below 1 KiB or \
+               above 16 MiB, and data that does not shrink, are sent as they are. It needs cluster \
+               level 2. Nodes may have different values.",
+        put: |c, v| c.peer.compression = chosen(&COMPRESSION, v),
+        get: |c| word(&COMPRESSION, c.peer.compression),
         ..BLANK
     },
     Setting {

@@ -386,6 +386,10 @@ family! {
             "Pub/sub messages delivered to clients of this node, counted once for each subscriber."
             messages_delivered;
         }
+        Counter "chickadee_messages_skipped_total" {
+            "Pub/sub messages not sent to a node because it has no subscriber, counted once for each node."
+            messages_skipped;
+        }
         Counter "chickadee_messages_unanswered_total" {
             "Pub/sub requests and messages that a node did not answer; its clients may have missed messages."
             channels_unanswered;
@@ -494,9 +498,13 @@ family! {
                 "Interrupted while receiving.";
         }
         Counter "chickadee_sync_bytes_total" {
-            "Bytes of syncs, by direction."
+            "Bytes of syncs before compression, by direction."
             sync_bytes_sent [direction = "sent"] "Sent by this node.";
             sync_bytes_received [direction = "received"] "Received by this node.";
+        }
+        Counter "chickadee_compression_saved_bytes_total" {
+            "Bytes by which compression shortened the syncs, repairs and replicated writes that this node sent."
+            compression_saved;
         }
         Counter "chickadee_sync_keys_total" {
             "Records of syncs, by direction."

@@ -121,6 +121,10 @@ impl Backend for FrontEnd {
         self.cache.shared().channels()
     }
 
+    fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+        self.cache.await_publishers()
+    }
+
     fn set_parameters(
         &self,
         port: Port,

@@ -231,6 +231,7 @@ impl Bootstrap {
             spare_scripts,
         };
         let shared = ClusterState::new(self.cluster_options(), parts);
+        shared.set_compression(self.config.peer.compression, self.config.gossip.profile);
         let stored = library_file::read(&*self.seams.storage, &self.config.cluster.name)?;
         shared.registry().restore(&stored);
         Ok(shared)

@@ -180,6 +180,8 @@ fn run(
         tasks.spawn_on(&shard.executor, "hear events", heard);
         let exchange = shard.cache.clone().run_registry_exchange(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "registry", exchange);
+        let announcer = shard.cache.clone().run_announcer(tasks.stop_signal());
+        tasks.spawn_on(&shard.executor, "announce subscriptions", announcer);
     }
     accept_clients(inner, entrances);
     inner.log_started();

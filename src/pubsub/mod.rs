@@ -2,7 +2,7 @@
 //!
 //! A message is put into the mailbox of each subscriber (`mailbox`), and the subscriber's
 //! connection takes it from there. So a publisher never waits. `replies` answers `PUBLISH` and
-//! `PUBSUB`.
+//! `PUBSUB`. `summary` tells other nodes which messages this node needs.
 //!
 //! Key events reach clients in the same way: as keyspace notifications, and as invalidations for
 //! client-side caching (`tracking`). A program that embeds the node can receive them too
@@ -11,6 +11,7 @@
 mod key_events;
 mod mailbox;
 mod replies;
+pub(crate) mod summary;
 mod tracking;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
 pub use mailbox::{Mail, Mailbox};
 pub use replies::PubSubResult;
+use summary::SharedSummary;
 pub(crate) use tracking::INVALIDATE;
 pub use tracking::InvalidationTarget;
 use tracking::TrackingTable;
@@ -41,6 +43,8 @@ type Subscribers = BTreeMap<u64, Arc<Mailbox>>;
 #[derive(Debug, Default)]
 pub struct Channels {
     names: Mutex<ByKind<BTreeMap<Bytes, Subscribers>>>,
+    /// The summary of `names` for other nodes.
+    summary: SharedSummary,
     /// The keys that clients cache.
     tracked: TrackingTable,
     /// The bits of [`Notices`].
@@ -56,6 +60,9 @@ impl Channels {
     pub fn listen(&self, kind: ChannelKind, name: &Bytes, mailbox: &Arc<Mailbox>) {
         let mut channels = lock(&self.names);
         let listeners = channels.of_mut(kind).entry(name.clone()).or_default();
+        if listeners.is_empty() {
+            self.summary.add(kind, name);
+        }
         listeners.insert(mailbox.client(), Arc::clone(mailbox));
     }
 
@@ -67,6 +74,7 @@ impl Channels {
             listeners.remove(&mailbox.client());
             if listeners.is_empty() {
                 channels.remove(name);
+                self.summary.note_removal();
             }
         }
     }

@@ -85,6 +85,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the pub/sub subscriptions at this node.
     fn channels(&self) -> &Arc<Channels>;
 
+    /// Returns a future that waits until all nodes send the messages for the current subscriptions
+    /// to this node; `None` if they already do.
+    fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
     /// Returns whether the node refuses commands, because it sees no majority of its cluster.
     fn is_refusing(&self) -> bool {
         false

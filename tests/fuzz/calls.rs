@@ -23,6 +23,7 @@ use chickadee::internals::peer::wire::message::{
     KeyNameFilter, KeysRequest, Request, Response, SlotOperation,
 };
 use chickadee::internals::peer::wire::raw::{Args, Raw};
+use chickadee::internals::peer::wire::summary::SummaryEntry;
 use chickadee::internals::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee::internals::runtime::tasks::{BoxFuture, Executor};
 use chickadee::metrics::Metrics;
@@ -273,8 +274,12 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
     };
     let term = Term { counter: 3, node: 9 };
     let batch = crate::peers::replicated();
+    let compressed = crate::peers::compressed_batch();
     let others = [
         Request::Replicate(Raw(&batch)),
+        Request::ReplicateCompressed(Raw(&compressed)),
+        Request::Summary { known: None },
+        Request::Subscribed(vec![SummaryEntry::name(b"news"), SummaryEntry::prefix(b"user:")]),
         Request::SlotReport { known: None, heard: u64::from(term.node) },
         Request::Handover { slots: slots() },
         Request::Keys(keys(Some(KeyNameFilter {

@@ -7,12 +7,16 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use chickadee::internals::peer::wire::compressed::{compress, decompress};
 use chickadee::internals::peer::wire::frame::{FrameHeader, HEADER_LEN};
 use chickadee::internals::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 use chickadee::internals::peer::wire::message::{ApplyOutcome, Request, Response};
 use chickadee::internals::peer::wire::raw::Raw;
 use chickadee::internals::peer::wire::replication::{
     Group, Item, ReplicationOp, groups, join, put_item, put_number,
+};
+use chickadee::internals::peer::wire::summary::{
+    SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion,
 };
 use chickadee::types::{
     BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
@@ -27,11 +31,12 @@ const PAYLOAD_MAX: usize = 1 << 20;
 /// Checks that decoded input survives a round trip. The first byte of the input picks the format.
 pub(crate) fn frames(input: &[u8]) {
     let Some((format, bytes)) = input.split_first() else { return };
-    match format % 4 {
+    match format % 5 {
         0 => frame(bytes),
         1 => greeting::<Hello>(bytes),
         2 => greeting::<HelloAck>(bytes),
-        _ => batch(bytes),
+        3 => batch(bytes),
+        _ => compressed(bytes),
     }
 }
 
@@ -47,6 +52,21 @@ fn frame(bytes: &[u8]) {
         header.encode(&mut written);
         assert_eq!(written, bytes[..HEADER_LEN]);
     }
+}
+
+/// Checks that a compressed payload takes bounded memory, and that any bytes survive compression.
+fn compressed(bytes: &[u8]) {
+    if let Ok(items) = within(LISTS + 255 * bytes.len(), || decompress(bytes)) {
+        batch(&items);
+    }
+    if let Some(compressed) = compress(bytes) {
+        assert_eq!(decompress(&compressed).as_deref(), Ok(bytes));
+    }
+}
+
+/// Returns a compressed batch of items.
+pub(crate) fn compressed_batch() -> Vec<u8> {
+    compress(&replicated().repeat(8)).expect("repeated items shrink")
 }
 
 fn greeting<M>(bytes: &[u8])
@@ -114,6 +134,7 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
         with(1, &hello::encode(&hello)),
         with(2, &hello::encode(&ack)),
         with(3, &replicated()),
+        with(4, &compressed_batch()),
     ]
 }
 
@@ -167,6 +188,13 @@ pub(crate) fn messages(input: &[u8]) {
         let Some(response) = within(allowed, || Response::decode(bytes)) else { return };
         written = response.encode();
         assert_eq!(Response::decode(&written).as_ref(), Some(&response));
+        if let Response::Summary(SummaryUpdate { filter: Some(mut filter), additions, .. }) =
+            response
+        {
+            additions.into_iter().for_each(|entry| filter.insert(entry));
+            filter.insert(SummaryEntry::prefix(b"user:"));
+            assert!(filter.covers(b"user:1"));
+        }
     }
 }
 
@@ -188,6 +216,11 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
             8,
         ),
         Response::Unsupported,
+        Response::Summary(SummaryUpdate {
+            version: SummaryVersion { generation: Generation(1), build: 2, additions: 1 },
+            filter: Some(SummaryFilter::with_capacity(0)),
+            additions: vec![SummaryEntry::name(b"news")],
+        }),
     ];
     let request = |bytes: &Vec<u8>| [&[0], bytes.as_slice()].concat();
     let response = |response: &Response<'_>| [&[1], &*response.encode()].concat();

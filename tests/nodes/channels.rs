@@ -65,6 +65,43 @@ fn messages_reach_every_node_in_their_order() {
 }
 
 #[test]
+fn a_publisher_that_skips_a_node_reaches_its_new_subscribers() {
+    let cluster = Cluster::started(2, &[]);
+    let mut publisher = cluster.client(0);
+    let skipped = || cluster.nodes[0].metric("chickadee_messages_skipped_total", "");
+    let mut listener = cluster.client(1);
+    for (subscribe, name, publish, channel) in [
+        ("SUBSCRIBE", "plain", "PUBLISH", "plain"),
+        ("PSUBSCRIBE", "user:*", "PUBLISH", "user:7"),
+        ("SSUBSCRIBE", "shard", "SPUBLISH", "shard"),
+    ] {
+        let before = skipped();
+        wait_for("the publisher skips the other node", || {
+            for _ in 0..10 {
+                assert_eq!(publisher.run(&[publish, channel, "unheard"]), Reply::Int(0));
+            }
+            (skipped() > before).then_some(())
+        });
+        listener.run(&[subscribe, name]);
+        assert_eq!(publisher.run(&[publish, channel, "heard"]), Reply::Int(1), "{subscribe}");
+        listener.receive().unwrap();
+    }
+    let mut queuing = cluster.client(1);
+    queuing.run(&["MULTI"]);
+    queuing.run(&words("SUBSCRIBE queued"));
+    queuing.run(&["EXEC"]);
+    assert_eq!(publisher.run(&words("PUBLISH queued heard")), Reply::Int(1));
+    // Enough channels to exhaust the budget of announcements.
+    for number in 0..200 {
+        let channel = format!("reply:{number}");
+        assert_eq!(listener.run(&["SUBSCRIBE", &channel]), confirmation("subscribe", &channel, 3));
+        assert_eq!(publisher.run(&["PUBLISH", &channel, "done"]), Reply::Int(1));
+        assert_eq!(listener.receive().unwrap(), array(&["message", &channel, "done"]));
+        listener.run(&["UNSUBSCRIBE", &channel]);
+    }
+}
+
+#[test]
 fn subscriptions_are_visible_at_every_node() {
     let cluster = Cluster::started(2, &[]);
     let mut one = cluster.client(0);

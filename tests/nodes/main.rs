@@ -9,6 +9,7 @@ mod client_tls;
 mod clients;
 mod cluster;
 mod collections;
+mod compression;
 mod delete_pattern;
 mod disk;
 mod doctor;

@@ -1,4 +1,5 @@
-//! Pub/sub commands: sends a message to every node, or queries every node's subscribers.
+//! Pub/sub commands: sends a message to the nodes where someone may listen, or queries the
+//! subscribers of every node.
 //!
 //! The messages of one connection arrive in order, because each starts after the previous one was
 //! answered. A message is sent once. If a node misses it, so do its clients, as with a disconnected
@@ -46,7 +47,7 @@ impl ClusterHandle {
         // node themselves.
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
         let calls = if is_publish || call.port == Port::Client {
-            self.ask_all(&command)
+            self.ask_peers(&command)
         } else {
             Vec::new()
         };
@@ -78,16 +79,23 @@ impl ClusterHandle {
         }))
     }
 
-    /// Sends a command to all other nodes. Returns the calls to those that are responsive.
-    fn ask_all(&self, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
+    /// Sends a command to the peers that it concerns. Returns the calls to the responsive ones.
+    fn ask_peers(&self, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
         let shared = &self.shared;
         let view = self.view();
         if view.is_alone() {
             return Vec::new();
         }
+        let peers = match command {
+            ChannelCommand::Publish { channel, .. } => self.recipients(&view, channel),
+            _ => view.peers().collect(),
+        };
+        if peers.is_empty() {
+            return Vec::new();
+        }
         let request = request(command).encode();
         let timeout = shared.options.call_timeout + transfer_time(request.len());
-        let calls = self.call_each(view.peers(), &request, timeout);
+        let calls = self.call_each(peers.into_iter(), &request, timeout);
         calls
             .into_iter()
             .filter(|(node, _)| shared.replication.is_answering(&view, *node))

@@ -25,6 +25,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use crate::cluster::ClusterHandle;
+use crate::cluster::compression::fetched_records;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::{Link, OutgoingGroup};
 use crate::cluster::view::{Liveness, View};
@@ -34,7 +35,6 @@ use crate::metrics::Metrics;
 use crate::metrics::level;
 use crate::peer::CallError;
 use crate::peer::wire::message::{ListedEntry, Request, Response};
-use crate::peer::wire::raw::Raw;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::peer::wire::snapshot::{Reader, put_record};
 use crate::runtime::clock::SharedClock;
@@ -337,10 +337,7 @@ impl ClusterHandle {
         while !left.is_empty() {
             let chunk = &left[..left.len().min(FETCH_AT_ONCE)];
             let answer = self.ask(node, &Request::Fetch { slot, hashes: chunk.to_vec() }).await?;
-            let Some(Response::Fetched(Raw(records))) = Response::decode(&answer) else {
-                return Err(CallError::not_understood());
-            };
-            let last = self.merge_fetched(slot, records)?;
+            let last = self.merge_fetched(slot, &fetched_records(node, &answer)?)?;
             // An answer ends early if its values are large. If it is empty, none of the hashes
             // exists any more.
             let last_index = last.and_then(|last| chunk.iter().position(|hash| *hash == last));

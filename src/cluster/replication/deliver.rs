@@ -105,8 +105,10 @@ impl ClusterHandle {
         let started = shared.clock.now();
         let mut pause = Duration::from_millis(5);
         let missed = link.dirty_slots().changes();
+        let compressed = shared.compressed_batch(link.node, &message.items);
+        let request = compressed.as_ref().unwrap_or(&message.request);
         loop {
-            let answer = self.peers.call(link.node, message.request.clone(), budget).await;
+            let answer = self.peers.call(link.node, request.clone(), budget).await;
             shared.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Replicated(outcomes))) => {

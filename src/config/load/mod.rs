@@ -15,9 +15,9 @@ use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
 use crate::config::value::{Kind, Raw, Value};
 use crate::config::{Acks, AcksShortfall, ClusterCommands, MinorityPolicy, SentinelConfig};
 use crate::config::{
-    AdminConfig, ClientConfig, ClusterConfig, Config, GossipConfig, GossipProfile, LogConfig,
-    LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ScriptConfig, SecurityConfig,
-    SnapshotConfig, relations,
+    AdminConfig, ClientConfig, ClusterConfig, Compression, Config, GossipConfig, GossipProfile,
+    LogConfig, LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ScriptConfig,
+    SecurityConfig, SnapshotConfig, relations,
 };
 use crate::types::{ByteSize, Notices, Weight, text_file};
 
@@ -304,6 +304,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             max_mtu: 0,
             disable_gso: false,
             sync_rate: ByteSize(0),
+            compression: Compression::Auto,
         },
         client: blank_client(),
         sentinel: SentinelConfig::default(),

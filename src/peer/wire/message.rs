@@ -8,16 +8,18 @@
 //! |---|---|---|
 //! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `MemoryBusy`, `Long`, `Parked` |
 //! | `RunAll` | coordinator → primary | `All` |
-//! | `Replicate` | primary → replica | `Replicated` |
+//! | `Replicate`, `ReplicateCompressed` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
-//! | `Digests`, `List`, `Fetch` | primary → replica | `Digests`, `Listed`, `Fetched` |
+//! | `Digests`, `List`, `Fetch` | primary → replica | `Digests`, `Listed`, `Fetched`, `FetchedCompressed` |
 //! | `Member` | any → any | `Member` |
 //! | `Terms` | a node that was fenced or claims slots → any | `Terms` |
 //! | `Publish`, `Listeners` | coordinator → every node | `Listeners` |
+//! | `Summary` | publisher → every node | `Summary`, `Present` |
+//! | `Subscribed` | any → holders of leases | `Present` |
 //! | `ChannelNames` | coordinator → every node | `Names` |
 //! | `RunLong` | coordinator → primary | as `Run` |
 //! | `KeepScript`, `FlushScripts`, `KillScripts` | any → every node | `Present` |
@@ -46,6 +48,7 @@ use crate::types::{Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Version
 use super::member::{MemberAnswer, MemberRequest};
 use super::raw::{Args, Raw};
 use super::registry::{RegistryAnswer, RegistryEntry};
+use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
 
 /// An operation on one slot: a command as the client sent it.
@@ -241,6 +244,15 @@ pub enum Request<'a> {
     },
     /// Deletes the matching keys of one page, and waits for the replicas. Returns their number.
     DeleteKeys(KeysRequest<'a>),
+    /// Asks for the summary of the receiver's subscriptions, and for a lease on it.
+    Summary {
+        /// The version that the sender has.
+        known: Option<SummaryVersion>,
+    },
+    /// Announces new entries of the sender's summary to the holder of a lease.
+    Subscribed(Vec<SummaryEntry>),
+    /// A `Replicate` whose items are a `wire::compressed` payload.
+    ReplicateCompressed(Raw<'a>),
 }
 
 /// The state of a requested snapshot.
@@ -549,6 +561,10 @@ pub enum Response<'a> {
     Registry(RegistryAnswer),
     /// The state of a requested snapshot.
     Snapshot(SnapshotProgress),
+    /// The summary of the responder's subscriptions. It grants a lease.
+    Summary(SummaryUpdate),
+    /// A `Fetched` whose records are a `wire::compressed` payload.
+    FetchedCompressed(Raw<'a>),
 }
 
 impl Request<'_> {

@@ -8,11 +8,14 @@
 //! - `transaction`: the messages and the ledger of transactions over several slots.
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
 //! - `registry`: the entries of the state that all nodes share.
+//! - `summary`: the summary of a node's subscriptions.
+//! - `compressed`: compressed payloads.
 //! - `golden`: tests that pin the released bytes.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 pub(crate) mod bundle;
+pub mod compressed;
 pub mod frame;
 #[cfg(test)]
 mod golden;
@@ -24,4 +27,5 @@ pub mod raw;
 pub mod registry;
 pub mod replication;
 pub mod snapshot;
+pub mod summary;
 pub mod transaction;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::command::pubsub::check_name;
+use crate::command::pubsub::{check_name, subscribes};
 use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::pubsub::{Mail, Mailbox};
@@ -28,7 +28,7 @@ pub(in crate::server) fn run(
         Id::PSubscribe | Id::PUnsubscribe => ChannelKind::Pattern,
         _ => ChannelKind::Shard,
     };
-    let subscribes = matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe);
+    let subscribes = subscribes(row);
     if kind == ChannelKind::Shard && context.port == Port::Cluster {
         let mut slots = names.iter().map(|name| context.backend.slot_of(name));
         let first = slots.next();

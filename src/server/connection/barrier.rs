@@ -10,6 +10,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::command::pubsub::subscribes;
 use crate::command::table::parse::keys;
 use crate::command::table::spec::Group;
 use crate::command::{CommandSpec, Id, Runs};
@@ -23,7 +24,7 @@ const COMPARED_ARGS_MAX: usize = 64;
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    /// Whether a command that may use any key has started.
+    /// Whether a command may use any key, or subscribes: a later write may cause a message for it.
     has_wide: bool,
     /// Whether a read over several slots has started. Such a read runs again if it conflicts with a
     /// transaction, and the second run must not see a later write of the same connection.
@@ -36,7 +37,7 @@ impl Barrier {
     /// Records that a command has started.
     #[inline]
     pub(super) fn record(&mut self, row: &CommandSpec, args: &[&[u8]], route: Route) {
-        self.has_wide |= row.is_wide() || is_barrier(row);
+        self.has_wide |= row.is_wide() || is_barrier(row) || subscribes(row);
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
             && !row.is_write()
             && args.len() > 2

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::annotation::{Annotation, plain_name};
+use crate::command::pubsub::subscribes;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
 use crate::server::clients::Client;
@@ -44,6 +45,9 @@ impl<B: Backend> RequestContext<'_, B> {
         }
         let done = self.dispatch(row, args, wanted);
         self.replies.name_last(row);
+        if self.session.is_subscribed {
+            self.hold_confirmation(row);
+        }
         // As in Redis, `EXEC` is shown after the commands of its transaction.
         if row.id == Id::Exec {
             self.show_to_monitors(row, args);
@@ -53,6 +57,20 @@ impl<B: Backend> RequestContext<'_, B> {
             self.server.log_slow(args, took, self.client);
         }
         done
+    }
+
+    /// Holds back the replies of the batch until the publishers know of a new subscription.
+    fn hold_confirmation(&mut self, row: &CommandSpec) {
+        if (subscribes(row) || row.id == Id::Exec)
+            && !self.session.is_sentinel
+            && let Some(publishers) = self.backend.await_publishers()
+        {
+            let empty_reply = async move {
+                publishers.await;
+                Bytes::new()
+            };
+            self.replies.push_pending(Box::pin(empty_reply), false);
+        }
     }
 
     fn dispatch(

@@ -58,7 +58,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("membership/swim", &["types", "limits", "config", "metrics", "audit"]),
     ("peer", &["types", "limits", "peer/wire", "runtime/tasks"]),
     ("membership/service", &[VOCABULARY, "membership/swim", "peer/wire", "peer"]),
-    ("pubsub", &["types", "limits", "runtime/tasks", "resp", "command"]),
+    ("pubsub", &["types", "limits", "runtime/tasks", "resp", "command", "peer/wire"]),
     (
         "cluster",
         &[

@@ -24,13 +24,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use crate::cluster::compression::sync_items;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::group::{Group, is_large};
 use crate::cluster::replication::link::Link;
@@ -139,7 +139,7 @@ impl ClusterHandle {
         )
         .await?;
         while let Some(message) = stream.incoming.recv().await {
-            let message = message?;
+            let message = sync_items(source, message?)?;
             let had_slots = !left.is_empty();
             shared.guard_custody(message.len(), left);
             if had_slots && left.is_empty() {
@@ -185,7 +185,7 @@ impl ClusterHandle {
         let Some(first) = incoming.recv().await else { return Ok(()) };
         let request: SyncRequest = decode(&first?)?;
         let turn = self.shared.recovery.admission.send().await;
-        let mut sender = SyncSender::new(self, outgoing);
+        let mut sender = SyncSender::new(self, target, outgoing);
         for slot in request.slots.iter() {
             self.send_slot(target, slot, request.existing.get(&slot), &mut sender).await?;
             sender.end_step().await?;
@@ -304,6 +304,7 @@ fn declined(slot: Slot, term: Term) -> Group {
 /// Collects items into messages and sends them at the configured pace.
 struct SyncSender<'a> {
     cache: &'a ClusterHandle,
+    target: NodeId,
     outgoing: mpsc::Sender<BulkMessage>,
     /// The time at which the oldest data in the buffer was read.
     read_at: Instant,
@@ -315,10 +316,11 @@ struct SyncSender<'a> {
 }
 
 impl<'a> SyncSender<'a> {
-    fn new(cache: &'a ClusterHandle, outgoing: mpsc::Sender<BulkMessage>) -> Self {
+    fn new(cache: &'a ClusterHandle, target: NodeId, outgoing: mpsc::Sender<BulkMessage>) -> Self {
         let read_at = cache.shared.clock.now();
         Self {
             cache,
+            target,
             outgoing,
             read_at,
             buffer: Vec::new(),
@@ -407,9 +409,9 @@ impl<'a> SyncSender<'a> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let message = Bytes::from(std::mem::take(&mut self.buffer));
+        let bytes = self.buffer.len();
+        let message = self.cache.shared.sync_message(self.target, std::mem::take(&mut self.buffer));
         let message = BulkMessage { read_at: self.read_at, bytes: message };
-        let bytes = message.bytes.len();
         self.outgoing.send(message).await.map_err(|_| CallError::Lost)?;
         self.cache.pace(bytes).await;
         Ok(())

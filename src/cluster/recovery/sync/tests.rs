@@ -119,7 +119,7 @@ async fn a_message_is_sent_before_it_is_too_old() {
     let shared = node_by(Arc::clone(&clock), table(&[(0, Phase::Active)]));
     let cache = cache_beside(shared, &MemoryNetwork::new());
     let (outgoing, mut sent) = mpsc::channel(1);
-    let mut sender = SyncSender::new(&cache, outgoing);
+    let mut sender = SyncSender::new(&cache, NodeId(1), outgoing);
     clock.skip(MESSAGE_AGE_MAX);
     sender.end_step().await.unwrap();
     assert!(sent.try_recv().is_err(), "there is nothing to send");

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::golden::{Golden, SampleNames, assert_all_variants};
+use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
+use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
 use crate::types::channel::ChannelKind;
 use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
@@ -85,7 +87,32 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::Registry { entries: registry_entries(), digest: 397 },
         Request::Snapshot { ticket: Some(398) },
         Request::RunningFunction { resp3: true },
+        Request::Summary { known: Some(SUMMARY_VERSION) },
+        Request::Subscribed(summary_entries()),
+        Request::ReplicateCompressed(Raw(b"compressed items")),
     ]
+}
+
+const SUMMARY_VERSION: SummaryVersion =
+    SummaryVersion { generation: Generation(410), build: 411, additions: 412 };
+
+fn summary_entries() -> Vec<SummaryEntry> {
+    vec![SummaryEntry::name(b"news"), SummaryEntry::prefix(b"user:")]
+}
+
+/// Returns an update whose filter pins the bit positions of the entries.
+fn summary_update() -> SummaryUpdate {
+    let mut filter = SummaryFilter::with_capacity(2);
+    summary_entries().into_iter().for_each(|entry| filter.insert(entry));
+    SummaryUpdate { version: SUMMARY_VERSION, filter: Some(filter), additions: summary_entries() }
+}
+
+/// Another release of the compressor may choose other bytes, so only decoding is pinned.
+#[test]
+fn a_compressed_payload_keeps_its_meaning() {
+    let message = b"\x3f\x11\0\0\0\x26ab\x02\0\x50cdefg";
+    let compressed = message.strip_prefix(&[COMPRESSED_ITEMS]).unwrap();
+    assert_eq!(decompress(compressed).unwrap(), b"ababababababcdefg");
 }
 
 fn requests_of_the_cluster() -> Vec<Request<'static>> {
@@ -205,6 +232,8 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Snapshot(SnapshotProgress::Pending(399)),
         Response::Snapshot(SnapshotProgress::Written),
         Response::Snapshot(SnapshotProgress::Failed("no".to_owned())),
+        Response::Summary(summary_update()),
+        Response::FetchedCompressed(Raw(b"compressed records")),
     ]
 }
 

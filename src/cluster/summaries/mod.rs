@@ -1,0 +1,171 @@
+//! Exchanges summaries of subscriptions with peers, so that a message goes only to the nodes where
+//! someone may listen. `pubsub/summary` has the state and the rules.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+
+use crate::cluster::{ClusterHandle, View};
+use crate::limits::{SUMMARY_LEASE, SUMMARY_LEASE_GRANTED};
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::summary::{SummaryEntry, SummaryVersion};
+use crate::pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
+use crate::runtime::clock::{sleep_until, within};
+use crate::runtime::tasks::{self, BoxFuture, Stop, lock};
+use crate::types::{Instant, NodeId};
+
+/// The cluster level from which nodes exchange summaries.
+const SUMMARY_LEVEL: u16 = 2;
+
+/// The pause before a failed announcement is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// This node's state as a holder of leases, and what it knows of the leases of its previous run.
+#[derive(Debug)]
+pub(super) struct Summaries {
+    peers: Mutex<PeerSummaries>,
+    /// The time by which all leases have ended that this node granted before it restarted.
+    forgotten_leases_end: Instant,
+}
+
+impl Summaries {
+    /// Creates the state of a node that starts at `now`.
+    pub(super) fn new(now: Instant) -> Self {
+        Self { peers: Mutex::default(), forgotten_leases_end: now + SUMMARY_LEASE_GRANTED }
+    }
+
+    /// Adds the entries that a peer has announced, and returns the answer.
+    pub(super) fn add(&self, peer: NodeId, entries: &[SummaryEntry]) -> Response<'static> {
+        lock(&self.peers).add(peer, entries);
+        Response::Present(true)
+    }
+}
+
+/// The publisher's side.
+impl ClusterHandle {
+    /// Returns the peers that may have a subscriber for a channel. Renews the leases that are due.
+    pub(super) fn recipients(&self, view: &View, channel: &[u8]) -> Vec<NodeId> {
+        if view.table.level.current < SUMMARY_LEVEL || view.peers().next().is_none() {
+            return view.peers().collect();
+        }
+        let shared = &self.shared;
+        let now = shared.clock.now();
+        let Routing { recipients, skipped, renewals } =
+            lock(&shared.summaries.peers).route(channel, view.peers(), now);
+        shared.metrics.cluster.messages_skipped.increment(skipped);
+        if !renewals.is_empty() {
+            self.renew_leases(renewals);
+        }
+        recipients
+    }
+
+    fn renew_leases(&self, renewals: Vec<Renewal>) {
+        let start = |Renewal { peer, known }| {
+            let call = self.peers.call(peer, Request::Summary { known }.encode(), SUMMARY_LEASE);
+            async move { (peer, call.await) }
+        };
+        let mut answers: FuturesUnordered<_> = renewals.into_iter().map(start).collect();
+        let shared = Arc::clone(&self.shared);
+        tasks::spawn("renew leases", async move {
+            while let Some((peer, answer)) = answers.next().await {
+                // Without a lease the peer gets every message, and those calls report its faults.
+                let update = match answer.as_deref().map(Response::decode) {
+                    Ok(Some(Response::Summary(update))) => Some(update),
+                    _ => None,
+                };
+                lock(&shared.summaries.peers).end_renewal(peer, update);
+            }
+        });
+    }
+}
+
+/// The subscriber's side.
+impl ClusterHandle {
+    /// Answers a request for a lease. A peer that announcements may not reach gets none, because
+    /// subscribers would wait for it.
+    pub(super) fn serve_summary(
+        &self,
+        peer: NodeId,
+        known: Option<SummaryVersion>,
+    ) -> Response<'static> {
+        let shared = &self.shared;
+        if !shared.replication.is_answering(&self.view(), peer) {
+            return Response::Present(false);
+        }
+        let generation = shared.options.generation;
+        Response::Summary(shared.channels.lease_summary(
+            peer,
+            known,
+            generation,
+            shared.clock.now(),
+        ))
+    }
+
+    /// Returns a future that waits until no peer skips this node for any of its current
+    /// subscriptions; `None` if none does. It takes at most the length of a lease.
+    pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+        let shared = &self.shared;
+        let forgotten_end = shared.summaries.forgotten_leases_end;
+        let is_starting = shared.clock.now() < forgotten_end && self.may_have_had_peers();
+        let announced = shared.channels.pending_announcement();
+        if !is_starting && announced.is_none() {
+            return None;
+        }
+        let clock = Arc::clone(&shared.clock);
+        Some(Box::pin(async move {
+            if let Some(announced) = announced {
+                // Earlier announcements may delay this one, but all leases that lack it have ended
+                // by then.
+                within(SUMMARY_LEASE_GRANTED, announced).await;
+            }
+            if is_starting {
+                sleep_until(&*clock, forgotten_end).await;
+            }
+        }))
+    }
+
+    /// Returns whether the previous run of this node may have granted leases.
+    fn may_have_had_peers(&self) -> bool {
+        let table = &self.view().table;
+        !self.shared.options.former.is_empty() || !table.formed || table.members.len() > 1
+    }
+
+    /// Announces new subscriptions to the holders of leases, until the node stops.
+    pub(crate) async fn run_announcer(self, mut stop: Stop) {
+        let channels = &self.shared.channels;
+        let announcing = async {
+            loop {
+                channels.summary_grown().await;
+                let announcement = channels.begin_announcement(self.shared.clock.now());
+                if !announcement.entries.is_empty() {
+                    let request = Request::Subscribed(announcement.entries.clone()).encode();
+                    let leases = announcement.leases.iter();
+                    join_all(leases.map(|lease| self.announce(*lease, &request))).await;
+                }
+                channels.end_announcement(&announcement);
+            }
+        };
+        stop.until(announcing).await;
+    }
+
+    /// Sends an announcement until the holder confirms it, or its lease ends.
+    async fn announce(&self, Lease { holder, until }: Lease, request: &Bytes) {
+        let confirmed = async {
+            loop {
+                let answer = self.peers.call(holder, request.clone(), SUMMARY_LEASE).await;
+                if answer.is_ok_and(|it| Response::decode(&it) == Some(Response::Present(true))) {
+                    return;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        within(until.saturating_since(self.shared.clock.now()), confirmed).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,101 @@
+//! Summaries of subscriptions, which let a publisher skip the nodes where nobody listens.
+//!
+//! A publisher trusts a peer's summary only while it holds a *lease* on it. Before the peer
+//! confirms a new subscription, it *announces* it to each holder of a lease, or waits for that
+//! lease to end. A publisher without a lease sends every message.
+//!
+//! `own` has this node's summary and the leases on it. `peers` has the summaries that this node
+//! holds. `cluster/summaries` makes the calls.
+
+mod own;
+mod peers;
+
+use std::sync::Mutex;
+
+use tokio::sync::{Notify, watch};
+
+use crate::peer::wire::summary::{SummaryUpdate, SummaryVersion};
+use crate::runtime::tasks::lock;
+use crate::types::channel::ChannelKind;
+use crate::types::{Generation, Instant, NodeId};
+
+use super::Channels;
+
+use own::OwnSummary;
+pub(crate) use own::{Announcement, Lease};
+pub(crate) use peers::{PeerSummaries, Renewal, Routing};
+
+/// This node's summary, and the signals between subscribers and the task that announces them.
+#[derive(Debug, Default)]
+pub(super) struct SharedSummary {
+    /// Locked after the subscriptions, so that a build misses none.
+    own: Mutex<OwnSummary>,
+    /// Notified when there are entries to announce.
+    grown: Notify,
+    /// The sequence number of the last completed announcement.
+    announced: watch::Sender<u64>,
+}
+
+impl SharedSummary {
+    /// Records that a channel or pattern has got its first subscriber.
+    pub(super) fn add(&self, kind: ChannelKind, name: &[u8]) {
+        if lock(&self.own).add(kind, name) {
+            self.grown.notify_one();
+        }
+    }
+
+    /// Records that a channel or pattern has lost its last subscriber.
+    pub(super) fn note_removal(&self) {
+        lock(&self.own).note_removal();
+    }
+}
+
+impl Channels {
+    /// Grants a lease on this node's summary, and returns the parts that `known` lacks.
+    pub(crate) fn lease_summary(
+        &self,
+        holder: NodeId,
+        known: Option<SummaryVersion>,
+        generation: Generation,
+        now: Instant,
+    ) -> SummaryUpdate {
+        let names = lock(&self.names);
+        let mut own = lock(&self.summary.own);
+        if own.needs_build(now) {
+            let kinds = [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard];
+            let count = kinds.iter().map(|kind| names.of(*kind).len()).sum();
+            let of_kind = |kind| names.of(kind).keys().map(move |name| (kind, &**name));
+            own.build(kinds.into_iter().flat_map(of_kind), count, now);
+        }
+        own.grant(holder, known, generation, now)
+    }
+
+    /// Waits until there may be entries to announce.
+    pub(crate) async fn summary_grown(&self) {
+        self.summary.grown.notified().await;
+    }
+
+    /// Takes the entries to announce. Pass the result to [`Self::end_announcement`] before calling
+    /// this again.
+    pub(crate) fn begin_announcement(&self, now: Instant) -> Announcement {
+        lock(&self.summary.own).take_announcement(now)
+    }
+
+    /// Records that each lease of an announcement has ended, or its holder has the entries.
+    pub(crate) fn end_announcement(&self, announcement: &Announcement) {
+        self.summary.announced.send_replace(announcement.sequence);
+    }
+
+    /// Returns a future that waits until all current subscriptions are announced; `None` if they
+    /// already are.
+    pub(crate) fn pending_announcement(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let sequence = lock(&self.summary.own).sequence();
+        if *self.summary.announced.borrow() >= sequence {
+            return None;
+        }
+        let mut announced = self.summary.announced.subscribe();
+        Some(async move {
+            let _node_may_have_stopped = announced.wait_for(|done| *done >= sequence).await.is_ok();
+        })
+    }
+}
