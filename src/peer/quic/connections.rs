@@ -1,15 +1,19 @@
-//! The registry of open connections, used for statistics and to disconnect a dead member at once.
+//! The registry of open connections, used for statistics and to close those of a dead or silent
+//! member.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quinn::{Connection, VarInt};
+use quinn::{Connection, ConnectionStats, VarInt};
 use tokio::sync::Notify;
 
 use crate::peer::Caller;
-use crate::types::{Generation, NodeId};
+use crate::types::{Generation, Instant, NodeId};
+
+use super::endpoint::close;
+use super::silence::SilenceDetector;
 
 /// The side that dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,7 @@ struct Entry {
     direction: Direction,
     connection: Connection,
     collected: Traffic,
+    silence: SilenceDetector,
 }
 
 /// Cumulative traffic counters.
@@ -54,8 +59,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    fn of(connection: &Connection) -> Self {
-        let stats = connection.stats();
+    const fn of(stats: &ConnectionStats) -> Self {
         Self {
             lost_packets: stats.path.lost_packets,
             congestion_events: stats.path.congestion_events,
@@ -109,6 +113,7 @@ impl Connections {
             direction,
             connection: connection.clone(),
             collected: Traffic::default(),
+            silence: SilenceDetector::default(),
         };
         registry.open.insert(number, entry);
         if direction == Direction::In {
@@ -173,12 +178,19 @@ impl Connections {
         summaries
     }
 
-    /// Returns the traffic since the previous call.
-    pub(super) fn collect(&self) -> Traffic {
+    /// Returns the traffic since the previous call, and closes the connections that have fallen
+    /// silent.
+    pub(super) fn collect(&self, now: Instant) -> Traffic {
         let mut registry = lock(&self.registry);
         let mut traffic = std::mem::take(&mut registry.by_closed);
         for entry in registry.open.values_mut() {
-            let total = Traffic::of(&entry.connection);
+            let stats = entry.connection.stats();
+            let sent = stats.frame_tx.stream + stats.frame_tx.ping;
+            if entry.silence.is_silent(now, sent, stats.udp_rx.datagrams) {
+                tracing::debug!(node = %entry.node, "silent connection closed");
+                entry.connection.close(close::DONE, b"no acknowledgement");
+            }
+            let total = Traffic::of(&stats);
             traffic.add(total, entry.collected);
             entry.collected = total;
         }
@@ -196,7 +208,7 @@ impl Drop for RegisteredConnection {
     fn drop(&mut self) {
         let mut registry = lock(&self.registry);
         if let Some(entry) = registry.open.remove(&self.number) {
-            registry.by_closed.add(Traffic::of(&entry.connection), entry.collected);
+            registry.by_closed.add(Traffic::of(&entry.connection.stats()), entry.collected);
         }
     }
 }

@@ -41,11 +41,15 @@ const MTU_MIN: u16 = 1200;
 /// The size of the IPv6 and UDP headers, which count towards a link's MTU.
 const PACKET_HEADERS: u16 = 48;
 
-/// The QUIC idle timeout. Membership detects failures faster; this covers those that it does not
-/// see.
+/// The QUIC idle timeout of a lane, which sends no keep-alives. It is longer than the time after
+/// which an unused lane is closed. `silence` detects a broken lane.
+const LANE_IDLE_TIMEOUT_MILLIS: u32 = 11 * 60_000;
+
+/// The QUIC idle timeout of all other connections. Membership detects failures faster; this covers
+/// those that it does not see.
 const IDLE_TIMEOUT_MILLIS: u32 = 5_000;
 
-/// The interval at which both sides send keep-alives.
+/// The interval at which the dialler of such a connection sends keep-alives.
 const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 
 /// The round-trip time assumed before the first measurement.
@@ -87,14 +91,25 @@ impl TimeSource for NodeTime {
     }
 }
 
-/// Returns the settings for all connections, incoming and outgoing.
+/// Returns the settings for dialling a bulk stream or an address. The shorter idle timeout of a
+/// connection's two ends applies to both.
+pub(super) fn keep_alive_config(
+    options: &TransportOptions,
+) -> Result<TransportConfig, TransportError> {
+    let mut config = transport_config(options)?;
+    config
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MILLIS))))
+        .keep_alive_interval(Some(KEEP_ALIVE));
+    Ok(config)
+}
+
+/// Returns the settings for lanes, and for all incoming connections.
 pub(super) fn transport_config(
     options: &TransportOptions,
 ) -> Result<TransportConfig, TransportError> {
     let mut config = TransportConfig::default();
     config
-        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MILLIS))))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(LANE_IDLE_TIMEOUT_MILLIS))))
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(TRANSPORT_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(TRANSPORT_STREAMS))
@@ -326,7 +341,10 @@ impl Dialer {
             Target::Node(node) => self.context.proof.server_name(cluster, node),
             Target::Anyone => seed_server_name(cluster),
         };
-        let config = ClientConfig::clone(&self.context.client.load());
+        let mut config = ClientConfig::clone(&self.context.client.load());
+        if purpose != Purpose::Lane {
+            config.transport_config(Arc::clone(&self.context.keep_alive_settings));
+        }
         let connecting = self
             .endpoint
             .connect_with(config, address, &name)

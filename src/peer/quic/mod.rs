@@ -54,6 +54,7 @@ mod handshake_times;
 mod in_flight;
 mod lane;
 mod pool;
+mod silence;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -166,6 +167,8 @@ struct Context {
     tasks: TaskGroup,
     /// The configuration for outgoing connections.
     client: ArcSwap<quinn::ClientConfig>,
+    /// The settings that replace those of `client` for connections other than lanes.
+    keep_alive_settings: Arc<quinn::TransportConfig>,
     /// The identity that peer certificates prove.
     proof: Proof,
     /// Creates and verifies the proofs that a node knows the cluster secret.
@@ -203,6 +206,7 @@ impl Transport {
             Credentials::derived(&options.secret, &options.cluster, own, now)?
         };
         let settings = Arc::new(endpoint::transport_config(&options)?);
+        let keep_alive_settings = Arc::new(endpoint::keep_alive_config(&options)?);
         let client = endpoint::client_config(&credentials, &options.clock, &settings)?;
         let server_config = endpoint::server_config(&options, &credentials, &settings)?;
         let bound = endpoint::bind_server(&options, server_config.clone())?;
@@ -224,6 +228,7 @@ impl Transport {
             metrics: options.metrics,
             tasks: options.tasks,
             client: ArcSwap::from_pointee(client),
+            keep_alive_settings,
             proof: credentials.proof(),
             possession,
             connections: Connections::default(),
@@ -363,7 +368,7 @@ impl Transport {
         let _notified_or_late = tokio::time::timeout(CLOSE_GRACE, self.server.wait_idle()).await;
     }
 
-    /// Updates the metrics.
+    /// Updates the metrics, and closes the connections that have fallen silent.
     fn observe(&self) {
         self.intake.log_suppressed_refusals(self.context.clock.now());
         let metrics = &self.context.metrics;
@@ -378,7 +383,7 @@ impl Transport {
         metrics.connections.set(as_gauge(self.context.connections.len()));
         metrics.in_flight.set(as_gauge(in_flight));
         metrics.queued_bytes.set(as_gauge(queued));
-        let traffic = self.context.connections.collect();
+        let traffic = self.context.connections.collect(self.context.clock.now());
         metrics.lost_packets.increment(traffic.lost_packets);
         metrics.congestion_events.increment(traffic.congestion_events);
         metrics.bytes_sent.increment(traffic.bytes_sent);

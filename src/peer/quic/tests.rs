@@ -778,20 +778,48 @@ mod simulated {
     #[test]
     fn an_idle_lane_is_closed_and_dialled_again() {
         let mut sim = turmoil::Builder::new()
-            .simulation_duration(Duration::from_mins(3))
-            .tick_duration(Duration::from_millis(20))
+            .simulation_duration(Duration::from_mins(12))
+            .tick_duration(Duration::from_millis(50))
             .build();
         sim.host("peer", || serve(1));
         sim.client("caller", async {
             let transport = bind(CALLER, 1)?;
             let peers = transport.peers(0)?;
             answered(&*peers, 3).await;
-            tokio::time::sleep(Duration::from_secs(50)).await;
+            tokio::time::sleep(Duration::from_secs(590)).await;
             assert!(transport.peer_stats()[0].up);
             tokio::time::sleep(Duration::from_secs(20)).await;
             assert!(!transport.peer_stats()[0].up);
             answered(&*peers, 3).await;
             assert!(transport.peer_stats()[0].up);
+            Ok(())
+        });
+        sim.run().unwrap();
+    }
+
+    /// Without keep-alives, only unacknowledged data shows that a lane is broken.
+    #[test]
+    fn an_idle_lane_outlasts_a_partition_and_a_used_one_is_closed() {
+        let mut sim = turmoil::Builder::new()
+            .simulation_duration(Duration::from_mins(2))
+            .tick_duration(Duration::from_millis(10))
+            .max_message_latency(Duration::from_millis(10))
+            .build();
+        sim.host("peer", || serve(1));
+        sim.client("caller", async {
+            let transport = Arc::new(bind(CALLER, 1)?);
+            let peers = transport.peers(0)?;
+            let observed = Arc::clone(&transport);
+            tasks::spawn("accept loop", async move { observed.run().await });
+            answered(&*peers, 3).await;
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            turmoil::partition("caller", "peer");
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            assert!(transport.peer_stats()[0].up);
+            let call = peers.call(PEER, Bytes::from_static(b"e"), Duration::from_secs(30));
+            assert_eq!(call.await, Err(CallError::Lost));
+            turmoil::repair("caller", "peer");
+            answered(&*peers, 3).await;
             Ok(())
         });
         sim.run().unwrap();

@@ -27,7 +27,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::limits::{
     CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX,
-    LANE_READ_BUFFER, LARGE_CALLS_MAX,
+    LANE_READ_BUFFER, LARGE_CALLS_MAX, REQUEST_STALE,
 };
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
 use crate::peer::{Call, CallError};
@@ -41,8 +41,9 @@ use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
 use super::stream::ReadError;
 
-/// A lane without a call for this long is closed.
-const IDLE: Duration = Duration::from_mins(1);
+/// A lane without a call for this long is closed. Quiet rounds call each member less often in a
+/// large cluster, and a failover must not wait for handshakes with all of them.
+const IDLE: Duration = Duration::from_mins(10);
 
 /// The first backoff after a failed dial. It doubles with each consecutive failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -386,8 +387,12 @@ impl Lane {
                 self.gather().await;
             }
             if !out.is_empty() {
-                if let Err(error) = send.write_all(&out).await {
-                    return error.into();
+                // A write that waits for flow control sends nothing, so `silence` cannot tell
+                // whether the peer is still there.
+                match tokio::time::timeout(REQUEST_STALE, send.write_all(&out)).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => return error.into(),
+                    Err(_) => return ReadError::Stalled,
                 }
                 out.clear();
             }

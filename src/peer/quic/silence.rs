@@ -1,0 +1,60 @@
+//! Detects a connection whose peer acknowledges nothing.
+//!
+//! Lanes send no keep-alives, because their traffic would grow with the cluster. So the QUIC idle
+//! timeout must be long, and cannot detect a broken lane. QUIC would retransmit ever more slowly
+//! until then, and the lane would stay unusable long after the network has recovered.
+
+use std::time::Duration;
+
+use crate::types::Instant;
+
+/// The time without a packet from the peer after which a connection with unacknowledged data is
+/// closed.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+/// The counters of one connection at the last observation.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SilenceDetector {
+    sent: u64,
+    received: u64,
+    /// The first observation at which frames had been sent and nothing had been received.
+    waiting_since: Option<Instant>,
+}
+
+impl SilenceDetector {
+    /// Records the numbers of `sent` frames that need an acknowledgement, and of `received`
+    /// datagrams. Returns whether the peer has been silent for too long.
+    ///
+    /// A frame that was sent just after a datagram arrived is noticed when it is retransmitted.
+    pub(super) fn is_silent(&mut self, now: Instant, sent: u64, received: u64) -> bool {
+        if received != self.received {
+            self.waiting_since = None;
+        } else if sent != self.sent {
+            self.waiting_since.get_or_insert(now);
+        }
+        (self.sent, self.received) = (sent, received);
+        self.waiting_since.is_some_and(|since| now.saturating_since(since) >= SILENCE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unacknowledged_frames_make_a_connection_silent() {
+        let mut detector = SilenceDetector::default();
+        for (second, sent, received, expected) in [
+            (0, 1, 1, false),
+            (100, 1, 1, false),
+            (101, 2, 1, false),
+            (104, 3, 2, false),
+            (105, 4, 2, false),
+            (108, 5, 2, false),
+            (109, 5, 2, true),
+        ] {
+            let now = Instant::from_origin(Duration::from_secs(second));
+            assert_eq!(detector.is_silent(now, sent, received), expected, "at {second}");
+        }
+    }
+}
