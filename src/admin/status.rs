@@ -526,7 +526,8 @@ pub struct Peer {
     pub queue_bytes: u64,
     /// The number of slots in which it has missed writes that are not repaired yet.
     pub dirty_slots: u32,
-    /// The arrival time of its last slot report, which is requested every second or two.
+    /// The arrival time of its last slot report, which is requested every second or two. In a
+    /// settled cluster of N nodes it may be N seconds old.
     pub last_seen: Option<Stamp>,
     /// The amount by which its wall clock is ahead of this node's, if known.
     pub clock_offset_seconds: Option<f64>,

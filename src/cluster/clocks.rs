@@ -31,6 +31,9 @@ use super::view::View;
 
 /// The smallest difference that counts as a step rather than a correction, in milliseconds.
 const STEP_MILLIS: u64 = 1_000;
+/// The largest difference between clocks that needs no comparison with all members, in
+/// milliseconds.
+const AGREEMENT_MILLIS: u64 = STEP_MILLIS / 4;
 /// How long a step must persist before it is followed. This gives an operator time to notice a
 /// wrongly set clock.
 const STEP_DELAY: Duration = Duration::from_mins(5);
@@ -88,6 +91,14 @@ impl Clocks {
     /// Returns whether the clock is reliable enough to remove expired entries.
     pub(super) fn is_set(&self) -> bool {
         self.set.is_open()
+    }
+
+    /// Returns whether the clock is set, and no known system clock is far from it.
+    pub(super) fn agree(&self) -> bool {
+        let samples = lock(&self.samples);
+        let offsets = samples.values().filter_map(|sample| sample.clocks).map(|it| it.system);
+        let is_close = |offset: i64| offset.unsigned_abs() < AGREEMENT_MILLIS;
+        self.is_set() && offsets.chain([self.lead()]).all(is_close)
     }
 
     /// Records a peer's node clock (`wall`) and `lead`, the time by which its system clock is ahead
@@ -203,7 +214,7 @@ impl ClusterState {
         self.clocks.set.opened().await;
     }
 
-    /// Adjusts this node's clock after a round that queried all peers.
+    /// Adjusts this node's clock after a full round, or after a quiet one if the clocks agree.
     pub(super) fn set_clock(&self, view: &View) {
         let clocks = &self.clocks;
         let others: Vec<NodeId> = view.peers().collect();

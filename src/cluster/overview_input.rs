@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::ClusterOptions;
 use crate::cluster::ownership::Ownership;
@@ -10,24 +11,49 @@ use crate::membership::service::MemberInfo;
 use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
 use crate::peer::wire::message::SlotReport;
 use crate::runtime::tasks::lock;
-use crate::types::{Db, FigureId, Figures, NodeId, SLOTS, Slot, SlotSet};
+use crate::types::{Db, FigureId, Figures, Instant, NodeId, SLOTS, Slot, SlotSet};
 
 use super::ClusterState;
 use super::view::{Liveness, View};
 
 /// The latest figures of each member, including this node.
 #[derive(Debug, Default)]
-pub(super) struct MemberFigures(Mutex<BTreeMap<NodeId, Figures>>);
+pub(super) struct MemberFigures {
+    by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
+    /// The number of times that this node's figures changed by more than the passing of time.
+    own_changes: AtomicU64,
+}
+
+/// A member's figures, and the time of their arrival.
+#[derive(Clone, Debug)]
+struct ReportedFigures {
+    figures: Figures,
+    at: Instant,
+}
 
 impl MemberFigures {
     /// Stores the figures that a member reported.
-    pub(super) fn record(&self, node: NodeId, figures: Figures) {
-        lock(&self.0).insert(node, figures);
+    pub(super) fn record(&self, node: NodeId, figures: Figures, now: Instant) {
+        lock(&self.by_node).insert(node, ReportedFigures { figures, at: now });
+    }
+
+    /// Stores the figures of this node, `me`.
+    fn record_own(&self, me: NodeId, figures: Figures, now: Instant) {
+        let mut by_node = lock(&self.by_node);
+        if by_node.get(&me).is_none_or(|last| figures.has_news_since(&last.figures)) {
+            self.own_changes.fetch_add(1, Ordering::Relaxed);
+        }
+        by_node.insert(me, ReportedFigures { figures, at: now });
+    }
+
+    /// Returns a counter that grows whenever this node's figures have news for its peers.
+    pub(super) fn own_changes(&self) -> u64 {
+        self.own_changes.load(Ordering::Relaxed)
     }
 
     /// Returns one of a member's optional figures, by its id.
     pub(super) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
-        lock(&self.0).get(&node)?.get(id)
+        lock(&self.by_node).get(&node)?.figures.get(id)
     }
 }
 
@@ -69,9 +95,9 @@ fn saturating_u32(count: usize) -> u32 {
 }
 
 impl ClusterState {
-    /// Stores this node's figures. Peers receive them with its next slot report.
+    /// Stores this node's figures. Peers receive them in the next rounds.
     pub fn tell(&self, own: Figures) {
-        self.figures.record(self.options.me, own);
+        self.figures.record_own(self.options.me, own, self.clock.now());
     }
 
     /// Returns this node's current picture of the cluster.
@@ -88,7 +114,17 @@ impl ClusterState {
         for report in reports.values() {
             served.union_with(&report.primary);
         }
-        let mut by_node = lock(&self.figures.0).clone();
+        let now = self.clock.now();
+        let wall = self.clock.wall();
+        // A member that answers sends its figures when they change, so only time has passed there.
+        let current = |(node, reported): (&NodeId, &ReportedFigures)| {
+            let mut figures = reported.figures.clone();
+            if reports.contains_key(node) {
+                figures.advance(now.saturating_since(reported.at), wall);
+            }
+            (*node, figures)
+        };
+        let mut by_node: BTreeMap<_, _> = lock(&self.figures.by_node).iter().map(current).collect();
         by_node.insert(view.me, self.figures.own_figures(&self.ownership, &self.options));
         let mut members = Vec::new();
         for member in &view.table.members {
@@ -99,7 +135,7 @@ impl ClusterState {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let facts = &view.table.facts;
         Scene {
-            now: self.clock.wall(),
+            now: wall,
             cluster: facts.name.to_string(),
             replicas: facts.replicas,
             ring_grace: facts.ring_grace,
@@ -114,15 +150,15 @@ impl ClusterState {
 
     /// Returns the cluster-wide number of keys in each database, and how many of them have an
     /// expiry time. `own` are the counts of the keys that this node serves. The counts of other
-    /// nodes are a second or two old.
+    /// nodes are a few seconds old.
     pub fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
         let view = self.view.load();
-        let by_node = lock(&self.figures.0);
+        let by_node = lock(&self.figures.by_node);
         let others = by_node
             .iter()
             .filter(|(node, _)| **node != view.me && view.standing(**node) != Liveness::Gone);
         let mut all: BTreeMap<Db, (u64, u64)> = BTreeMap::new();
-        let theirs = others.flat_map(|(_, figures)| &figures.databases);
+        let theirs = others.flat_map(|(_, reported)| &reported.figures.databases);
         for (db, keys, expire) in theirs.chain(own) {
             let known = all.entry(*db).or_default();
             *known = (known.0.saturating_add(*keys), known.1.saturating_add(*expire));
@@ -134,7 +170,8 @@ impl ClusterState {
 impl MemberFigures {
     /// Returns the figures that this node reports to its peers.
     pub(super) fn own_figures(&self, ownership: &Ownership, options: &ClusterOptions) -> Figures {
-        let own = lock(&self.0).get(&options.me).cloned().unwrap_or_default();
+        let own = lock(&self.by_node).get(&options.me).map(|own| own.figures.clone());
+        let own = own.unwrap_or_default();
         let mut figures = Figures {
             taken_over: ownership.slots_taken_over() as u64,
             lost: ownership.slots_lost() as u64,
@@ -148,7 +185,7 @@ impl MemberFigures {
 
     /// Drops the figures of nodes that are no longer in the member table.
     pub(super) fn prune(&self, view: &View) {
-        lock(&self.0).retain(|node, _| view.table.get(*node).is_some());
+        lock(&self.by_node).retain(|node, _| view.table.get(*node).is_some());
     }
 }
 

@@ -166,7 +166,8 @@ impl Serve for PeerService {
             | Request::KillScripts => ServerAnswer::Now(shared.serve_scripts(&decoded)),
             Request::Replicate(Raw(batch)) => self.replicate(from.node, batch),
             Request::ReplicateCompressed(Raw(batch)) => self.replicate_compressed(from.node, batch),
-            Request::SlotReport { known, heard } => {
+            Request::SlotReport { known, heard, notice } => {
+                shared.handle_notice(from.node, notice.0);
                 respond_now(&shared.answer_report(known, heard))
             }
             Request::Handover { slots } => self.cache.serve_handover(from.node, &slots),

@@ -38,7 +38,7 @@ rows! {
     DIRTY_SLOTS = "chickadee_replication_dirty_slots" ["peer"]
         "Slots of which a peer missed a write that is not repaired yet.";
     LAST_SEEN = "chickadee_peer_last_seen_timestamp_seconds" ["peer"]
-        "When a peer's last slot report arrived, in seconds since 1970; one is requested every second or two.";
+        "When a peer's last slot report arrived, in seconds since 1970; in a settled cluster of N nodes, one is requested at least every N seconds.";
     CLOCK_OFFSET = "chickadee_peer_clock_offset_seconds" ["peer"]
         "How far a peer's wall clock is ahead of this node's.";
 }

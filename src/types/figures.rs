@@ -1,6 +1,7 @@
 //! Statistics that a node sends to its peers with each slot report.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +9,8 @@ use super::{Db, Trailer, WallMillis};
 
 /// The length of a [`Span`] in seconds.
 pub const SPAN_SECONDS: u64 = 5;
+/// The number of spans after the start of one by which its activity has reached all members.
+const SPANS_UNTIL_REPORTED: u64 = 3;
 
 /// The activity of a node during one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +35,11 @@ impl Span {
     /// Returns the number of the span that contains a wall-clock time.
     pub const fn number_at(now: WallMillis) -> u64 {
         now.0 / (SPAN_SECONDS * 1_000)
+    }
+
+    /// Returns whether nothing happened in the span.
+    fn is_idle(&self) -> bool {
+        *self == Self { number: self.number, ..Self::default() }
     }
 
     /// Adds another node's activity in the same span. The higher latency is kept.
@@ -108,11 +116,51 @@ impl Figures {
     pub fn set(&mut self, id: FigureId, value: u64) {
         self.more.0.get_or_insert_default().insert(id, value);
     }
+
+    /// Returns whether these figures differ from `earlier` ones by more than the passing of time.
+    pub(crate) fn has_news_since(&self, earlier: &Self) -> bool {
+        let timeless = |figures: &Self| {
+            let mut figures = figures.clone();
+            figures.set(FigureId::UPTIME_SECONDS, 0);
+            if figures.last.is_idle() {
+                figures.last.number = 0;
+            }
+            figures
+        };
+        timeless(self) != timeless(earlier)
+    }
+
+    /// Updates the figures of a node that has had no news for `elapsed`, up to `now`.
+    pub(crate) fn advance(&mut self, elapsed: Duration, now: WallMillis) {
+        if let Some(uptime) = self.get(FigureId::UPTIME_SECONDS) {
+            self.set(FigureId::UPTIME_SECONDS, uptime.saturating_add(elapsed.as_secs()));
+        }
+        if self.last.is_idle() {
+            let reported = Span::number_at(now).saturating_sub(SPANS_UNTIL_REPORTED);
+            self.last.number = self.last.number.max(reported);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_passing_of_time_is_no_news() {
+        let mut earlier = Figures { keys: 7, ..Figures::default() };
+        earlier.set(FigureId::UPTIME_SECONDS, 90);
+        let mut later = earlier.clone();
+        later.advance(Duration::from_mins(1), WallMillis(60_000));
+        assert_eq!((later.get(FigureId::UPTIME_SECONDS), later.last.number), (Some(150), 9));
+        assert!(!later.has_news_since(&earlier));
+        assert!(Figures { keys: 8, ..later.clone() }.has_news_since(&earlier));
+
+        (earlier.last.commands, later.last.commands) = (5, 5);
+        assert!(later.has_news_since(&earlier), "equal activity in another span");
+        earlier.advance(Duration::from_mins(1), WallMillis(60_000));
+        assert_eq!(earlier.last.number, 0, "activity is not repeated");
+    }
 
     #[test]
     fn added_figures_follow_the_released_bytes_and_unknown_ones_do_no_harm() {

@@ -20,7 +20,7 @@ use chickadee::internals::membership::service::{MemberInfo, MemberTable};
 use chickadee::internals::peer::memory::MemoryNetwork;
 use chickadee::internals::peer::wire::member::{MemberAnswer, MemberRequest};
 use chickadee::internals::peer::wire::message::{
-    KeyNameFilter, KeysRequest, Request, Response, SlotOperation,
+    KeyNameFilter, KeysRequest, Request, Response, RoundNotice, SlotOperation,
 };
 use chickadee::internals::peer::wire::raw::{Args, Raw};
 use chickadee::internals::peer::wire::summary::SummaryEntry;
@@ -33,7 +33,7 @@ use chickadee::rng::Randomness;
 use chickadee::store::{Moment, Policy, Store, StoreOptions};
 use chickadee::types::{
     BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, MemberState, NodeId, Notices, Phase,
-    RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
+    RecordRef, Slot, SlotSet, Term, Trailer, Version, WallMillis, Weight,
 };
 use tokio::runtime::{Builder, Runtime};
 
@@ -280,7 +280,11 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         Request::ReplicateCompressed(Raw(&compressed)),
         Request::Summary { known: None },
         Request::Subscribed(vec![SummaryEntry::name(b"news"), SummaryEntry::prefix(b"user:")]),
-        Request::SlotReport { known: None, heard: u64::from(term.node) },
+        Request::SlotReport {
+            known: None,
+            heard: u64::from(term.node),
+            notice: Trailer(Some(RoundNotice::Alarm)),
+        },
         Request::Handover { slots: slots() },
         Request::Keys(keys(Some(KeyNameFilter {
             visit_limit: 100,

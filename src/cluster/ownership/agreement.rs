@@ -10,7 +10,7 @@ use crate::cluster::ClusterHandle;
 use crate::cluster::view::{Liveness, View};
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response, SlotReport};
-use crate::types::{NodeId, Phase, Slot, SlotSet};
+use crate::types::{NodeId, Phase, Slot, SlotSet, Trailer};
 
 /// A health problem of a member. Members that are dead or have left are not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,8 @@ impl ClusterHandle {
     pub async fn agreement(&self) -> Agreement {
         let shared = &self.shared;
         let view = self.view();
-        let request = Request::SlotReport { known: None, heard: view.live_fingerprint() };
+        let heard = view.live_fingerprint();
+        let request = Request::SlotReport { known: None, heard, notice: Trailer(None) };
         let timeout = REPORT_TIMEOUT * shared.ownership.timeout_stretch();
         let calls = self.call_each(view.peers(), &request.encode(), timeout);
         let mut reports = BTreeMap::from([(view.me, Some(shared.own_report()))]);

@@ -1,4 +1,4 @@
-//! The exchange of slot reports: in each round a node requests the reports of all other members.
+//! The exchange of slot reports: in a full round a node requests those of all other members.
 
 use crate::cluster::ClusterState;
 use crate::cluster::view::View;
@@ -27,7 +27,7 @@ impl ClusterState {
             }
         };
         self.clocks.record_sample(node, extras.wall, extras.lead, asked_at, self.clock.wall());
-        self.figures.record(node, extras.figures);
+        self.figures.record(node, extras.figures, self.clock.now());
         self.ownership.reports.record(node, report, view.lacks_any_of(&extras.heard));
     }
 

@@ -20,6 +20,7 @@
 //! - `reports`, `exchange`, `hints`, `role`: slot reports, and the believed primary of each slot.
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
 //! - `pacing`: the rate of rounds, and their timeouts under overload.
+//! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
 //! - `attempt`, `terms`, `take`, `failover`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `fence`, `after_fence`: dropping all roles, and validating the copies afterwards.
@@ -47,6 +48,7 @@ mod pacing;
 pub(super) mod pending_handovers;
 pub(super) mod plan;
 pub(super) mod progress;
+mod quiet;
 pub(super) mod reconcile;
 pub(super) mod role;
 pub(super) mod round;
@@ -73,6 +75,7 @@ use hints::Hints;
 use pacing::Pacing;
 use pending_handovers::PendingHandovers;
 use progress::Progress;
+use quiet::RoundSchedule;
 use reports::SlotReports;
 
 /// This node's knowledge of the primary of each slot, and the state with which it acquires and
@@ -93,6 +96,7 @@ pub(super) struct Ownership {
     /// The result of the reconciler's last round.
     progress: Mutex<Progress>,
     pacing: Mutex<Pacing>,
+    schedule: Mutex<RoundSchedule>,
     /// Wakes the reconciler for a round.
     round_request: Notify,
     /// The number of rounds that have ended.
@@ -127,6 +131,7 @@ impl Ownership {
             term_placement: Mutex::new(placement),
             progress: Mutex::default(),
             pacing: Mutex::default(),
+            schedule: Mutex::default(),
             round_request: Notify::new(),
             rounds: watch::Sender::new(0),
             views: watch::Sender::new(0),

@@ -1,7 +1,7 @@
 //! Paces rounds, so that an overloaded cluster does less work and not more.
 //!
-//! A round asks every member, so its cost in the cluster grows with the square of the number of
-//! nodes. Two rules bound that cost:
+//! A full round asks every member, so its cost in the cluster grows with the square of the number
+//! of nodes. Two rules bound that cost:
 //!
 //! - A node starts rounds at a limited rate of requests. It may exceed the rate briefly, so that a
 //!   failover in a quiet cluster never waits.
@@ -34,7 +34,7 @@ const STRETCH_MAX: u32 = 8;
 /// timeouts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pacing {
-    /// The number of other members in the last round.
+    /// The number of members that the last round asked.
     peers: u32,
     /// The time until which past rounds have used up the allowed rate.
     used_until: Instant,

@@ -2,7 +2,7 @@
 //! makes no decisions itself.
 //!
 //! A round runs after every change, and otherwise once a second. `pacing` lowers that rate in large
-//! or overloaded clusters.
+//! or overloaded clusters, and `quiet` makes rounds cheaper while nothing changes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,10 +13,12 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::{ClusterHandle, MemberPort};
 use crate::limits::RECONCILE_INTERVAL;
+use crate::peer::wire::message::RoundNotice;
 use crate::peer::{Answer, CallError};
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
 use crate::types::{NodeId, Phase, SlotSet};
 
+use super::quiet::RoundScope;
 use super::round::{Action, Subject};
 use super::round_effects::{begin_round, run_effects};
 
@@ -32,14 +34,15 @@ pub(in crate::cluster) async fn run(
 ) {
     let mut pause = SETTLE;
     loop {
-        tokio::select! {
+        let is_requested = tokio::select! {
             biased;
             () = stop.stopped() => return,
             () = cache.shared.ownership.round_requested() => {
                 tokio::time::sleep(SETTLE).await;
+                true
             }
-            () = tokio::time::sleep(pause) => {}
-        }
+            () = tokio::time::sleep(pause) => false,
+        };
         if !cache.view().table.formed {
             pause = RECONCILE_INTERVAL;
             continue;
@@ -52,10 +55,18 @@ pub(in crate::cluster) async fn run(
         if roles > 0 {
             tracing::info!(slots = roles, "primary roles lost to higher terms");
         }
-        let RoundResult { is_idle, late } = cache.round(&*members, &tasks).await;
+        let RoundScope { sample, notice } = cache.shared.choose_scope(is_requested);
+        let RoundResult { is_idle, late } = if let Some(asked) = &sample {
+            RoundResult { is_idle: true, late: cache.quiet_round(asked, notice).await }
+        } else {
+            let result = cache.round(&*members, &tasks, notice).await;
+            cache.shared.end_full_round(result.is_idle);
+            result
+        };
+        let asked = sample.map_or_else(|| cache.view().peers().count(), |asked| asked.len());
         cache.shared.ownership.rounds.send_modify(|count| *count += 1);
         let mut pacing = lock(&cache.shared.ownership.pacing);
-        pacing.record(cache.shared.clock.now(), cache.view().peers().count(), late);
+        pacing.record(cache.shared.clock.now(), asked, late);
         pause = pacing.pause(is_idle);
     }
 }
@@ -75,12 +86,17 @@ enum RoundInput {
 }
 
 impl ClusterHandle {
-    /// Runs one round.
-    async fn round(&self, members: &dyn MemberPort, tasks: &TaskGroup) -> RoundResult {
+    /// Runs one full round, whose requests for slot reports carry `notice`.
+    async fn round(
+        &self,
+        members: &dyn MemberPort,
+        tasks: &TaskGroup,
+        notice: Option<RoundNotice>,
+    ) -> RoundResult {
         let shared = &self.shared;
         let stretch = shared.ownership.timeout_stretch();
         let mut late = 0;
-        let mut round = begin_round(shared);
+        let mut round = begin_round(shared, notice);
         let mut awaited: FuturesUnordered<BoxFuture<'static, RoundInput>> = FuturesUnordered::new();
         loop {
             while let Some(act) = round.poll() {

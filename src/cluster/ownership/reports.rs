@@ -15,7 +15,7 @@ use crate::types::{Generation, NodeId, SLOTS, Slot, SlotSet};
 pub(in crate::cluster) struct PeerReport {
     /// The report itself.
     pub(in crate::cluster) report: SlotReport,
-    /// Whether the peer sent or confirmed the report in this round.
+    /// Whether the peer sent or confirmed the report in the last full round, or since.
     pub(in crate::cluster) fresh: bool,
     /// Whether the peer sees a live member that is dead or unknown here.
     pub(in crate::cluster) sees_more_members: bool,
@@ -43,6 +43,8 @@ pub(in crate::cluster) struct SlotReports {
     revision: AtomicU64,
     own: Mutex<Option<SlotReport>>,
     peers: Mutex<BTreeMap<NodeId, PeerReport>>,
+    /// The number of answers that brought a new report, or named a further live member.
+    peer_changes: AtomicU64,
 }
 
 impl SlotReports {
@@ -53,6 +55,7 @@ impl SlotReports {
             revision: AtomicU64::new(1),
             own: Mutex::default(),
             peers: Mutex::default(),
+            peer_changes: AtomicU64::new(0),
         }
     }
 
@@ -64,6 +67,11 @@ impl SlotReports {
     /// Returns the current revision.
     pub(in crate::cluster) fn revision(&self) -> u64 {
         self.revision.load(Ordering::SeqCst)
+    }
+
+    /// Returns a counter that grows whenever a peer's report changes.
+    pub(in crate::cluster) fn peer_changes(&self) -> u64 {
+        self.peer_changes.load(Ordering::SeqCst)
     }
 
     /// Returns whether `known` identifies this node's current report.
@@ -126,6 +134,9 @@ impl SlotReports {
     /// [`PeerReport::sees_more_members`].
     pub(in crate::cluster) fn record(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
         let mut peers = lock(&self.peers);
+        if report.is_some() || more {
+            self.peer_changes.fetch_add(1, Ordering::SeqCst);
+        }
         if let Some(report) = report {
             peers.insert(node, PeerReport { report, fresh: true, sees_more_members: more });
         } else if let Some(known) = peers.get_mut(&node) {

@@ -7,6 +7,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::replication::link::{Link, ToDrive};
 use crate::cluster::view::View;
+use crate::peer::wire::message::RoundNotice;
 use crate::types::{NodeId, Slot};
 
 use super::round::Round;
@@ -15,7 +16,7 @@ use super::round::effect::{
 };
 
 /// Begins a round under the current view, and carries out its first effects.
-pub(super) fn begin_round(shared: &ClusterState) -> Round {
+pub(super) fn begin_round(shared: &ClusterState, notice: Option<RoundNotice>) -> Round {
     let view = shared.view();
     let fences = shared.ownership.fence.count();
     let silent_member = |link: &Arc<Link>| {
@@ -29,7 +30,7 @@ pub(super) fn begin_round(shared: &ClusterState) -> Round {
         }
     };
     let silent = shared.replication.unresponsive(&view).iter().map(silent_member).collect();
-    let mut round = Round::new(view, fences, silent);
+    let mut round = Round::new(view, fences, silent, notice);
     run_effects(shared, &mut round);
     round
 }

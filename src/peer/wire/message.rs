@@ -43,7 +43,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::channel::ChannelKind;
-use crate::types::{Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Version, WallMillis};
+use crate::types::{
+    Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
+};
 
 use super::member::{MemberAnswer, MemberRequest};
 use super::raw::{Args, Raw};
@@ -105,6 +107,8 @@ pub enum Request<'a> {
         known: Option<(Generation, u64)>,
         /// A fingerprint of the members that the sender sees as alive or suspect.
         heard: u64,
+        /// News that the sender has for the receiver.
+        notice: Trailer<RoundNotice>,
     },
     /// Asks the primary to hand over these slots. The sender is in sync in all of them.
     Handover {
@@ -253,6 +257,16 @@ pub enum Request<'a> {
     Subscribed(Vec<SummaryEntry>),
     /// A `Replicate` whose items are a `wire::compressed` payload.
     ReplicateCompressed(Raw<'a>),
+}
+
+/// News in a request for a slot report. The receiver may not ask the sender for a long time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoundNotice {
+    /// The sender has seen a change or a problem, so the receiver must ask all members again.
+    Alarm,
+    /// The sender's statistics have changed. They end in a trailer, so they must stay the last
+    /// field of the request.
+    Figures(Box<Figures>),
 }
 
 /// The state of a requested snapshot.

@@ -34,8 +34,8 @@ use crate::cluster::replication::link::ToDrive;
 use crate::cluster::view::View;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
 use crate::peer::Answer;
-use crate::peer::wire::message::{Request, Response, Terms};
-use crate::types::{Generation, NodeId, Phase, Slot, SlotSet, WallMillis};
+use crate::peer::wire::message::{Request, Response, RoundNotice, Terms};
+use crate::types::{Generation, NodeId, Phase, Slot, SlotSet, Trailer, WallMillis};
 
 use super::reports::{PeerReport, any_sees_more_members};
 use claim::Claim;
@@ -116,6 +116,8 @@ enum Step {
 pub(in crate::cluster) struct Round {
     view: Arc<View>,
     fences: u64,
+    /// The notice that the requests for slot reports carry.
+    notice: Option<RoundNotice>,
     step: Step,
     effects: VecDeque<Effect>,
     actions: VecDeque<Action>,
@@ -131,10 +133,16 @@ pub(in crate::cluster) struct Round {
 
 impl Round {
     /// Begins a round under `view`. `fences` is the number of this node's fences so far.
-    pub(super) fn new(view: Arc<View>, fences: u64, silent: Vec<SilentMember>) -> Self {
+    pub(super) fn new(
+        view: Arc<View>,
+        fences: u64,
+        silent: Vec<SilentMember>,
+        notice: Option<RoundNotice>,
+    ) -> Self {
         let mut round = Self {
             view,
             fences,
+            notice,
             step: Step::Over,
             effects: VecDeque::new(),
             actions: VecDeque::new(),
@@ -320,7 +328,9 @@ impl Round {
         self.step = Step::Reports(now);
         self.outstanding = known.len();
         for (node, known) in known {
-            let request = Request::SlotReport { known, heard: self.view.live_fingerprint() };
+            let notice = Trailer(self.notice.clone());
+            let request =
+                Request::SlotReport { known, heard: self.view.live_fingerprint(), notice };
             self.ask(node, Subject::Report, &request, REPORT_TIMEOUT);
         }
         self.end_step();

@@ -93,7 +93,7 @@ impl Simulation {
         let act = match round {
             Some(running) if running.is_over() => return *round = None,
             Some(running) => running.poll(),
-            None => return *round = Some(begin_round(shared)),
+            None => return *round = Some(begin_round(shared, None)),
         };
         let from = node;
         match act {
@@ -188,7 +188,7 @@ impl Simulation {
 /// Returns a node's answer to a request.
 fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("it is understood") {
-        Request::SlotReport { known, heard } => shared.answer_report(known, heard),
+        Request::SlotReport { known, heard, .. } => shared.answer_report(known, heard),
         Request::Terms { slots, claims } => Response::Terms(shared.ownership.describe_copies(
             &shared.store,
             &slots,
@@ -271,7 +271,7 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         let other = NodeId(1);
         let shared = sim.of(NodeId(0));
         let link = shared.replication.link(other).expect("it is known");
-        let mut round = begin_round(shared);
+        let mut round = begin_round(shared, None);
         round.answers.insert(other, link.health.answers());
         round.step = Step::Pings([(other, PingState::new(0, true))].into());
         if has_answered {
@@ -315,7 +315,7 @@ fn a_new_node_asks_other_joiners_only_while_a_slot_has_no_primary() {
     let shared = node_by(clock(), Arc::clone(&table));
     shared.publish(table);
     let asked = || {
-        let mut round = begin_round(&shared);
+        let mut round = begin_round(&shared, None);
         std::iter::from_fn(|| round.poll()).filter(|it| matches!(it, Action::Ask { .. })).count()
     };
     assert_eq!(asked(), 1);

@@ -118,8 +118,21 @@ fn a_compressed_payload_keeps_its_meaning() {
 fn requests_of_the_cluster() -> Vec<Request<'static>> {
     vec![
         Request::Replicate(Raw(b"items")),
-        Request::SlotReport { known: Some((Generation(310), 311)), heard: u64::MAX - 1 },
-        Request::SlotReport { known: None, heard: 312 },
+        Request::SlotReport {
+            known: Some((Generation(310), 311)),
+            heard: u64::MAX - 1,
+            notice: Trailer(None),
+        },
+        Request::SlotReport { known: None, heard: 312, notice: Trailer(None) },
+        Request::SlotReport { known: None, heard: 312, notice: Trailer(Some(RoundNotice::Alarm)) },
+        Request::SlotReport {
+            known: None,
+            heard: 312,
+            notice: Trailer(Some(RoundNotice::Figures(Box::new(Figures {
+                keys: 7,
+                ..Figures::default()
+            })))),
+        },
         Request::Handover { slots: slots(30) },
         Request::Digests { slots: slots(40) },
         Request::List { slot: slot(313), from: 314 },

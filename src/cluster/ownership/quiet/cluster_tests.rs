@@ -1,0 +1,168 @@
+//! Tests of reconcilers that call each other over an in-memory network, on a paused clock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::cluster::ownership::fence::FenceReason;
+use crate::cluster::tests::{cache_beside, clock, node_by, table_of};
+use crate::cluster::{ClusterHandle, ClusterState, MemberPort, PeerService};
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::member::{MemberAnswer, MemberRequest};
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
+use crate::runtime::tasks::{BoxFuture, TaskGroup};
+use crate::store::SlotCopy;
+use crate::types::{FigureId, Figures, NodeId, Phase};
+
+/// A membership service in which nothing happens.
+struct FixedMembers;
+
+impl MemberPort for FixedMembers {
+    fn announce(&self, _phase: Phase) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    fn serve(&self, _from: Caller, _request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
+        Box::pin(std::future::pending())
+    }
+}
+
+/// Serves a node's peers, and counts their calls.
+struct CountingService {
+    service: PeerService,
+    calls: Arc<AtomicUsize>,
+}
+
+impl Serve for CountingService {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        self.service.serve(from, request, budget)
+    }
+
+    fn serve_bulk(&self, from: Caller, stream: BulkStream) {
+        self.service.serve_bulk(from, stream);
+    }
+}
+
+struct Fleet {
+    nodes: Vec<Arc<ClusterState>>,
+    network: MemoryNetwork,
+    calls: Arc<AtomicUsize>,
+    tasks: TaskGroup,
+}
+
+impl Fleet {
+    /// Starts nodes that have their roles and copies, and lets them run some rounds.
+    async fn start(size: u128, level: u16) -> Self {
+        let members: Vec<_> = (0..size).map(|node| (node, Phase::Active)).collect();
+        let mut fleet = Self {
+            nodes: Vec::new(),
+            network: MemoryNetwork::new(),
+            calls: Arc::default(),
+            tasks: TaskGroup::new(),
+        };
+        let clock = clock();
+        for me in (0..size).map(NodeId) {
+            let mut table = table_of(me, &members);
+            table.level.current = level;
+            let table = Arc::new(table);
+            let shared = node_by(Arc::clone(&clock), Arc::clone(&table));
+            shared.publish(table);
+            fleet.add(shared);
+        }
+        sleep(Duration::from_millis(6_500)).await;
+        fleet
+    }
+
+    fn add(&mut self, shared: Arc<ClusterState>) {
+        let view = shared.view();
+        for slot in view.placement.slots_of(view.me).iter() {
+            let is_first = view.placement.replica_set(slot).next() == Some(view.me);
+            let copy = if is_first { SlotCopy::PRIMARY } else { SlotCopy::IN_SYNC };
+            shared.store.lock(slot).header_mut(slot).copy = copy;
+        }
+        shared.ownership.reports.changed();
+        // The service's own handle calls no peer in these tests.
+        let detached = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
+        let members: Arc<dyn MemberPort> = Arc::new(FixedMembers);
+        let service = PeerService::new(detached, Arc::clone(&members));
+        let service = CountingService { service, calls: Arc::clone(&self.calls) };
+        let peers = self.network.join(view.me, Arc::new(service));
+        let cache = ClusterHandle::new(Arc::clone(&shared), peers);
+        cache.spawn_workers(&self.tasks, &members);
+        self.nodes.push(shared);
+    }
+
+    /// Returns the number of calls that a node makes in a second, as the average of four.
+    async fn calls_per_second(&self) -> usize {
+        let before = self.calls.load(Ordering::Relaxed);
+        sleep(Duration::from_secs(4)).await;
+        (self.calls.load(Ordering::Relaxed) - before).div_ceil(4 * self.nodes.len())
+    }
+
+    fn quiet_nodes(&self) -> usize {
+        self.nodes.iter().filter(|node| node.ownership.is_quiet()).count()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_node_makes_two_calls_a_second_at_any_size() {
+    for size in [3, 12] {
+        assert_eq!(Fleet::start(size, 2).await.calls_per_second().await, 2, "{size} nodes");
+    }
+}
+
+/// Nodes of level 1 send no alarms.
+#[tokio::test(start_paused = true)]
+async fn all_rounds_are_full_at_level_one() {
+    assert_eq!(Fleet::start(5, 1).await.calls_per_second().await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_nodes_learn_of_changed_reports_and_figures_within_a_round() {
+    let fleet = Fleet::start(7, 2).await;
+    let (first, others) = fleet.nodes.split_first().unwrap();
+    let mut figures = Figures::default();
+    figures.set(FigureId::MINORITY, 1);
+    first.tell(figures);
+    sleep(Duration::from_millis(1_100)).await;
+    for other in others {
+        assert_eq!(other.figures.figure(NodeId(0), FigureId::MINORITY), Some(1));
+    }
+    assert_eq!(fleet.quiet_nodes(), 7);
+
+    first.ownership.reports.changed();
+    sleep(Duration::from_millis(1_100)).await;
+    for other in others {
+        assert!(first.ownership.reports.is_current(other.ownership.reports.known(NodeId(0))));
+    }
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(fleet.calls_per_second().await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fenced_node_of_a_quiet_cluster_claims_its_slots_again() {
+    let fleet = Fleet::start(5, 2).await;
+    let roles = fleet.nodes[0].primary_slots();
+    fleet.nodes[0].fence_off(FenceReason::Late);
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(fleet.quiet_nodes(), 0);
+    sleep(Duration::from_millis(700)).await;
+    assert_eq!(fleet.nodes[0].primary_slots(), roles);
+}
+
+/// Membership has noticed nothing here, and most nodes do not call the silent one.
+#[tokio::test(start_paused = true)]
+async fn all_nodes_notice_a_member_that_falls_silent() {
+    let fleet = Fleet::start(9, 2).await;
+    (1..9).for_each(|other| fleet.network.cut(NodeId(0), NodeId(other)));
+    sleep(Duration::from_secs(2)).await;
+    for other in &fleet.nodes[1..] {
+        assert!(!other.replication.is_answering(&other.view(), NodeId(0)));
+    }
+    (1..9).for_each(|other| fleet.network.heal(NodeId(0), NodeId(other)));
+    sleep(Duration::from_secs(8)).await;
+    assert_eq!(fleet.quiet_nodes(), 9);
+}

@@ -1,0 +1,244 @@
+//! Quiet rounds, which make the work of an idle node independent of the cluster's size.
+//!
+//! A *full* round asks every member for its slot report and makes a plan. Only a full round moves a
+//! role or a copy. Once full rounds have found the cluster *settled*, the node runs *quiet* rounds,
+//! which ask two members and decide nothing.
+//!
+//! A node that sees a change or a problem runs a full round, and puts an *alarm* into its requests.
+//! It repeats that until a round is settled, which needs the answer of every member. A node that
+//! receives an alarm returns to full rounds. So no node keeps an old report for longer than it
+//! would if all rounds were full, unless the report's node cannot reach it.
+//!
+//! `schedule` chooses the kind of each round.
+
+#[cfg(test)]
+mod cluster_tests;
+mod schedule;
+
+use std::collections::BTreeMap;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use crate::cluster::view::View;
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::limits::REPORT_TIMEOUT;
+use crate::peer::wire::message::{Request, RoundNotice, SlotReport};
+use crate::runtime::tasks::lock;
+use crate::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
+
+use super::Ownership;
+use super::reports::PeerReport;
+pub(super) use schedule::RoundSchedule;
+use schedule::{Revisions, RoundKind, RoundStart};
+
+/// The cluster level from which all members send alarms.
+const QUIET_LEVEL: u16 = 2;
+
+/// The requests of a round.
+pub(super) struct RoundScope {
+    /// The members that a quiet round asks; `None` for a full round.
+    pub(super) sample: Option<Vec<NodeId>>,
+    /// The notice that each request carries.
+    pub(super) notice: Option<RoundNotice>,
+}
+
+impl Ownership {
+    /// Returns whether this node runs quiet rounds: no role or copy is moving in the cluster.
+    pub(in crate::cluster) fn is_quiet(&self) -> bool {
+        lock(&self.schedule).is_quiet()
+    }
+}
+
+impl ClusterState {
+    /// Handles the notice in a peer's request for this node's slot report.
+    pub(in crate::cluster) fn handle_notice(&self, from: NodeId, notice: Option<RoundNotice>) {
+        match notice {
+            Some(RoundNotice::Alarm) => {
+                // Only the first alarm starts a round at once. Otherwise nodes that all raise
+                // alarms would run rounds without a pause.
+                if lock(&self.ownership.schedule).handle_alarm() {
+                    self.ownership.request_round();
+                }
+            }
+            Some(RoundNotice::Figures(figures)) => {
+                self.figures.record(from, *figures, self.clock.now());
+            }
+            None => {}
+        }
+    }
+
+    /// Chooses the scope of the round that begins.
+    pub(super) fn choose_scope(&self, is_requested: bool) -> RoundScope {
+        let revisions = self.revisions();
+        let view = self.view();
+        let mut peers: Vec<NodeId> = view.peers().collect();
+        peers.sort_unstable();
+        let start = RoundStart {
+            now: self.clock.now(),
+            me: view.me,
+            peers: &peers,
+            revisions: self.has_no_problem(&view).then_some(revisions),
+            figures: self.figures.own_changes(),
+            is_requested,
+        };
+        let kind = lock(&self.ownership.schedule).begin(&start);
+        let figures = || {
+            RoundNotice::Figures(Box::new(self.figures.own_figures(&self.ownership, &self.options)))
+        };
+        match kind {
+            RoundKind::Alarm => RoundScope { sample: None, notice: Some(RoundNotice::Alarm) },
+            RoundKind::Full { sends_figures } => {
+                RoundScope { sample: None, notice: sends_figures.then(figures) }
+            }
+            RoundKind::Quiet { asked, sends_figures } => {
+                RoundScope { sample: Some(asked), notice: sends_figures.then(figures) }
+            }
+        }
+    }
+
+    /// Records the end of a full round. `is_idle` says whether its plan was empty.
+    pub(super) fn end_full_round(&self, is_idle: bool) {
+        let warm_restart = self.recovery.warm_restart();
+        let is_settled = is_idle
+            && !self.ownership.has_pending_handovers()
+            && self.recovery.syncs().in_progress().is_empty()
+            && warm_restart.until() == 0
+            && !warm_restart.is_pending()
+            && is_settled(&self.view(), &self.own_report(), &self.ownership.reports.peers());
+        lock(&self.ownership.schedule).end(is_settled);
+    }
+
+    fn revisions(&self) -> Revisions {
+        let ownership = &self.ownership;
+        let view = *ownership.views.borrow();
+        Revisions {
+            view,
+            own_report: ownership.reports.revision(),
+            peer_reports: ownership.reports.peer_changes(),
+            under_replicated: ownership.progress().under_replicated,
+        }
+    }
+
+    /// Checks the conditions for quiet rounds that [`Revisions`] does not cover.
+    fn has_no_problem(&self, view: &View) -> bool {
+        view.table.level.current >= QUIET_LEVEL
+            && self.clocks.agree()
+            && self.replication.unresponsive(view).is_empty()
+            && self.lagging(view).is_empty()
+    }
+}
+
+impl ClusterHandle {
+    /// Runs a quiet round, and requests a full one if a member did not confirm its report. Returns
+    /// the number of members that did not answer.
+    pub(super) async fn quiet_round(&self, asked: &[NodeId], notice: Option<RoundNotice>) -> usize {
+        let shared = &self.shared;
+        let reports = &shared.ownership.reports;
+        let view = self.view();
+        let changes = reports.peer_changes();
+        let timeout = REPORT_TIMEOUT * shared.ownership.timeout_stretch();
+        let asked_at = shared.clock.wall();
+        let ask = |&node: &NodeId| {
+            let request = Request::SlotReport {
+                known: reports.known(node),
+                heard: view.live_fingerprint(),
+                notice: Trailer(notice.clone()),
+            };
+            let call = self.peers.call(node, request.encode(), timeout);
+            async move { (node, call.await) }
+        };
+        let mut calls: FuturesUnordered<_> = asked.iter().map(ask).collect();
+        let mut late = 0;
+        while let Some((node, answer)) = calls.next().await {
+            late += usize::from(answer.is_err());
+            shared.store_report(&view, node, &answer, asked_at);
+        }
+        let is_confirmed = late == 0 && reports.peer_changes() == changes && shared.clocks.agree();
+        lock(&shared.ownership.schedule).end(is_confirmed);
+        if is_confirmed {
+            shared.set_clock(&view);
+        } else {
+            shared.ownership.request_round();
+        }
+        late
+    }
+}
+
+/// Returns whether the reports of a full round leave nothing to do for any node:
+///
+/// - Every member on the ring is alive and active, and has reported in this round.
+/// - Each has this node's placement, and exactly its assigned slots in sync, none of them doubtful.
+/// - None is fenced, has copies from before a restart, or sees further live members.
+/// - Every slot has exactly one primary.
+fn is_settled(view: &View, own: &SlotReport, peers: &BTreeMap<NodeId, PeerReport>) -> bool {
+    let mut served = SlotSet::new();
+    let mut roles = 0;
+    for member in view.table.members.iter().filter(|it| it.is_placed() || !it.is_gone()) {
+        let node = member.identity.node;
+        let peer = peers.get(&node).filter(|peer| peer.fresh && !peer.sees_more_members);
+        let report = if node == view.me { Some(own) } else { peer.map(|peer| &peer.report) };
+        let Some(report) = report else { return false };
+        let is_at_rest = member.state == MemberState::Alive
+            && member.identity.phase == Phase::Active
+            && report.placement == view.placement.id().get()
+            && report.in_sync == *view.placement.slots_of(node)
+            && report.doubtful.is_empty()
+            && !report.fenced
+            && report.kept == 0;
+        if !is_at_rest {
+            return false;
+        }
+        served.union_with(&report.primary);
+        roles += report.primary.len();
+    }
+    roles == usize::from(SLOTS) && served.len() == roles
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::table_of;
+    use crate::types::Slot;
+
+    #[test]
+    fn any_irregularity_in_one_report_unsettles_the_cluster() {
+        let mut table = table_of(NodeId(0), &[0, 1, 2].map(|node| (node, Phase::Active)));
+        let view = View::build(table.clone().into(), &BTreeMap::new(), None);
+        let first = |slot: &Slot| view.placement.replica_set(*slot).next();
+        let report = |node| SlotReport {
+            primary: Slot::all().filter(|slot| first(slot) == Some(node)).collect(),
+            in_sync: view.placement.slots_of(node).clone(),
+            placement: view.placement.id().get(),
+            ..SlotReport::default()
+        };
+        let peer =
+            |node| PeerReport { report: report(node), fresh: true, sees_more_members: false };
+        let own = report(NodeId(0));
+        let peers = BTreeMap::from([1, 2].map(NodeId).map(|node| (node, peer(node))));
+        assert!(is_settled(&view, &own, &peers));
+
+        let changes: [fn(&mut PeerReport); 10] = [
+            |peer| peer.fresh = false,
+            |peer| peer.sees_more_members = true,
+            |peer| peer.report.fenced = true,
+            |peer| peer.report.kept = 7,
+            |peer| peer.report.placement ^= 1,
+            |peer| peer.report.doubtful = peer.report.in_sync.clone(),
+            |peer| peer.report.in_sync = peer.report.primary.clone(),
+            |peer| peer.report.in_sync = SlotSet::full(),
+            |peer| peer.report.primary = SlotSet::new(),
+            |peer| peer.report.primary = peer.report.in_sync.clone(),
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let mut peers = peers.clone();
+            change(peers.get_mut(&NodeId(2)).unwrap());
+            assert!(!is_settled(&view, &own, &peers), "change {number}");
+        }
+        for state in [MemberState::Suspect, MemberState::Dead] {
+            table.members[2].state = state;
+            let view = View::build(table.clone().into(), &BTreeMap::new(), None);
+            assert!(!is_settled(&view, &own, &peers), "{state:?}");
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Decides whether the next round is full or quiet, and which members it asks. Does no I/O and
+//! reads no clock.
+
+use std::time::Duration;
+
+use crate::limits::SMALL_CLUSTER;
+use crate::types::{Instant, NodeId};
+
+/// The number of full rounds in a row that must find the cluster settled before quiet rounds begin.
+/// An alarm may arrive during the first, so at least two began after it.
+const SETTLED_ROUNDS: u32 = 3;
+/// The minimum time between two broadcasts of figures in a large cluster. It is shorter than a
+/// span, so that every span is sent.
+const FIGURES_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Counters of which at least one changes whenever the input of a plan does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Revisions {
+    /// The number of published views.
+    pub(super) view: u64,
+    /// The revision of this node's slot report.
+    pub(super) own_report: u64,
+    /// The number of changes in the peers' slot reports.
+    pub(super) peer_reports: u64,
+    /// The number of under-replicated slots in the last plan.
+    pub(super) under_replicated: usize,
+}
+
+/// A node's state at the start of a round.
+#[derive(Debug)]
+pub(super) struct RoundStart<'a> {
+    pub(super) now: Instant,
+    pub(super) me: NodeId,
+    /// The other members that are not gone, in ascending order.
+    pub(super) peers: &'a [NodeId],
+    /// `None` if the node has a problem that no counter shows, such as an unresponsive member.
+    pub(super) revisions: Option<Revisions>,
+    /// The number of changes in this node's figures.
+    pub(super) figures: u64,
+    /// Whether something requested this round.
+    pub(super) is_requested: bool,
+}
+
+/// The kind of a round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RoundKind {
+    /// A full round whose requests carry an alarm.
+    Alarm,
+    /// A full round after which nothing seems to have changed.
+    Full { sends_figures: bool },
+    /// A round that only checks the reports of these members.
+    Quiet { asked: Vec<NodeId>, sends_figures: bool },
+}
+
+/// The state from which the kind of each round follows.
+#[derive(Debug, Default)]
+pub(in crate::cluster::ownership) struct RoundSchedule {
+    /// The revisions at the start of the current round.
+    current: Option<Revisions>,
+    /// The revisions at the start of the last round, if that round found the cluster settled.
+    settled: Option<Revisions>,
+    /// The number of settled rounds since the last alarm, up to [`SETTLED_ROUNDS`].
+    settled_rounds: u32,
+    /// The number of quiet rounds so far. It selects the member whose turn it is.
+    turn: usize,
+    /// The number of changes in the figures that were last sent to all members.
+    sent_figures: u64,
+    /// The earliest time at which a large cluster gets them again.
+    figures_due: Instant,
+}
+
+impl RoundSchedule {
+    /// Returns whether the last rounds found the cluster settled, and no alarm has arrived since.
+    pub(super) const fn is_quiet(&self) -> bool {
+        self.settled_rounds >= SETTLED_ROUNDS
+    }
+
+    /// Records a peer's alarm. Returns whether it ends quiet rounds.
+    pub(super) const fn handle_alarm(&mut self) -> bool {
+        let was_quiet = self.is_quiet();
+        self.settled_rounds = 0;
+        was_quiet
+    }
+
+    /// Returns the kind of the round that begins.
+    pub(super) fn begin(&mut self, start: &RoundStart<'_>) -> RoundKind {
+        self.current = start.revisions;
+        if self.current.is_none() || self.current != self.settled {
+            self.settled_rounds = 0;
+            return RoundKind::Alarm;
+        }
+        let is_due = start.peers.len() < SMALL_CLUSTER || start.now >= self.figures_due;
+        let sends_figures = is_due && start.figures != self.sent_figures;
+        if sends_figures {
+            self.sent_figures = start.figures;
+            self.figures_due = start.now + FIGURES_INTERVAL;
+        }
+        if start.is_requested || !self.is_quiet() {
+            return RoundKind::Full { sends_figures };
+        }
+        let asked = if sends_figures { start.peers.to_vec() } else { self.sample(start) };
+        RoundKind::Quiet { asked, sends_figures }
+    }
+
+    /// Records the end of a round. `is_settled` says whether all asked members answered, and
+    /// nothing is left to do.
+    pub(super) fn end(&mut self, is_settled: bool) {
+        self.settled = self.current.filter(|_| is_settled);
+        let rounds = if self.settled.is_some() { self.settled_rounds + 1 } else { 0 };
+        self.settled_rounds = rounds.min(SETTLED_ROUNDS);
+    }
+
+    /// Returns this node's successor by id, and one of the other members in turn.
+    fn sample(&mut self, start: &RoundStart<'_>) -> Vec<NodeId> {
+        let RoundStart { me, peers, .. } = *start;
+        if peers.len() <= 2 {
+            return peers.to_vec();
+        }
+        let successor = peers.partition_point(|node| *node < me);
+        self.turn = self.turn.wrapping_add(1);
+        let other = successor + 1 + self.turn % (peers.len() - 1);
+        [successor, other].map(|index| peers[index % peers.len()]).to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const FULL: RoundKind = RoundKind::Full { sends_figures: false };
+
+    /// Returns the peers of node 5 in a cluster of this size.
+    fn peers(nodes: u128) -> Vec<NodeId> {
+        (0..nodes).filter(|node| *node != 5).map(NodeId).collect()
+    }
+
+    fn start(peers: &[NodeId]) -> RoundStart<'_> {
+        RoundStart {
+            now: Instant::default(),
+            me: NodeId(5),
+            peers,
+            revisions: Some(Revisions::default()),
+            figures: 0,
+            is_requested: false,
+        }
+    }
+
+    fn settled_round(schedule: &mut RoundSchedule, start: &RoundStart<'_>) -> RoundKind {
+        let kind = schedule.begin(start);
+        schedule.end(true);
+        kind
+    }
+
+    fn quiet_schedule(start: &RoundStart<'_>) -> RoundSchedule {
+        let mut schedule = RoundSchedule::default();
+        for expected in [RoundKind::Alarm, FULL, FULL] {
+            assert!(!schedule.is_quiet());
+            assert_eq!(settled_round(&mut schedule, start), expected);
+        }
+        assert!(schedule.is_quiet());
+        schedule
+    }
+
+    #[test]
+    fn a_quiet_round_asks_the_successor_and_each_other_member_in_turn() {
+        for (nodes, successor) in [(6, 0), (24, 6), (1_000, 6)] {
+            let peers = peers(nodes);
+            let mut schedule = quiet_schedule(&start(&peers));
+            let mut reached = BTreeSet::new();
+            for _ in 1..peers.len() {
+                let kind = settled_round(&mut schedule, &start(&peers));
+                let RoundKind::Quiet { asked, .. } = kind else { panic!("{kind:?}") };
+                assert_eq!((asked.len(), asked[0]), (2, NodeId(successor)));
+                reached.extend(asked);
+            }
+            assert_eq!(reached.len(), peers.len());
+        }
+    }
+
+    #[test]
+    fn a_change_or_a_problem_raises_the_alarm() {
+        let peers = peers(24);
+        let changed = Some(Revisions { own_report: 1, ..Revisions::default() });
+        for revisions in [changed, None] {
+            let mut schedule = quiet_schedule(&start(&peers));
+            let start = RoundStart { revisions, ..start(&peers) };
+            assert_eq!(settled_round(&mut schedule, &start), RoundKind::Alarm);
+            let next = if revisions.is_some() { FULL } else { RoundKind::Alarm };
+            assert_eq!(settled_round(&mut schedule, &start), next);
+        }
+    }
+
+    #[test]
+    fn the_alarm_is_repeated_until_a_round_is_settled() {
+        let peers = peers(24);
+        let mut schedule = quiet_schedule(&start(&peers));
+        schedule.begin(&start(&peers));
+        for _ in 0..5 {
+            schedule.end(false);
+            assert_eq!(schedule.begin(&start(&peers)), RoundKind::Alarm);
+        }
+    }
+
+    /// If an alarm were passed on, two nodes could keep each other from becoming quiet.
+    #[test]
+    fn an_alarm_during_a_round_is_followed_by_full_rounds_and_not_passed_on() {
+        let peers = peers(24);
+        let mut schedule = quiet_schedule(&start(&peers));
+        schedule.begin(&start(&peers));
+        assert!(schedule.handle_alarm() && !schedule.handle_alarm());
+        schedule.end(true);
+        for _ in 1..SETTLED_ROUNDS {
+            assert_eq!(settled_round(&mut schedule, &start(&peers)), FULL);
+        }
+        assert!(schedule.is_quiet());
+    }
+
+    #[test]
+    fn a_requested_round_is_full() {
+        let peers = peers(24);
+        let mut schedule = quiet_schedule(&start(&peers));
+        let requested = RoundStart { is_requested: true, ..start(&peers) };
+        assert_eq!(settled_round(&mut schedule, &requested), FULL);
+        assert!(schedule.is_quiet());
+    }
+
+    #[test]
+    fn changing_figures_go_to_all_members_at_a_limited_rate() {
+        for (nodes, expected) in [(6, 9), (24, 3)] {
+            let peers = peers(nodes);
+            let mut schedule = quiet_schedule(&start(&peers));
+            let to_all = RoundKind::Quiet { asked: peers.clone(), sends_figures: true };
+            let sends = |second: &u64| {
+                let now = Instant::from_origin(Duration::from_secs(*second));
+                let start = RoundStart { now, figures: *second, ..start(&peers) };
+                settled_round(&mut schedule, &start) == to_all
+            };
+            assert_eq!((1..10).filter(sends).count(), expected);
+        }
+    }
+}
