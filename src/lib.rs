@@ -82,7 +82,7 @@
 //!     │           async, with no socket or clock of their own
 //!     ▼
 //!   CORES         command   script   store   collections   ring   hlc   resp
-//!     │           membership/swim   peer/wire   overview   rdb
+//!     │           membership/swim   peer/wire   overview   rdb   usage
 //!     │           functions of state, input and the current time
 //!     ▼
 //!   FOUNDATIONS   types   limits   config   metrics   runtime   audit   pending_connections
@@ -133,6 +133,7 @@ pub mod store;
 #[doc(hidden)]
 pub mod tls;
 pub mod types;
+mod usage;
 
 pub use admin::status::{Addresses, Member, Status};
 pub use config::Config;

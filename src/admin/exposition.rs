@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::admin::AdminSource;
 use crate::admin::status::{Peer, Status};
-use crate::metrics::{ProcessMetrics, Row, rendered};
+use crate::admin::usage::PrefixMetrics;
+use crate::metrics::{Kind, ProcessMetrics, Row, rendered};
 use crate::types::MemberState;
 
 /// The label value for a node without a zone. Prometheus treats an empty label as absent, and would
@@ -25,6 +26,8 @@ pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> 
     let certificates = source.certificate_ends();
     let rendered = StatusSeries { status: &status, peers: &peers, certificates: &certificates };
     write!(out, "{rendered}").expect("writing to a string succeeds");
+    write!(out, "{}", PrefixSeries(&source.prefix_metrics()))
+        .expect("writing to a string succeeds");
     out.push_str(&process.render());
     out
 }
@@ -125,6 +128,26 @@ impl StatusSeries<'_> {
     }
 }
 
+/// The series of the prefixes in `admin.metric_prefixes`.
+struct PrefixSeries<'a>(&'a [PrefixMetrics]);
+
+impl fmt::Display for PrefixSeries<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let labels: Vec<[&str; 1]> = self.0.iter().map(|it| [it.prefix.as_str()]).collect();
+        let of = |value: fn(&PrefixMetrics) -> f64| labels.iter().zip(self.0.iter().map(value));
+        family(f, &rendered::PREFIX_KEYS, of(|it| it.keys))?;
+        family(f, &rendered::PREFIX_BYTES, of(|it| it.bytes))?;
+        family(f, &rendered::PREFIX_KEYS_WITHOUT_EXPIRY, of(|it| it.keys_without_expiry))?;
+        family(f, &rendered::PREFIX_EVICTIONS, of(|it| it.evictions))?;
+        let reads: Vec<([&str; 2], f64)> = self
+            .0
+            .iter()
+            .flat_map(|it| [([&*it.prefix, "hit"], it.hits), ([&*it.prefix, "miss"], it.misses)])
+            .collect();
+        family(f, &rendered::PREFIX_READS, reads.iter().map(|(labels, v)| (labels, *v)))
+    }
+}
+
 fn label(peer: &Peer) -> [&str; 1] {
     [peer.name.as_str()]
 }
@@ -139,7 +162,8 @@ fn family<'a, const N: usize>(
     if series.peek().is_none() {
         return Ok(());
     }
-    writeln!(f, "# HELP {} {}\n# TYPE {0} gauge", row.name, row.help)?;
+    let kind = if row.kind == Kind::Counter { "counter" } else { "gauge" };
+    writeln!(f, "# HELP {} {}\n# TYPE {0} {kind}", row.name, row.help)?;
     for (values, value) in series {
         f.write_str(row.name)?;
         for (place, ((name, _), text)) in row.labels.iter().zip(values).enumerate() {

@@ -13,7 +13,7 @@
 //!
 //! - `http` accepts connections, and `hosts` checks their host names.
 //! - `routes` has the handlers, and `actions` the operations that change state.
-//! - `status` has the JSON types that scripts rely on.
+//! - `status` and `usage` have the JSON types that scripts rely on.
 //! - `exposition` and `stats` render metrics.
 //! - `overview_stream` feeds the status page, `status.html`.
 //! - `response_cache` limits the cost of large responses.
@@ -27,6 +27,7 @@ mod response_cache;
 mod routes;
 pub mod stats;
 pub mod status;
+pub mod usage;
 
 pub(crate) use actions::ActionFuture;
 pub use actions::Actions;
@@ -44,6 +45,7 @@ use tokio::sync::watch;
 use crate::admin::status::{
     Convergence, Explained, Facts, Located, Member, Peer, Ring, SlotFilter, SlotRow, Status,
 };
+use crate::admin::usage::{HotKeys, PrefixMetrics, Usage};
 use crate::runtime::tasks::BoxFuture;
 use crate::types::Db;
 
@@ -95,6 +97,22 @@ pub trait AdminSource: Actions {
     /// Returns the metrics of the node's recorder and shard threads as Prometheus text, without the
     /// series that `exposition` adds.
     fn metrics(&self) -> String;
+
+    /// Asks all members for their usage by prefix, with `depth` named parts in a prefix. Prefixes
+    /// that could reveal the name of a key are shown only if `shows_rare` is set.
+    fn usage(&self, _depth: u8, _shows_rare: bool) -> BoxFuture<'_, Usage> {
+        Box::pin(async { Usage::default() })
+    }
+
+    /// Asks all members for their hottest keys and largest values, and lists `count` of each.
+    fn hot_keys(&self, _count: u8) -> BoxFuture<'_, HotKeys> {
+        Box::pin(async { HotKeys::default() })
+    }
+
+    /// Returns this node's metrics for the prefixes in `admin.metric_prefixes`.
+    fn prefix_metrics(&self) -> Vec<PrefixMetrics> {
+        Vec::new()
+    }
 
     /// Returns the cluster-wide settings.
     fn facts(&self) -> Facts;

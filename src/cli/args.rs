@@ -7,6 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+use crate::admin::usage::{COUNT_DEFAULT, COUNT_MAX, DEPTH_MAX};
 use crate::cli::export::ExportArgs;
 use crate::cli::output::Format;
 use crate::config::load::Flag;
@@ -27,6 +28,7 @@ macro_rules! examples {
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
     ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
+    ("See what fills it", &["usage", "hotkeys"]),
     ("Use its keys", &["get", "set", "del", "ttl", "scan", "explain"]),
     ("Move data", &["import", "export"]),
     ("Secrets and settings", &["keygen", "keys", "cert", "config", "cluster"]),
@@ -124,6 +126,22 @@ pub(super) enum Verb {
     /// Show a live view of the whole cluster
     #[command(after_help = "Keys: q, Escape or Ctrl-C end it.")]
     Top,
+    /// Show keys, memory, reads and evictions by key prefix, for the whole cluster
+    #[command(after_help = examples![
+        "chickadee usage" => "prefixes such as user:",
+        "chickadee usage --depth 2" => "one level deeper, such as user:*:cart:",
+    ])]
+    Usage {
+        /// The number of named parts in a prefix; ids do not count
+        #[arg(long, default_value_t = 1, value_parser = up_to(DEPTH_MAX))]
+        depth: u8,
+    },
+    /// Show the hottest keys of the last seconds and the largest values; needs the admin socket
+    Hotkeys {
+        /// The length of each list
+        #[arg(long, default_value_t = COUNT_DEFAULT, value_parser = up_to(COUNT_MAX))]
+        count: u8,
+    },
     #[command(flatten)]
     Inspect(InspectVerb),
     #[command(flatten)]
@@ -209,6 +227,11 @@ pub(super) enum Verb {
     Doctor(DoctorArgs),
     /// Show the version
     Version,
+}
+
+/// Returns the parser of a number from 1 to `max`.
+fn up_to(max: u8) -> clap::builder::RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(1..=i64::from(max))
 }
 
 /// Verbs that inspect a node.

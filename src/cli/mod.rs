@@ -10,7 +10,7 @@
 //! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
 //! | `connection` | RESP over TCP or TLS, to a node or to another server |
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
-//! | `inspect`, `report`, `wait`, `top`, `doctor` | verbs that inspect |
+//! | `inspect`, `report`, `wait`, `top`, `usage`, `doctor` | verbs that inspect |
 //! | `actions`, `keys`, `data`, `delete_pattern` | verbs that change a node, or use its keys |
 //! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `import/` | copies a Redis or its file into the cluster |
@@ -50,6 +50,7 @@ mod serve;
 mod service;
 mod sources;
 mod top;
+mod usage;
 mod wait;
 
 use std::ffi::OsString;
@@ -113,6 +114,12 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
             None => inspect::status(&AdminClient::for_query(common)?, watch, output).await,
         },
         Verb::Top => top::top(&AdminClient::for_query(common)?, output).await,
+        Verb::Usage { depth } => {
+            usage::usage(&AdminClient::for_query(common)?, depth, output).await
+        }
+        Verb::Hotkeys { count } => {
+            usage::hot_keys(&AdminClient::for_action(common).await?, count, output).await
+        }
         Verb::Inspect(verb) => inspect::run(&AdminClient::for_query(common)?, &verb, output).await,
         Verb::Data(data) => data::data(&AdminClient::for_query(common)?, &data, output).await,
         Verb::Export(args) => export::export(&AdminClient::for_query(common)?, &args, output).await,

@@ -33,6 +33,7 @@ use super::state::{ClusterOptions, ClusterState};
 use super::summaries::Summaries;
 use super::transaction::Transactions;
 use super::transient_memory::TransientMemory;
+use super::usage::UsageRecorder;
 use super::view::View;
 
 /// The services that the cluster layer depends on.
@@ -86,6 +87,7 @@ impl ClusterState {
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
             peer_operations: PeerOperations::default(),
+            usage: UsageRecorder::default(),
             missed_deletions: MissedDeletions::default(),
             clock,
             rng: parts.rng,

@@ -52,6 +52,7 @@
 //! - `maintenance`: removes expired entries and old tombstones, and updates gauges.
 //! - `clocks`: keeps the node's wall clock in agreement with the cluster.
 //! - `timer_lag`: measures how late timers fire.
+//! - `usage/`: samples operations for the usage by prefix and the hot keys.
 //! - `facts`, `overview_input`: data for the admin interface. `aliases` has deprecated names.
 //!
 //! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
@@ -92,6 +93,7 @@ mod facts;
 mod maintenance;
 mod overview_input;
 mod timer_lag;
+mod usage;
 
 // Test support.
 pub mod fault_injection;

@@ -159,6 +159,7 @@ impl Serve for PeerService {
                 self.cache.serve_registry(&entries, digest, budget)
             }
             Request::Snapshot { ticket } => self.cache.serve_snapshot(ticket, budget),
+            Request::Usage(query) => self.cache.serve_usage(query),
             Request::KeepScript { .. }
             | Request::FindScript { .. }
             | Request::FlushScripts

@@ -41,6 +41,7 @@ use super::snapshot_requests::SnapshotRequests;
 use super::summaries::Summaries;
 use super::transaction::Transactions;
 use super::transient_memory::TransientMemory;
+use super::usage::UsageRecorder;
 use super::view::{Liveness, View};
 
 /// The settings of the cluster layer, fixed at startup.
@@ -132,6 +133,7 @@ pub struct ClusterState {
     pub(super) removals: RemovalCounts,
     /// The count of operations received from other nodes.
     pub(super) peer_operations: PeerOperations,
+    pub(super) usage: UsageRecorder,
     pub(super) missed_deletions: MissedDeletions,
     pub(super) clocks: Clocks,
     /// The figures that each member last reported.

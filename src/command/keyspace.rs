@@ -137,7 +137,7 @@ pub trait Keyspace {
 /// The access count and memory usage of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryStats {
-    /// The recent accesses counted by the eviction policy, from 0 to 3.
+    /// A measure of the recent accesses, which grows more slowly than their number.
     pub uses: u8,
     /// The size in bytes, including the key and the entry's share of the tables.
     pub bytes: usize,

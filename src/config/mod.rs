@@ -68,6 +68,8 @@ pub struct Config {
     pub sentinel: SentinelConfig,
     /// Section `admin`.
     pub admin: AdminConfig,
+    /// `admin.metric_prefixes`: prefixes of keys that have their own metrics.
+    pub metric_prefixes: Vec<String>,
     /// Section `memory`.
     pub memory: MemoryConfig,
     /// `memory.protect`: prefixes of the keys that are never evicted. It is not a field of

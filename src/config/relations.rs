@@ -7,6 +7,9 @@ use crate::config::settings::find;
 use crate::config::{ClientConfig, Config, SentinelConfig};
 use crate::types::units::format_span;
 
+/// The highest number of prefixes with metrics. Each adds six series.
+const METRIC_PREFIXES_MAX: usize = 32;
+
 /// Checks every rule, and returns the first violation.
 pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
     let Config {
@@ -18,6 +21,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         client,
         sentinel,
         admin: _,
+        metric_prefixes,
         memory: _,
         protected_prefixes: _,
         script: _,
@@ -35,6 +39,12 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         if beyond_loopback(address) && !secret {
             return fault(key, NEEDS_SECRET.to_owned());
         }
+    }
+    if metric_prefixes.len() > METRIC_PREFIXES_MAX {
+        return fault(
+            "admin.metric_prefixes",
+            format!("list at most {METRIC_PREFIXES_MAX} prefixes"),
+        );
     }
     if named > 0 && named < files.len() {
         return fault("security.cert_file", NEEDS_ALL_THREE.to_owned());

@@ -788,6 +788,21 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "admin.metric_prefixes",
+        kind: Kind::Prefixes,
+        fallback: "none",
+        doc: "Prefixes of keys that have their own metrics, at most 32.",
+        more: "The metrics `chickadee_prefix_*` estimate keys, bytes, reads and evictions for each \
+               prefix, over all databases. A prefix is not a pattern. A key counts for every \
+               prefix that it has. Give all nodes the same list. `chickadee usage` needs no list.",
+        put: |c, v| c.metric_prefixes = v.texts(),
+        get: |c| match c.metric_prefixes.as_slice() {
+            [] => Value::Nothing,
+            prefixes => Value::Texts(prefixes.to_vec()),
+        },
+        ..BLANK
+    },
+    Setting {
         key: "memory.limit",
         kind: Kind::Memory { min: 4 * MIB },
         default: "60%",

@@ -185,6 +185,10 @@ family! {
             "1 when the node is ready."
             ready;
         }
+        Gauge "chickadee_hot_spot" {
+            "1 while one key or hash tag makes the node much busier than the others."
+            hot_spot;
+        }
         Gauge "chickadee_minority" {
             "1 while the node sees no more than half of its cluster."
             minority;

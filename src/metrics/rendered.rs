@@ -1,14 +1,23 @@
-//! Series whose labels name members or builds. They are rendered as text at each scrape and never
-//! registered, because a recorder cannot forget a departed member. The rows in this module have
-//! empty label values.
+//! Series whose labels name members, builds or key prefixes. They are rendered as text at each
+//! scrape and never registered, because a recorder cannot forget a departed member. The rows in
+//! this module have empty label values.
 
 use crate::metrics::{Kind, Row};
 
+macro_rules! kind {
+    () => {
+        Kind::Gauge
+    };
+    ($kind:ident) => {
+        Kind::$kind
+    };
+}
+
 macro_rules! rows {
-    ($($name:ident = $metric:literal [$($label:literal),+] $help:literal;)+) => {
+    ($($name:ident $(: $kind:ident)? = $metric:literal [$($label:literal),+] $help:literal;)+) => {
         $(#[doc = $help] pub const $name: Row = Row {
             name: $metric,
-            kind: Kind::Gauge,
+            kind: kind!($($kind)?),
             labels: &[$(($label, "")),+],
             help: $help,
         };)+
@@ -41,4 +50,13 @@ rows! {
         "When a peer's last slot report arrived, in seconds since 1970; in a settled cluster of N nodes, one is requested at least every N seconds.";
     CLOCK_OFFSET = "chickadee_peer_clock_offset_seconds" ["peer"]
         "How far a peer's wall clock is ahead of this node's.";
+    PREFIX_KEYS = "chickadee_prefix_keys" ["prefix"]
+        "Estimated keys with a prefix of `admin.metric_prefixes`, in the node's primary slots.";
+    PREFIX_BYTES = "chickadee_prefix_bytes" ["prefix"] "Estimated memory of the keys with a prefix, in the node's primary slots.";
+    PREFIX_KEYS_WITHOUT_EXPIRY = "chickadee_prefix_keys_without_expiry" ["prefix"]
+        "Estimated keys with a prefix that have no expiry, in the node's primary slots.";
+    PREFIX_READS: Counter = "chickadee_prefix_reads_total" ["prefix", "result"]
+        "Estimated reads of keys with a prefix that the node executed; `result` is `hit` or `miss`.";
+    PREFIX_EVICTIONS: Counter = "chickadee_prefix_evictions_total" ["prefix"]
+        "Estimated evictions of keys with a prefix from the node's primary slots.";
 }

@@ -12,6 +12,7 @@ use crate::admin::status::{
     Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
     StoreStatus,
 };
+use crate::admin::usage::{HotKeys, PrefixMetrics, Usage};
 use crate::admin::{AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions};
 use crate::cluster::{Agreement, MemberProblem};
 use crate::config::seed_address;
@@ -21,6 +22,7 @@ use crate::peer::quic::PeerStats;
 use crate::ring::slot_of;
 use crate::runtime::tasks::{BoxFuture, Executor};
 use crate::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
+use crate::usage::Audience;
 
 use super::NodeState;
 
@@ -43,6 +45,7 @@ impl NodeState {
             hosts: AllowedHosts::new(self.own_names()),
             connections: self.descriptors.admin,
         };
+        self.shared.configure_usage(executor.clone(), &self.config.metric_prefixes);
         self.spawn_overview(executor);
         if let Some(bound) = bound {
             bound.serve(served, &self.tasks, executor);
@@ -394,6 +397,19 @@ impl AdminSource for NodeSource {
 
     fn metrics(&self) -> String {
         self.0.render_metrics()
+    }
+
+    fn usage(&self, depth: u8, shows_rare: bool) -> BoxFuture<'_, Usage> {
+        let audience = if shows_rare { Audience::Operator } else { Audience::Public };
+        Box::pin(self.cluster_usage(depth, audience))
+    }
+
+    fn hot_keys(&self, count: u8) -> BoxFuture<'_, HotKeys> {
+        Box::pin(self.cluster_hot_keys(count))
+    }
+
+    fn prefix_metrics(&self) -> Vec<PrefixMetrics> {
+        self.0.prefix_metrics.get(&self.0)
     }
 
     fn facts(&self) -> Facts {

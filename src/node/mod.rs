@@ -16,6 +16,7 @@
 //! | `backend`, `sentinel` | connect the Redis server to the cluster layer |
 //! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
+//! | `usage` | the usage by prefix and the hot keys of the cluster |
 //! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
@@ -52,6 +53,7 @@ mod stats;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod warm_start;
 
 use std::sync::atomic::AtomicBool;
@@ -69,7 +71,7 @@ use crate::config::Config;
 use crate::membership::service::Members;
 use crate::metrics::Metrics;
 use crate::metrics::commands::{Durations, render};
-use crate::overview::Observer;
+use crate::overview::{Observer, hot_spots};
 use crate::peer::quic::Transport;
 use crate::peer::wire::hello::Protocols;
 use crate::persist::{DirectoryStorage, Storage};
@@ -97,6 +99,7 @@ use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
 use overrides::Overrides;
 use shards::Threads;
+use usage::PrefixMetricsCache;
 
 /// A node's interfaces to its host. The simulation replaces them.
 #[doc(hidden)]
@@ -176,6 +179,7 @@ pub(crate) struct NodeState {
     overview: watch::Sender<Arc<OverviewSnapshot>>,
     /// Whether the node sees a majority, and whether it refuses commands for lack of one.
     minority: Arc<MinorityGuard>,
+    prefix_metrics: PrefixMetricsCache,
     /// Opens when the node starts to stop. From then on it is not ready.
     stopping: Latch,
     /// Whether a leave is in progress that can still be cancelled.
@@ -395,6 +399,8 @@ impl NodeState {
         }
         gauges.ready.set(if self.reasons().is_empty() { 1.0 } else { 0.0 });
         gauges.minority.set(if self.minority.minority().is_some() { 1.0 } else { 0.0 });
+        let is_hot = hot_spots(&self.shared.scene()).iter().any(|member| member.is_self);
+        gauges.hot_spot.set(if is_hot { 1.0 } else { 0.0 });
         self.recorder.run_upkeep();
         let mut text = self.recorder.render();
         text.push_str(&crate::metrics::aliases::render(&text));

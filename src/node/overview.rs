@@ -159,6 +159,7 @@ impl NodeState {
             more: Trailer(None),
         };
         figures.set(FigureId::UPTIME_SECONDS, self.uptime().as_secs());
+        self.shared.add_load(&mut figures);
         let faults = self.disk_faults(&totals);
         let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());
         let warnings = [

@@ -16,6 +16,7 @@
 
 mod disk;
 mod history;
+mod hot_spot;
 mod journal;
 mod majority;
 mod scene;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{FigureId, MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMillis};
 
 pub use history::SPANS;
+pub(crate) use hot_spot::hot_spots;
 pub use journal::{Event, Kind};
 pub(crate) use majority::MajorityTracker;
 pub use scene::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};

@@ -9,6 +9,7 @@ use crate::types::{FigureId, Figures, MemberState, Phase, SLOTS, WallMillis};
 
 use super::Level;
 use super::disk::has_disk_faults;
+use super::hot_spot::hot_spots;
 use super::scene::{Member, Scene};
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::words::{about, count, names, time};
@@ -64,7 +65,20 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         meets_other_release,
     ];
     let judged = rules.iter().find_map(|rule| rule(scene, observations));
-    judged.unwrap_or_else(|| is_well(scene, observations))
+    judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)))
+}
+
+/// Mentions the nodes that are busy with one key. The key's name is a secret, and is left out.
+fn with_hot_spots(scene: &Scene, well: Verdict) -> Verdict {
+    let hot = hot_spots(scene);
+    if hot.is_empty() {
+        return well;
+    }
+    let Verdict { level, said, cost, advice } = well;
+    let nodes = named(&hot);
+    let cost =
+        format!("{cost} One key or hash tag makes {nodes} much busier than the other nodes.");
+    verdict(level, said, cost, format!("{advice} `chickadee hotkeys` names the busy key."))
 }
 
 fn verdict(level: Level, said: String, cost: String, advice: impl Into<String>) -> Verdict {

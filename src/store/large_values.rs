@@ -198,6 +198,19 @@ impl OutsideValues {
         Some((bytes, self.key(number)))
     }
 
+    /// Returns the end of the range of numbers, which includes vacant ones.
+    pub(super) fn numbers(&self) -> u32 {
+        u32::try_from(self.values.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the bytes charged for the value with this number; `None` if the number is vacant.
+    pub(super) fn charged_at(&self, number: u32) -> Option<usize> {
+        match self.values.get(number as usize)? {
+            OutsideValue::Whole(extent) if extent.is_empty() => None,
+            value => Some(value.charged()),
+        }
+    }
+
     /// Returns the bytes charged for all values.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes

@@ -31,11 +31,13 @@
 //! | writes | `put`, `edit`, `arrival` |
 //! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
 //! | other removals | `removal`, `expire`, `garbage`, `shrink` |
+//! | statistics | `census` |
 
 mod arrival;
 mod balance;
 mod blocks;
 mod budget;
+mod census;
 mod copy;
 mod cursor;
 mod digest;
@@ -74,6 +76,7 @@ use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
 
+pub(crate) use census::CensusEntry;
 pub use copy::{Moment, SlotCopy};
 pub(crate) use cursor::Cursor;
 pub(crate) use digest::LEDGER_HASH;

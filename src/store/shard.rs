@@ -10,7 +10,9 @@ use std::mem;
 use std::sync::Arc;
 
 use crate::hlc::{self, Hlc};
-use crate::types::{BodyRef, Db, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot};
+use crate::types::{
+    BodyRef, Db, Draws, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot,
+};
 
 use super::budget::Budget;
 use super::digest::{Seeds, db_of, hashes_of};
@@ -70,6 +72,7 @@ pub struct Shard {
     pub(super) ghost: Ghost,
     clock: Hlc,
     reads: Reads,
+    draws: Draws,
     pub(super) budget: Arc<Budget>,
     /// Bytes of the tables, including those that wait to be freed.
     pub(super) table_bytes: usize,
@@ -106,6 +109,7 @@ impl Shard {
             ghost: Ghost::default(),
             clock: Hlc::default(),
             reads: Reads::default(),
+            draws: Draws::new(layout.index as u64),
             budget,
             table_bytes: 0,
             entry_count: 0,
@@ -193,6 +197,12 @@ impl Shard {
     /// Returns the read counts since the store was created.
     pub const fn reads(&self) -> Reads {
         self.reads
+    }
+
+    /// Returns a pseudo-random number, for sampling. The shard's lock makes it free of contention.
+    #[inline]
+    pub(crate) const fn draw(&mut self) -> u64 {
+        self.draws.draw()
     }
 
     /// Like [`Shard::look`], for a stored key whose location has not been computed.

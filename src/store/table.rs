@@ -105,6 +105,11 @@ impl Part {
         self.handles.iter().map(move |handle| (keys.key_hash(*handle), *handle))
     }
 
+    /// Iterates over the handles in the order of the buckets.
+    pub(super) fn handles(&self) -> impl ExactSizeIterator<Item = Handle> {
+        self.handles.iter().copied()
+    }
+
     /// Returns the handles in arbitrary order.
     pub(super) fn into_handles(self) -> Vec<Handle> {
         self.handles.into_iter().collect()

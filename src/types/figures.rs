@@ -104,6 +104,10 @@ impl FigureId {
     pub const CPU_PERMILLE: Self = Self(10);
     /// The operations a second that the node has recently executed for other nodes.
     pub const PROXIED_RATE: Self = Self(11);
+    /// The operations a second that the node runs on the keys of its primary slots.
+    pub const KEY_OPERATIONS: Self = Self(20);
+    /// The operations a second on the busiest of those slots.
+    pub const BUSIEST_SLOT_OPERATIONS: Self = Self(21);
 }
 
 impl Figures {

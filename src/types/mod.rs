@@ -7,9 +7,11 @@
 //! - Cluster: `node`, `member`, `level`, `figures`, `trailer`.
 //! - Pub/sub: `channel`, `event`, `notices`.
 //! - Time and text: `time`, `units`, `text`, `text_file`.
+//! - Sampling: `draws`.
 
 pub mod blocks;
 pub mod channel;
+mod draws;
 pub mod event;
 pub mod figures;
 pub mod key;
@@ -31,6 +33,7 @@ pub use blocks::{
     BLOCK, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer, LayerMut, OwnBlocks,
     Splice, Splices, put_block,
 };
+pub(crate) use draws::Draws;
 pub use event::{Event, WriterTag};
 pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
 pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};

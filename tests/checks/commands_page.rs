@@ -47,7 +47,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("sort sort_ro", "Patterns in `BY` and `GET` are refused on the cluster port."),
     ("object|encoding", "Reports the encoding that Redis would choose for the current contents."),
-    ("object|freq", "Counts from 0 to 3."),
+    (
+        "object|freq",
+        "Grows with the cube root of the recent operations, which are sampled. `redis-cli --hotkeys` works under any policy.",
+    ),
     ("object|idletime", "Always an error for an existing key: access times are not tracked."),
     ("pfcount", "Does not cache its result in the value's header, so that it is not a write."),
     ("object|refcount", "Always 1."),

@@ -23,7 +23,7 @@ fn root() -> PathBuf {
 const METRICS_HEAD: &str = "# Metrics
 
 This page is generated from the catalog in `src/metrics`. Values are in base units, and counters end
-in `_total`. Labels have fixed sets of values, except those that name members or builds. A node also
+in `_total`. Labels have fixed sets of values, except those that name members, builds or key prefixes. A node also
 exports the usual `process_*` metrics.
 
 | metric | type | labels | meaning |

@@ -41,4 +41,5 @@ mod support;
 #[path = "../support/tls.rs"]
 mod tls;
 mod transactions;
+mod usage;
 mod users;

@@ -7,16 +7,18 @@
 //!   events
 //! - `GET /v1/status` · `/v1/members` · `/v1/ring` · `/v1/ring/locate?key=` ·
 //!   `/v1/explain?key=[&db=]` · `/v1/peers` · `/v1/slots[?from=&to=&role=]` · `/v1/stats` ·
-//!   `/v1/sd` · `/v1/cluster` · `/v1/converged`
+//!   `/v1/sd` · `/v1/cluster` · `/v1/converged` · `/v1/usage[?depth=]`
 //! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` ·
 //!   `/v1/cluster?name=&value=` · `/v1/keys/add` (body: a secret file) · `/v1/keys/use?id=` ·
-//!   `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` · `/v1/settings`: on the socket only
+//!   `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` · `/v1/settings` ·
+//!   `/v1/hotkeys[?count=]`: on the socket only
 //!
 //! An error response has a status code and the body `{"error": …}`. Keys in a query are
 //! percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.
 
 mod actions;
 mod page;
+mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +51,9 @@ struct RouterState {
     /// A single permit for querying all members, so that concurrent requests do not multiply the
     /// load on the cluster.
     convergence_permit: Semaphore,
+    surveys: usage::SurveyPacer,
+    /// Whether the requests come from the admin socket.
+    is_socket: bool,
     clock: SystemClock,
     all_metrics: ResponseCache,
     all_slots: ResponseCache,
@@ -62,6 +67,8 @@ pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Route
         source,
         process: ProcessMetrics::new(),
         convergence_permit: Semaphore::new(1),
+        surveys: usage::SurveyPacer::new(),
+        is_socket: allow_actions,
         clock: SystemClock::new(),
         all_metrics: ResponseCache::default(),
         all_slots: ResponseCache::default(),
@@ -81,6 +88,8 @@ pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Route
         .route("/v1/peers", get(async |State(node): Node| Json(node.source.peers())))
         .route("/v1/slots", get(slots))
         .route("/v1/stats", get(stats))
+        .route("/v1/usage", get(usage::usage))
+        .route("/v1/hotkeys", get(usage::hot_keys))
         .route("/v1/sd", get(sd))
         .route("/v1/converged", get(converged))
         .route("/v1/cluster", get(async |State(node): Node| Json(node.source.facts())));

@@ -13,6 +13,7 @@ use crate::admin::status::{
     Addresses, ClusterLevel, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located,
     Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status, StoreStatus,
 };
+use crate::admin::usage::PrefixMetrics;
 use crate::admin::{Actions, OverviewSnapshot};
 use crate::metrics::Metrics;
 use crate::overview::Verdict;
@@ -164,6 +165,10 @@ impl AdminSource for FakeNode {
 
     fn metrics(&self) -> String {
         Metrics::new().1.render()
+    }
+
+    fn prefix_metrics(&self) -> Vec<PrefixMetrics> {
+        vec![PrefixMetrics { prefix: "page:".to_owned(), ..PrefixMetrics::default() }]
     }
 
     fn facts(&self) -> Facts {

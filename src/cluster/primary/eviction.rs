@@ -16,7 +16,7 @@ use crate::command::{CommandSpec, Id};
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard, Store};
-use crate::types::{Event, Slot};
+use crate::types::{Event, Slot, WallMillis};
 
 /// The maximum overhead of an entry beyond its key and value, including tables.
 const ENTRY_OVERHEAD: usize = 160;
@@ -35,6 +35,8 @@ struct Notifier<'a> {
     notices: Vec<(Slot, Group)>,
     /// The number of entries that the current step has evicted.
     count: u64,
+    /// The time of the first eviction, so that the clock is read once.
+    now: Option<WallMillis>,
 }
 
 impl EvictionSink for Notifier<'_> {
@@ -43,6 +45,7 @@ impl EvictionSink for Notifier<'_> {
         if !gone.header.copy.is_primary() {
             return Remains::Nothing;
         }
+        self.shared.observe_eviction(gone, *self.now.get_or_insert_with(|| self.shared.wall()));
         let ClusterState { events, waits, .. } = self.shared;
         match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.shared.wall()) {
             Some(at) => events.note_expired(gone.slot, gone.key, at),
@@ -160,7 +163,7 @@ impl ClusterState {
     }
 
     const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
-        Notifier { shared: self, to_drive, notices: Vec::new(), count: 0 }
+        Notifier { shared: self, to_drive, notices: Vec::new(), count: 0, now: None }
     }
 
     /// Drops entries of replica slots while the node is far over its budget, except those that

@@ -86,13 +86,19 @@ impl ClusterState {
     }
 
     /// Executes a read-only operation, which needs neither store memory nor other nodes.
-    fn execute_read(&self, operation: Operation<'_, '_>, reply: ReplyTo<'_>) -> ExecutionResult {
+    fn execute_read(
+        &self,
+        operation: Operation<'_, '_>,
+        mut reply: ReplyTo<'_>,
+    ) -> ExecutionResult {
         let Operation { row, run, .. } = operation;
+        let start = reply.out.len();
         let mut shard = self.store.lock(run.slot);
         if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
             return obstacle;
         }
-        SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply);
+        SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply.reborrow());
+        self.observe_operation(&mut shard, operation, reply.out.len() - start);
         ExecutionResult::Done
     }
 
@@ -153,6 +159,7 @@ impl ClusterState {
                 keyspace.run(row, run, reply.reborrow());
                 let Some(short) = keyspace.shortage else {
                     let written = keyspace.end();
+                    self.observe_operation(&mut shard, operation, reply.out.len() - start);
                     return self.queue_written(&view, &shard, run.slot, written, to_drive);
                 };
                 permit = keyspace.permit;

@@ -38,6 +38,7 @@ impl Source for StoreSource<'_, '_> {
             self.obstacle = Some(obstacle);
             return None;
         }
+        shared.observe_load(&mut shard, run.slot, key, wants_value, now);
         let base = BaseValue::local(&shared.store, &mut shard, run.slot, key, wants_value, now);
         Some(Arc::new(base))
     }

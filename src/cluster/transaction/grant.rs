@@ -54,6 +54,7 @@ impl ClusterState {
                 (true, true) => Prefetch::Small,
                 (true, false) => Prefetch::Prefix,
             };
+            self.observe_load(&mut shard, slot, &wanted.key, wanted.wants_value, wall);
             let stored = base::read(&mut shard, slot, &wanted.key, prefetch, wall);
             bytes += stored.value.iter().flat_map(|it| &it.first).map(Bytes::len).sum::<usize>();
             stored

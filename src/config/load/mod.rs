@@ -310,6 +310,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
         sentinel: SentinelConfig::default(),
         admin: AdminConfig { listen: Vec::new(), socket: PathBuf::new(), hosts: Vec::new() },
         memory: MemoryConfig { limit: ByteSize(0), policy: MemoryPolicy::Evict },
+        metric_prefixes: Vec::new(),
         protected_prefixes: Vec::new(),
         script: ScriptConfig { time_limit: zero },
         snapshot: SnapshotConfig { enabled: true, interval: zero },

@@ -34,6 +34,7 @@
 //! | `Registry` | any → any | `Registry` |
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
+//! | `Usage` | any → every node | `Usage` |
 //! | `Present`, `Probe` | replica in a failover → the primary, a witness | `Present` |
 
 use std::collections::BTreeMap;
@@ -52,6 +53,7 @@ use super::raw::{Args, Raw};
 use super::registry::{RegistryAnswer, RegistryEntry};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
+use super::usage::{UsageQuery, UsageReport};
 
 /// An operation on one slot: a command as the client sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,6 +259,8 @@ pub enum Request<'a> {
     Subscribed(Vec<SummaryEntry>),
     /// A `Replicate` whose items are a `wire::compressed` payload.
     ReplicateCompressed(Raw<'a>),
+    /// Asks for the receiver's usage by prefix, or for its hot keys.
+    Usage(UsageQuery),
 }
 
 /// News in a request for a slot report. The receiver may not ask the sender for a long time.
@@ -579,6 +583,8 @@ pub enum Response<'a> {
     Summary(SummaryUpdate),
     /// A `Fetched` whose records are a `wire::compressed` payload.
     FetchedCompressed(Raw<'a>),
+    /// The responder's usage by prefix, or its hot keys.
+    Usage(UsageReport),
 }
 
 impl Request<'_> {

@@ -10,6 +10,7 @@
 //! - `registry`: the entries of the state that all nodes share.
 //! - `summary`: the summary of a node's subscriptions.
 //! - `compressed`: compressed payloads.
+//! - `usage`: usage by prefix, and hot keys.
 //! - `golden`: tests that pin the released bytes.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
@@ -29,3 +30,4 @@ pub mod replication;
 pub mod snapshot;
 pub mod summary;
 pub mod transaction;
+pub mod usage;

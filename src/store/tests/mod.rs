@@ -1,6 +1,7 @@
 //! Tests of the store against a model, and of the properties of merging. The submodules cover
 //! collections, edits and eviction.
 
+mod census;
 mod collections;
 mod edits;
 mod exemptions;

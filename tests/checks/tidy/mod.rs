@@ -55,6 +55,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("script/lua", &[]),
     ("script", &["runtime/rng", "resp", "command", "script/lua"]),
     ("peer/wire", &["types", "limits", "resp", "command"]),
+    ("usage", &["types", "ring", "peer/wire"]),
     ("membership/swim", &["types", "limits", "config", "metrics", "audit"]),
     ("peer", &["types", "limits", "peer/wire", "runtime/tasks"]),
     ("membership/service", &[VOCABULARY, "membership/swim", "peer/wire", "peer"]),
@@ -77,6 +78,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "membership/service",
             "peer",
             "overview",
+            "usage",
         ],
     ),
     (
@@ -120,6 +122,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "pending_connections",
             "cluster",
             "overview",
+            "usage",
         ],
     ),
     (
@@ -144,6 +147,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "server",
             "admin",
             "overview",
+            "usage",
         ],
     ),
     (
@@ -215,6 +219,7 @@ const PURE: &[&str] = &[
     "store",
     "collections",
     "overview",
+    "usage",
     "rdb",
     "command",
     "peer/wire",

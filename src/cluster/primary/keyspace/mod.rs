@@ -509,7 +509,8 @@ impl Keyspace for SlotKeyspace<'_> {
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
         let entry = self.live(name)?;
         let bytes = entry.charged() + self.shard.table_share(self.slot);
-        Some(EntryStats { uses: entry.uses(), bytes })
+        let frequency = self.shared.frequency(&self.place(name), self.now);
+        Some(EntryStats { uses: entry.uses().saturating_add(frequency), bytes })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

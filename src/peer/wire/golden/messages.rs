@@ -10,6 +10,10 @@ use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
 use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
+use crate::peer::wire::usage::{
+    HotKeyReport, KeyLoad, MissCurve, PrefixCounts, PrefixReport, PrefixRow, PrefixTable,
+    UsageQuery, UsageReport, ValueSize,
+};
 use crate::types::channel::ChannelKind;
 use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 
@@ -90,6 +94,8 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::Summary { known: Some(SUMMARY_VERSION) },
         Request::Subscribed(summary_entries()),
         Request::ReplicateCompressed(Raw(b"compressed items")),
+        Request::Usage(UsageQuery::Prefixes { depth: 2 }),
+        Request::Usage(UsageQuery::HotKeys { count: 10 }),
     ]
 }
 
@@ -288,12 +294,45 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
     ]
 }
 
+fn usage_responses() -> Vec<Response<'static>> {
+    let counts = PrefixCounts {
+        keys: 1,
+        bytes: 2,
+        keys_without_expiry: 3,
+        hits: 4,
+        misses: 5,
+        evictions: 6,
+    };
+    let rows = vec![PrefixRow { prefix: "p:".to_owned(), distinct_keys: 7, counts }];
+    let prefixes = PrefixReport {
+        window_millis: 8,
+        limit_bytes: 9,
+        table: PrefixTable { rows, other: PrefixCounts::default() },
+        curve: MissCurve { reads: 10, tracked_reads: 11, misses: [12, 13, 14, 15] },
+    };
+    let load = |name: u8| {
+        vec![KeyLoad { name: vec![name], db: db(2), slot: slot(3), operations: 4, bytes: 5 }]
+    };
+    let hot_keys = HotKeyReport {
+        window_millis: 1,
+        by_operations: load(b'o'),
+        by_bytes: load(b'b'),
+        tags: load(b't'),
+        largest: vec![ValueSize { bytes: 6, db: db(7), name: vec![b'l'] }],
+    };
+    vec![
+        Response::Usage(UsageReport::Prefixes(prefixes.into())),
+        Response::Usage(UsageReport::HotKeys(hot_keys.into())),
+    ]
+}
+
 #[test]
 fn responses_keep_their_bytes() {
     let mut golden = Golden::open("responses");
     let mut names = SampleNames::new("Response");
     let mut all = Vec::new();
-    for response in [responses_to_clients(), responses_to_the_cluster()].concat() {
+    for response in [responses_to_clients(), responses_to_the_cluster(), usage_responses()].concat()
+    {
         let pinned = golden.check(&names.next(&response), &response.encode());
         assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));
         all.push(pinned);

@@ -1,0 +1,140 @@
+//! Builds the usage reports of this node, and collects those of all members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+
+use crate::cluster::{ClusterHandle, ClusterState};
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::usage::{MissCurve, PrefixCounts, PrefixReport, UsageQuery, UsageReport};
+use crate::peer::{Directory as _, ServerAnswer};
+use crate::runtime::tasks::Executor;
+use crate::store::CensusEntry;
+use crate::types::{FigureId, Figures, NodeId};
+use crate::usage::{DEPTH_MAX, LargestValues, PrefixTally, hot_keys};
+
+/// The cluster level from which nodes ask each other for their usage.
+const REQUEST_LEVEL: u16 = 2;
+/// How long a member may take to report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns the keys and bytes that a sampled value stands for.
+fn counts_of(entry: &CensusEntry<'_>) -> PrefixCounts {
+    PrefixCounts {
+        keys: entry.weight,
+        bytes: entry.weight.saturating_mul(entry.bytes),
+        keys_without_expiry: if entry.expires { 0 } else { entry.weight },
+        ..PrefixCounts::default()
+    }
+}
+
+impl ClusterState {
+    /// Sets the executor that builds usage reports, and the prefixes that have metrics.
+    pub(crate) fn configure_usage(&self, executor: Executor, listed: &[String]) {
+        self.usage.configure(executor, listed);
+    }
+
+    /// Adds this node's load to the figures for its peers, unless it is idle.
+    pub(crate) fn add_load(&self, figures: &mut Figures) {
+        let load = self.usage.load(self.clock.wall());
+        if load.operations > 0 {
+            figures.set(FigureId::KEY_OPERATIONS, load.operations);
+            figures.set(FigureId::BUSIEST_SLOT_OPERATIONS, load.busiest_slot);
+        }
+    }
+
+    /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
+    /// totals since the start. Takes a census if there are such prefixes.
+    pub(crate) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
+        let mut listed = self.usage.listed();
+        if !listed.is_empty() {
+            self.store.census(self.clock.wall(), &mut |entry| {
+                for (prefix, counts) in &mut listed {
+                    if entry.name.starts_with(prefix.as_bytes()) {
+                        counts.add(&counts_of(entry));
+                    }
+                }
+                u64::MAX
+            });
+        }
+        listed
+    }
+
+    fn prefix_report(&self, depth: u8) -> PrefixReport {
+        let now = self.clock.wall();
+        let mut tally = PrefixTally::new(depth.clamp(1, DEPTH_MAX));
+        let operations = self.usage.operations(now);
+        let window_millis = operations.millis();
+        tally.add_window(&operations);
+        drop(operations);
+        tally.add_window(&self.usage.evictions(now));
+        self.store.census(now, &mut |entry| {
+            tally.add(entry.name, &counts_of(entry));
+            u64::MAX
+        });
+        PrefixReport {
+            window_millis,
+            limit_bytes: self.store.limit(),
+            table: tally.into_reported(),
+            curve: if self.store.evicts() { self.usage.curve(now) } else { MissCurve::default() },
+        }
+    }
+
+    fn usage_report(&self, query: UsageQuery) -> UsageReport {
+        match query {
+            UsageQuery::Prefixes { depth } => {
+                UsageReport::Prefixes(self.prefix_report(depth).into())
+            }
+            UsageQuery::HotKeys { count } => {
+                let now = self.clock.wall();
+                let window = self.usage.operations(now);
+                let mut largest = LargestValues::new(count.into());
+                self.store.census(now, &mut |it| largest.offer(it.db, it.name, it.bytes));
+                UsageReport::HotKeys(hot_keys(&window, largest, count.into()).into())
+            }
+        }
+    }
+}
+
+impl ClusterHandle {
+    /// Builds this node's report; `None` if the node is stopping.
+    async fn own_usage(self, query: UsageQuery) -> Option<UsageReport> {
+        let shared = Arc::clone(&self.shared);
+        let executor = shared.usage.executor();
+        executor.run("usage", async move { shared.usage_report(query) }).await
+    }
+
+    /// Asks all live members for their reports. A member has none if it did not answer in time, or
+    /// if the cluster level is too low to ask it.
+    pub(crate) async fn gather_usage(
+        self,
+        query: UsageQuery,
+    ) -> Vec<(NodeId, Option<UsageReport>)> {
+        let view = self.view();
+        let may_ask = self.shared.level() >= REQUEST_LEVEL;
+        let request = Request::Usage(query).encode();
+        let ask = |node| {
+            let call = may_ask.then(|| self.peers.call(node, request.clone(), REPORT_TIMEOUT));
+            async move {
+                let Some(call) = call else { return (node, None) };
+                match call.await.as_deref().map(Response::decode) {
+                    Ok(Some(Response::Usage(report))) => (node, Some(report)),
+                    _ => (node, None),
+                }
+            }
+        };
+        let calls: Vec<_> = view.peers().map(ask).collect();
+        let (mut reports, own) = join(join_all(calls), self.clone().own_usage(query)).await;
+        reports.push((view.me, own));
+        reports
+    }
+
+    /// Answers a peer's request for this node's report.
+    pub(in crate::cluster) fn serve_usage(&self, query: UsageQuery) -> ServerAnswer {
+        let report = self.clone().own_usage(query);
+        ServerAnswer::Later(Box::pin(async move {
+            report.await.map_or(Response::Unsupported, Response::Usage).encode()
+        }))
+    }
+}

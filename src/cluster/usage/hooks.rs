@@ -1,0 +1,174 @@
+//! The calls with which the data path reports operations and evictions. Each runs under the lock of
+//! the key's store shard, and usually returns after a few comparisons.
+
+use crate::cluster::ClusterState;
+use crate::cluster::field_expiry::index::is_visible;
+use crate::cluster::primary::execute::Operation;
+use crate::command::table::parse;
+use crate::command::{CommandSpec, Flags, Id, transaction};
+use crate::store::{KeyPlace, RemovedEntry, Shard};
+use crate::types::{Db, Draws, Key, Slot, WallMillis};
+use crate::usage::{Outcome, Sample, StoredValue, fingerprint};
+
+/// The number of keys of one operation that are sampled at most. They stand for the others.
+const KEYS_SAMPLED_MAX: usize = 8;
+
+/// An access to one key.
+#[derive(Clone, Copy)]
+struct KeyAccess<'a> {
+    slot: Slot,
+    db: Db,
+    name: &'a [u8],
+    is_read: bool,
+    now: WallMillis,
+    /// The weight of its sample; `None` if it is not sampled.
+    weight: Option<u32>,
+    /// Its share of the request and the reply; `None` stands for the size of the value.
+    bytes: Option<usize>,
+}
+
+/// Returns whether a command only examines a key. Tools send these for every key, and would
+/// displace the samples that they ask about.
+const fn is_introspection(row: &CommandSpec) -> bool {
+    matches!(
+        row.id,
+        Id::ObjectFreq | Id::ObjectEncoding | Id::ObjectRefCount | Id::MemoryUsage | Id::Watch
+    )
+}
+
+fn saturating_u32(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+impl ClusterState {
+    /// Reports an operation that has run, and whose reply has `reply_len` bytes.
+    #[inline]
+    pub(in crate::cluster) fn observe_operation(
+        &self,
+        shard: &mut Shard,
+        operation: Operation<'_, '_>,
+        reply_len: usize,
+    ) {
+        let Operation { row, run, now, place } = operation;
+        let draw = shard.draw();
+        let is_only_key = |place: &&KeyPlace| {
+            row.keys.first == 1 && row.keys.last == 1
+                || matches!(&*run.args, [_, name] if place.is_of(run.db, name))
+        };
+        let may_be_tracked =
+            place.filter(is_only_key).is_none_or(|it| self.usage.tracks(fingerprint(it.hash())));
+        if may_be_tracked || self.usage.operation_sampler().admits(draw, now) {
+            self.observe_keys(shard, &operation, reply_len, draw);
+        }
+    }
+
+    #[inline(never)]
+    fn observe_keys(
+        &self,
+        shard: &Shard,
+        operation: &Operation<'_, '_>,
+        reply_len: usize,
+        draw: u64,
+    ) {
+        let Operation { row, run, now, .. } = *operation;
+        let keys = || {
+            let steps = transaction::steps(row, run.db, &run.args);
+            let steps = steps.filter(|step| !is_introspection(step.row));
+            steps.flat_map(|step| parse::keys(step.row, step.args).map(move |name| (step, name)))
+        };
+        let weight = self.usage.operation_sampler().offer(draw, now);
+        let mut stride = 1;
+        let mut bytes = 0;
+        if weight.is_some() {
+            let count = keys().count().max(1);
+            stride = count.div_ceil(KEYS_SAMPLED_MAX);
+            bytes = (run.args.iter().map(|arg| arg.len()).sum::<usize>() + reply_len) / count;
+        }
+        let first = (Draws::new(draw).draw() >> 48) as usize % stride;
+        for (position, (step, name)) in keys().enumerate() {
+            let weight = weight.filter(|_| position % stride == first);
+            let access = KeyAccess {
+                slot: run.slot,
+                db: step.db,
+                name,
+                is_read: step.row.flags.has(Flags::READONLY) || step.row.id == Id::GetEx,
+                now,
+                weight: weight.map(|weight| weight.saturating_mul(saturating_u32(stride))),
+                bytes: Some(bytes),
+            };
+            self.observe_access(shard, access);
+        }
+    }
+
+    /// Reports that a script or a transaction over several slots loads a key. It counts as a read
+    /// if the value is needed.
+    pub(in crate::cluster) fn observe_load(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        key: &Key,
+        is_read: bool,
+        now: WallMillis,
+    ) {
+        let weight = self.usage.operation_sampler().offer(shard.draw(), now);
+        let access =
+            KeyAccess { slot, db: key.db(), name: key.name(), is_read, now, weight, bytes: None };
+        self.observe_access(shard, access);
+    }
+
+    fn observe_access(&self, shard: &Shard, access: KeyAccess<'_>) {
+        let KeyAccess { slot, db, name, is_read, now, weight, bytes } = access;
+        let place = shard.place(slot, db, name);
+        let fingerprint = fingerprint(place.hash());
+        let is_tracked = self.usage.tracks(fingerprint);
+        if weight.is_none() && !is_tracked {
+            return;
+        }
+        let entry = shard.look(&place).filter(|entry| is_visible(*entry, now));
+        let outcome = match entry {
+            _ if !is_read => Outcome::Written,
+            Some(_) => Outcome::Hit,
+            None => Outcome::Miss,
+        };
+        let value = entry.map(|entry| StoredValue {
+            bytes: saturating_u32(entry.charged()),
+            expires_at: entry.expires_at(),
+        });
+        let bytes = bytes.map_or_else(|| value.map_or(0, |it| it.bytes), saturating_u32);
+        let sample =
+            Sample { at: now, db, slot, fingerprint, outcome, weight: weight.unwrap_or(0), bytes };
+        if weight.is_some() {
+            self.usage.record(sample, name);
+        }
+        if is_tracked {
+            self.usage.simulate(&sample, value, shard.primary_capacity());
+        }
+    }
+
+    /// Reports an entry of a primary slot that is being evicted.
+    pub(in crate::cluster) fn observe_eviction(&self, gone: &RemovedEntry<'_>, now: WallMillis) {
+        let hash = self.store.key_hash(gone.key);
+        // With the version, a key that is evicted again and again is not always chosen or spared.
+        let draw = Draws::new(hash ^ gone.version.clock).draw();
+        if let Some(weight) = self.usage.eviction_sampler().offer(draw, now)
+            && let Some((db, name)) = gone.key.split_first()
+            && let Some(db) = Db::new(*db)
+        {
+            let sample = Sample {
+                at: now,
+                db,
+                slot: gone.slot,
+                fingerprint: fingerprint(hash),
+                outcome: Outcome::Evicted,
+                weight,
+                bytes: 0,
+            };
+            self.usage.record(sample, name);
+        }
+    }
+
+    /// Returns a measure of the recent operations on a key, for `OBJECT FREQ`.
+    pub(in crate::cluster) fn frequency(&self, place: &KeyPlace, now: WallMillis) -> u8 {
+        self.usage.frequency(fingerprint(place.hash()), now)
+    }
+}

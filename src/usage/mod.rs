@@ -1,0 +1,34 @@
+//! What fills the cache and which keys are hot, estimated from samples.
+//!
+//! ```text
+//!   operations ─► Sampler ─► SampleLog ──┬─► hot keys, the busiest slot, OBJECT FREQ
+//!   evictions ──► Sampler ─► SampleLog ──┤
+//!   a census of the store, on request ───┴─► fold ─► PrefixTally
+//!   all operations on a few keys ──────────► CacheModel ─► the hit ratio at other sizes
+//! ```
+//!
+//! The data path only appends samples. They are grouped when somebody asks, so an idle node does no
+//! work. Each sample has a *weight*: the number of events that it stands for.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `sampler` | chooses events, at a rate that does not depend on the load |
+//! | `log` | keeps the latest samples |
+//! | `prefix` | folds a key's name into a prefix without ids |
+//! | `tally` | sums samples by prefix |
+//! | `hot` | sums samples by key, hash tag and slot |
+//! | `model` | simulates the cache at other sizes |
+
+mod hot;
+mod log;
+mod model;
+mod prefix;
+mod sampler;
+mod tally;
+
+pub(crate) use hot::{LargestValues, NodeLoad, display_name, hot_keys};
+pub(crate) use log::{Outcome, Sample, SampleLog, Window};
+pub(crate) use model::{CacheModel, MEMORY_FACTORS, StoredValue, fingerprint};
+pub(crate) use prefix::DEPTH_MAX;
+pub(crate) use sampler::{Admission, Sampler};
+pub(crate) use tally::{Audience, PrefixTally};
