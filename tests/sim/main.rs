@@ -12,6 +12,7 @@
 //!
 //! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed script
 //! (`stories`). Each world runs in its own process (`subprocess`), with seeded entropy (`entropy`).
+//! `scale` counts the traffic of larger clusters.
 //!
 //! The invariants:
 //!
@@ -50,6 +51,7 @@ mod log;
 mod members;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
+mod scale;
 mod sleepers;
 mod stops;
 mod stories;

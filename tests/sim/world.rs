@@ -40,14 +40,14 @@ const TRACKING_EVERY: u64 = 4;
 const WORKERS_EVERY: u64 = 3;
 /// One in this many worlds has transactions over several slots.
 pub(crate) const BANK_EVERY: u64 = 3;
-const CLIENT_PORT: u16 = 6379;
+pub(crate) const CLIENT_PORT: u16 = 6379;
 const CLUSTER_PORT: u16 = 16_379;
 const PEER_PORT: u16 = 7401;
-const GOSSIP_PORT: u16 = 7400;
+pub(crate) const GOSSIP_PORT: u16 = 7400;
 /// 2026-11-21, when the simulated worlds begin.
-const EPOCH: WallMillis = WallMillis(1_795_219_200_000);
+pub(crate) const EPOCH: WallMillis = WallMillis(1_795_219_200_000);
 /// The simulator's step, and the resolution of all times on its network.
-const TICK: Duration = Duration::from_millis(2);
+pub(crate) const TICK: Duration = Duration::from_millis(2);
 /// The interval between inspections of the world, in milliseconds.
 const INSPECTION_MILLIS: u64 = 100;
 /// The number of consecutive inspections that must find the world settled.
@@ -517,7 +517,7 @@ fn retire(state: &mut WorldState, node: usize) {
     }
 }
 
-fn name(node: usize) -> String {
+pub(crate) fn name(node: usize) -> String {
     format!("n{node}")
 }
 
@@ -528,7 +528,7 @@ fn millis(span: Duration) -> u64 {
 /// Returns the reason why the roles have not settled, if any. All nodes must be running and agree
 /// on one placement. Each slot must have one primary, and every copy of its replica set must be in
 /// sync.
-fn unsettled_roles(
+pub(crate) fn unsettled_roles(
     wanted: &BTreeSet<usize>,
     running: &BTreeMap<usize, Arc<ClusterState>>,
 ) -> Option<String> {
@@ -700,11 +700,7 @@ async fn run_node(
 }
 
 fn config(node: usize, script: &Script) -> Config {
-    let own: IpAddr = turmoil::lookup(name(node));
-    let any = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
-    let at = |port| Some(SocketAddr::new(own, port));
-    let name_of_node = name(node).parse().expect("a valid name");
-    let mut config = Config::on_loopback(name_of_node, std::path::PathBuf::new());
+    let mut config = default_config(node);
     config.cluster.acks = if script.quorum { Acks::Quorum } else { Acks::All };
     config.cluster.replicas = script.copies;
     config.cluster.acks_shortfall =
@@ -722,6 +718,16 @@ fn config(node: usize, script: &Script) -> Config {
         config.node.zone = if node.is_multiple_of(2) { "east" } else { "west" }.parse().ok();
         config.node.weight = if node == 1 { HEAVY } else { Weight::default() };
     }
+    config
+}
+
+/// Returns the default settings, with the addresses and seeds of a simulated node.
+pub(crate) fn default_config(node: usize) -> Config {
+    let own: IpAddr = turmoil::lookup(name(node));
+    let any = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
+    let at = |port| Some(SocketAddr::new(own, port));
+    let name_of_node = name(node).parse().expect("a valid name");
+    let mut config = Config::on_loopback(name_of_node, std::path::PathBuf::new());
     config.cluster.join =
         (0..INITIAL_NODES).map(|seed| format!("{}:{PEER_PORT}", name(seed))).collect();
     config.gossip.listen = any(GOSSIP_PORT);
