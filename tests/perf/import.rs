@@ -6,6 +6,7 @@
 
 #![expect(clippy::missing_docs_in_private_items, clippy::print_stdout, reason = "a benchmark")]
 
+mod harness;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -13,13 +14,15 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 
+use harness::options::{self, Options};
 use support::resp::{Client, Reply};
-use support::{Cluster, free_port, now, pause, program, wait_for};
+use support::{Cluster, free_port, now, pause, program_at, wait_for};
 
 const ROUNDS: usize = 3;
 const KEYS: [u32; 2] = [1_000_000, 10_000_000];
+const SHORT_KEYS: [u32; 1] = [100_000];
 
 /// An expiry in the year 2100.
 const EXPIRY: &str = "4102444800000";
@@ -96,21 +99,22 @@ impl Inputs {
         Ok(Self { keys, commands, rdb: folder.join("dump.rdb") })
     }
 
-    fn empty_cluster(&self) -> Cluster {
-        Cluster::started(3, &[&format!("memory.limit={}MiB", (self.keys / 4000).max(256))])
+    fn empty_cluster(&self, program: &Path) -> Cluster {
+        let limit = format!("memory.limit={}MiB", (self.keys / 4000).max(256));
+        Cluster::started_from(program, 3, &[&limit])
     }
 
-    fn run_pipe(&self) -> io::Result<Run> {
-        let cluster = self.empty_cluster();
+    fn run_pipe(&self, program: &Path) -> io::Result<Run> {
+        let cluster = self.empty_cluster(program);
         self.measure(
             &mut pipe(&self.commands, cluster.nodes[0].address("client").port())?,
             &cluster,
         )
     }
 
-    fn run_import(&self) -> io::Result<Run> {
-        let cluster = self.empty_cluster();
-        let mut import = program();
+    fn run_import(&self, program: &Path) -> io::Result<Run> {
+        let cluster = self.empty_cluster(program);
+        let mut import = program_at(program);
         import.arg("import").arg(&self.rdb).arg("--socket").arg(cluster.nodes[0].socket());
         self.measure(&mut import, &cluster)
     }
@@ -143,19 +147,18 @@ fn median_seconds(runs: &mut [Run]) -> f64 {
     runs[runs.len() / 2].seconds
 }
 
-fn main() -> io::Result<()> {
-    let given: Vec<u32> = std::env::args().filter_map(|arg| arg.parse().ok()).collect();
+fn compare(sizes: Vec<u32>, options: &Options) -> io::Result<()> {
     println!("| keys | file | `redis-cli --pipe` | `import` | peak memory of `import` |");
     println!("|---|---|---|---|---|");
-    for keys in if given.is_empty() { KEYS.into() } else { given } {
+    for keys in sizes {
         for (shape, label) in [(Shape::Strings, "strings"), (Shape::Mixed, "mixed")] {
             let folder = tempfile::tempdir()?;
             let inputs = Inputs::create(folder.path(), keys, shape)?;
             let mut pipes = Vec::new();
             let mut imports = Vec::new();
             for _ in 0..ROUNDS {
-                pipes.push(inputs.run_pipe()?);
-                imports.push(inputs.run_import()?);
+                pipes.push(inputs.run_pipe(&options.program)?);
+                imports.push(inputs.run_import(&options.program)?);
             }
             println!(
                 "| {keys}, {label} | {} MB | {:.1} s | {:.1} s | {} MiB |",
@@ -167,4 +170,11 @@ fn main() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn main() -> ExitCode {
+    options::run("import [-- KEYS…]", |options| {
+        let sizes = options.numbers(if options.is_short { &SHORT_KEYS } else { &KEYS })?;
+        compare(sizes, options).map_err(|error| error.to_string())
+    })
 }

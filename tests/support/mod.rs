@@ -126,17 +126,27 @@ pub(crate) struct Node {
 impl Cluster {
     /// Creates a folder and a secret, but no nodes.
     pub(crate) fn new(settings: &[&str]) -> Self {
+        Self::with_program(Path::new(PROGRAM), settings)
+    }
+
+    fn with_program(program: &Path, settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let secret = folder.path().join("secret");
-        let made = program().args(["keygen", "--out"]).arg(&secret).output().expect("keygen runs");
+        let made = program_at(program).args(["keygen", "--out"]).arg(&secret).output();
+        let made = made.expect("keygen runs");
         assert!(made.status.success(), "keygen: {}", String::from_utf8_lossy(&made.stderr));
         let settings = settings.iter().map(|&setting| setting.to_owned()).collect();
-        Self { folder, nodes: Vec::new(), settings, program: PROGRAM.into() }
+        Self { folder, nodes: Vec::new(), settings, program: program.into() }
     }
 
     /// Starts a cluster of `count` nodes and waits until it has settled.
     pub(crate) fn started(count: usize, settings: &[&str]) -> Self {
-        let mut cluster = Self::new(settings);
+        Self::started_from(Path::new(PROGRAM), count, settings)
+    }
+
+    /// Like [`Self::started`], with nodes that run `program`.
+    pub(crate) fn started_from(program: &Path, count: usize, settings: &[&str]) -> Self {
+        let mut cluster = Self::with_program(program, settings);
         for _ in 0..count {
             cluster.add(&[]);
         }

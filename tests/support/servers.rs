@@ -20,15 +20,20 @@ impl Server {
     /// Returns the path of the server's program. Skips the calling test if it is not installed.
     #[track_caller]
     pub(crate) fn program(self) -> Option<PathBuf> {
-        let program = match self {
-            Self::Redis7 => in_path("redis-server"),
-            Self::Redis8 => in_cache("redis-server-8.8.0/bin/redis-server"),
-            Self::Valkey => in_cache("valkey-server-9.1.0/bin/valkey-server"),
-        };
+        let program = self.find();
         if program.is_none() {
             skip(&format!("{self:?} is not installed; `.ci/install` installs it"));
         }
         program
+    }
+
+    /// Returns the path of the server's program, if it is installed.
+    pub(crate) fn find(self) -> Option<PathBuf> {
+        match self {
+            Self::Redis7 => in_path("redis-server"),
+            Self::Redis8 => in_cache("redis-server-8.8.0/bin/redis-server"),
+            Self::Valkey => in_cache("valkey-server-9.1.0/bin/valkey-server"),
+        }
     }
 }
 

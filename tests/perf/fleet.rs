@@ -1,0 +1,152 @@
+//! Measures how the cost of a node and of a command grows with the cluster:
+//! `cargo bench --bench fleet [-- NODES…]`.
+//!
+//! The load is the same at every size, and all clients connect to one node. Traffic is counted at
+//! the loopback device, with its headers, since reading a node's metrics would make it work.
+
+mod harness;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::fs;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use harness::deployment::Deployment;
+use harness::load::{GET, Load, SET, fill, require_generator};
+use harness::options::{self, Options};
+use harness::table::Table;
+use harness::{median, sleep};
+use support::now;
+
+const DEFAULT_SIZES: [u32; 3] = [3, 12, 24];
+
+/// One figure of a cluster.
+struct Figure {
+    label: &'static str,
+    value: f64,
+}
+
+/// The counters of the loopback device.
+struct Loopback {
+    bytes: f64,
+    packets: f64,
+}
+
+impl Loopback {
+    fn read() -> Self {
+        let devices = fs::read_to_string("/proc/net/dev").expect("Linux lists its devices");
+        let line = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
+        let mut counters = line.expect("there is a loopback device").split_whitespace();
+        let mut next = || counters.next().and_then(|it| it.parse().ok()).expect("a counter");
+        Self { bytes: next(), packets: next() }
+    }
+}
+
+/// Warns if other programs use the loopback device.
+#[expect(clippy::print_stdout, reason = "the warning belongs to the results")]
+fn check_loopback() {
+    let before = Loopback::read();
+    sleep(Duration::from_secs(1));
+    let bytes = Loopback::read().bytes - before.bytes;
+    if bytes > 0.0 {
+        println!(
+            "**Other programs send {bytes} B/s over loopback, which count as idle traffic.** \
+             Run the benchmark in a network namespace of its own.\n"
+        );
+    }
+}
+
+/// Measures an empty cluster without clients. The full run covers a whole round of repair.
+fn measure_idle(cluster: &Deployment, nodes: u32, options: &Options) -> [Figure; 4] {
+    // The work that follows the last join is not idle work.
+    sleep(Duration::from_secs(if options.is_short { 8 } else { 30 }));
+    let cpu_before = cluster.cpu_time();
+    let before = Loopback::read();
+    let start = now();
+    sleep(Duration::from_secs(if options.is_short { 10 } else { 60 }));
+    let node_seconds = now().duration_since(start).as_secs_f64() * f64::from(nodes);
+    let after = Loopback::read();
+    let cpu_millis = cluster.cpu_time().saturating_sub(cpu_before).as_secs_f64() * 1e3;
+    let resident_mib = cluster.resident_kib() / 1024.0;
+    [
+        Figure { label: "idle CPU time of a node, ms/s", value: cpu_millis / node_seconds },
+        Figure {
+            label: "idle traffic of a node, B/s",
+            value: (after.bytes - before.bytes) / node_seconds,
+        },
+        Figure {
+            label: "idle datagrams of a node, per second",
+            value: (after.packets - before.packets) / node_seconds,
+        },
+        Figure { label: "memory of an empty node, MiB", value: resident_mib / f64::from(nodes) },
+    ]
+}
+
+fn measure_commands(cluster: &Deployment, options: &Options) -> [Figure; 3] {
+    fill(std::slice::from_ref(cluster), SET);
+    let cost = |template, load: Load| {
+        let load = load.divided_by(if options.is_short { 4 } else { 1 });
+        median((0..options.rounds()).map(|_| load.cost(cluster, template)))
+    };
+    [
+        Figure { label: "`SET`, µs in all nodes", value: cost(SET, Load::PIPELINED) },
+        Figure { label: "`GET`, µs in all nodes", value: cost(GET, Load::PIPELINED) },
+        Figure {
+            label: "`PUBLISH` without subscribers, µs in all nodes",
+            value: cost("PUBLISH channel message", Load::UNPIPELINED),
+        },
+    ]
+}
+
+fn measure(nodes: u32, options: &Options) -> Vec<Figure> {
+    let start = now();
+    let count = usize::try_from(nodes).expect("a small number");
+    let cluster = Deployment::chickadee(&options.program, count, &["memory.limit=128MiB"]);
+    let settling = now().duration_since(start).as_secs_f64();
+    let mut figures = vec![Figure { label: "time to form the cluster, s", value: settling }];
+    figures.extend(measure_idle(&cluster, nodes, options));
+    figures.extend(measure_commands(&cluster, options));
+    figures
+}
+
+/// Formats a figure with about three significant digits.
+fn rounded(value: f64) -> String {
+    let decimals = [100.0, 10.0].into_iter().filter(|limit| value.abs() < *limit).count();
+    format!("{value:.decimals$}")
+}
+
+/// Prints a column for each size. Two more compare the largest cluster with the smallest.
+fn print(sizes: &[u32], clusters: &[Vec<Figure>]) {
+    let last = sizes.len() - 1;
+    let mut columns = vec!["nodes".to_owned()];
+    columns.extend(sizes.iter().map(u32::to_string));
+    if last > 0 {
+        columns.push(format!("{} of {}", sizes[last], sizes[0]));
+        columns.push("per added node".to_owned());
+    }
+    let table = Table::begin(&columns);
+    for (row, smallest) in clusters[0].iter().enumerate() {
+        let mut cells = vec![smallest.label.to_owned()];
+        cells.extend(clusters.iter().map(|figures| rounded(figures[row].value)));
+        if last > 0 {
+            let largest = clusters[last][row].value;
+            cells.push(format!("{:.1} ×", largest / smallest.value));
+            cells.push(rounded((largest - smallest.value) / f64::from(sizes[last] - sizes[0])));
+        }
+        table.row(&cells);
+    }
+}
+
+fn main() -> ExitCode {
+    options::run("fleet [-- NODES…]", |options| {
+        let mut sizes = options.numbers(&DEFAULT_SIZES)?;
+        sizes.sort_unstable();
+        sizes.dedup();
+        require_generator()?;
+        check_loopback();
+        let clusters: Vec<_> = sizes.iter().map(|nodes| measure(*nodes, options)).collect();
+        print(&sizes, &clusters);
+        Ok(())
+    })
+}

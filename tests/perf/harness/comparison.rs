@@ -1,0 +1,46 @@
+//! Compares the CPU time of commands between Chickadee and its peers.
+//!
+//! A ratio is taken within each round, so the machine and its other load matter little.
+
+use super::deployment::Deployment;
+use super::load::Load;
+use super::table::Table;
+use super::{alternate, median};
+
+/// A table with Chickadee's CPU time per command, and its ratio to that of each peer.
+pub(crate) struct Comparison<'a> {
+    /// Chickadee, then the peers.
+    sides: &'a [Deployment],
+    rounds: usize,
+    table: Table,
+}
+
+impl<'a> Comparison<'a> {
+    /// Prints the head of the table.
+    pub(crate) fn begin(title: &str, sides: &'a [Deployment], rounds: usize) -> Self {
+        let mut columns = vec![title.to_owned(), "pipeline".to_owned(), "µs".to_owned()];
+        columns.extend(sides[1..].iter().map(|peer| format!("of {}", peer.name)));
+        Self { sides, rounds, table: Table::begin(&columns) }
+    }
+
+    /// Measures a command on all sides, and prints its row.
+    pub(crate) fn measure(&self, template: &str, load: Load) {
+        let costs = alternate(self.sides, self.rounds, |side| load.cost(side, template));
+        let own = &costs[0];
+        let mut cells = vec![
+            format!("`{}`", template.split(' ').next().unwrap_or_default()),
+            load.pipeline.to_string(),
+            format!("{:.2}", median(own.iter().copied())),
+        ];
+        cells.extend(costs[1..].iter().map(|peer| ratio(own, peer)));
+        self.table.row(&cells);
+    }
+}
+
+/// Formats the median ratio of the rounds, with half of its range.
+pub(crate) fn ratio(measured: &[f64], baseline: &[f64]) -> String {
+    let ratios = measured.iter().zip(baseline).map(|(measured, baseline)| measured / baseline);
+    let lowest = ratios.clone().fold(f64::INFINITY, f64::min);
+    let highest = ratios.clone().fold(0.0, f64::max);
+    format!("{:.2} ± {:.2}", median(ratios), (highest - lowest) / 2.0)
+}

@@ -1,0 +1,130 @@
+//! The server processes of one side of a benchmark, and the CPU time and memory that they use.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::peers::Peer;
+use crate::support::resp::{Client, Reply, ok};
+use crate::support::{Cluster, Node, free_port, wait_for};
+
+/// Running servers. They are killed on drop.
+pub(crate) struct Deployment {
+    /// The name in tables.
+    pub(crate) name: String,
+    /// The address that all clients connect to.
+    pub(crate) address: SocketAddr,
+    processes: Processes,
+}
+
+enum Processes {
+    Chickadee(Cluster),
+    Peer(Vec<PeerProcess>),
+}
+
+/// A Redis or Valkey server without persistence.
+struct PeerProcess {
+    child: Child,
+    address: SocketAddr,
+    _folder: TempDir,
+}
+
+impl PeerProcess {
+    fn start(peer: &Peer, arguments: &[&str]) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let mut command = Command::new(&peer.program);
+        command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
+        command.args(["--repl-diskless-sync-delay", "0"]).args(arguments);
+        let child = command.current_dir(&folder).stdout(Stdio::null()).spawn();
+        let process = Self { child: child.expect("the server starts"), address, _folder: folder };
+        wait_for(&format!("{} listens", peer.name), || Client::try_connect(address).ok());
+        process
+    }
+
+    /// Starts a replica of this server, and waits until it receives writes.
+    fn start_replica(&self, peer: &Peer) -> Self {
+        let port = self.address.port().to_string();
+        let replica = Self::start(peer, &["--replicaof", "127.0.0.1", &port]);
+        let mut client = Client::connect(self.address);
+        wait_for(&format!("the replica of {} is in sync", peer.name), || {
+            assert_eq!(client.run(&["SET", "replicated", "1"]), ok());
+            (client.run(&["WAIT", "1", "100"]) == Reply::Int(1)).then_some(())
+        });
+        replica
+    }
+}
+
+impl Drop for PeerProcess {
+    fn drop(&mut self) {
+        let _it_may_have_ended = self.child.kill();
+        let _reaped = self.child.wait();
+    }
+}
+
+impl Deployment {
+    /// Starts a cluster with two copies, and waits until it has settled. Clients use its first
+    /// node.
+    pub(crate) fn chickadee(program: &Path, nodes: usize, settings: &[&str]) -> Self {
+        let cluster = Cluster::started_from(program, nodes, settings);
+        let address = cluster.nodes[0].address("client");
+        Self { name: "Chickadee".to_owned(), address, processes: Processes::Chickadee(cluster) }
+    }
+
+    /// Starts a primary, and an asynchronous replica for each further copy.
+    fn peer(peer: &Peer, copies: usize) -> Self {
+        let primary = PeerProcess::start(peer, &[]);
+        let address = primary.address;
+        let mut processes: Vec<_> = (1..copies).map(|_| primary.start_replica(peer)).collect();
+        processes.push(primary);
+        Self { name: peer.name.clone(), address, processes: Processes::Peer(processes) }
+    }
+
+    /// Starts Chickadee and then each peer, all with one process for each of one or two `copies`.
+    pub(crate) fn side_by_side(program: &Path, peers: &[Peer], copies: usize) -> Vec<Self> {
+        let mut sides = vec![Self::chickadee(program, copies, &[])];
+        sides.extend(peers.iter().map(|peer| Self::peer(peer, copies)));
+        sides
+    }
+
+    /// Returns the Chickadee nodes. A peer has none.
+    pub(crate) fn nodes(&self) -> &[Node] {
+        match &self.processes {
+            Processes::Chickadee(cluster) => &cluster.nodes,
+            Processes::Peer(_) => &[],
+        }
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        match &self.processes {
+            Processes::Chickadee(cluster) => cluster.nodes.iter().map(Node::pid).collect(),
+            Processes::Peer(processes) => processes.iter().map(|it| it.child.id()).collect(),
+        }
+    }
+
+    /// Returns the CPU time of all processes so far.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        Duration::from_nanos(self.pids().into_iter().map(cpu_nanos).sum())
+    }
+
+    /// Returns the resident memory of all processes, in KiB.
+    pub(crate) fn resident_kib(&self) -> f64 {
+        let resident = |pid| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+            line.split_whitespace().next()?.parse::<f64>().ok()
+        };
+        self.pids().into_iter().map(|pid| resident(pid).expect("the server runs")).sum()
+    }
+}
+
+/// Returns the CPU time of all threads of a process. Clock ticks would be too coarse for a round.
+fn cpu_nanos(pid: u32) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the server runs").flatten();
+    let stats = threads.filter_map(|it| fs::read_to_string(it.path().join("schedstat")).ok());
+    stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok()).sum()
+}

@@ -1,0 +1,49 @@
+//! The parts that the benchmarks of real processes share.
+//!
+//! - `options`: the arguments and environment variables of a run.
+//! - `peers`: finds the servers that Chickadee is compared with.
+//! - `deployment`: starts the processes of one side, and reads what they use.
+//! - `load`: sends commands, and measures their CPU time.
+//! - `comparison`: alternates between the sides, and computes ratios.
+//! - `table`: prints results as Markdown.
+
+#![allow(dead_code, clippy::allow_attributes, reason = "each benchmark uses another part")]
+
+pub(crate) mod comparison;
+pub(crate) mod deployment;
+pub(crate) mod load;
+pub(crate) mod options;
+pub(crate) mod peers;
+pub(crate) mod table;
+
+use std::time::Duration;
+
+/// Lets a part of a measurement pass.
+#[expect(clippy::disallowed_methods, reason = "the time itself is what is measured")]
+pub(crate) fn sleep(duration: Duration) {
+    std::thread::sleep(duration);
+}
+
+/// Returns the median of the rounds. Their number is odd.
+pub(crate) fn median(rounds: impl IntoIterator<Item = f64>) -> f64 {
+    let mut sorted: Vec<f64> = rounds.into_iter().collect();
+    sorted.sort_by(f64::total_cmp);
+    sorted[sorted.len() / 2]
+}
+
+/// Runs `measure` on each side in each round, and returns the results by side.
+///
+/// Each round begins with another side, so that no side always follows the same one.
+pub(crate) fn alternate<S, R>(
+    sides: &[S],
+    rounds: usize,
+    mut measure: impl FnMut(&S) -> R,
+) -> Vec<Vec<R>> {
+    let mut results: Vec<Vec<R>> = sides.iter().map(|_| Vec::new()).collect();
+    for round in 0..rounds {
+        for side in (0..sides.len()).map(|turn| (round + turn) % sides.len()) {
+            results[side].push(measure(&sides[side]));
+        }
+    }
+    results
+}

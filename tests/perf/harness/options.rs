@@ -1,0 +1,87 @@
+//! The arguments and environment variables of a benchmark.
+
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "help and errors")]
+
+use std::env;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use crate::support::{PROGRAM, program_at};
+
+const VARIABLES: &str = "\
+BENCH_PROGRAM=PATH  measures this program instead of the one that Cargo built
+BENCH_SHORT=1       runs fewer and shorter rounds
+BENCH_REDIS7=PATH, BENCH_REDIS8=PATH, BENCH_VALKEY9=PATH
+                    name the servers to compare with, if they are not in PATH";
+
+/// The options of a run.
+pub(crate) struct Options {
+    /// The Chickadee program to measure.
+    pub(crate) program: PathBuf,
+    /// Whether to trade precision for time.
+    pub(crate) is_short: bool,
+    /// The arguments, without the one that Cargo adds.
+    pub(crate) arguments: Vec<String>,
+}
+
+impl Options {
+    fn read(arguments: Vec<String>) -> Result<Self, String> {
+        let program = env::var_os("BENCH_PROGRAM").map_or_else(|| PROGRAM.into(), PathBuf::from);
+        let version = program_at(&program).arg("version").output();
+        let version = version.map_err(|error| format!("{}: {error}", program.display()))?;
+        if !version.stdout.starts_with(b"chickadee") {
+            return Err(format!("{} is not a Chickadee program", program.display()));
+        }
+        let is_short = match env::var_os("BENCH_SHORT") {
+            Some(value) if value == "1" => true,
+            Some(value) if value != "0" => return Err("BENCH_SHORT must be 0 or 1".to_owned()),
+            _ => false,
+        };
+        Ok(Self { program, is_short, arguments })
+    }
+
+    /// Returns the number of rounds of a measurement.
+    pub(crate) const fn rounds(&self) -> usize {
+        if self.is_short { 3 } else { 9 }
+    }
+
+    /// Returns the arguments as positive numbers, or `default` if there are none.
+    pub(crate) fn numbers(&self, default: &[u32]) -> Result<Vec<u32>, String> {
+        if self.arguments.is_empty() {
+            return Ok(default.to_vec());
+        }
+        let parse = |text: &String| {
+            let number = text.parse().ok().filter(|number| *number > 0);
+            number.ok_or_else(|| format!("`{text}` is not a positive number"))
+        };
+        self.arguments.iter().map(parse).collect()
+    }
+
+    /// Returns the parts that the arguments name, or all `parts` if there are no arguments.
+    pub(crate) fn parts<'a>(&self, parts: &[&'a str]) -> Result<Vec<&'a str>, String> {
+        if self.arguments.is_empty() {
+            return Ok(parts.to_vec());
+        }
+        let find = |text: &String| {
+            let part = parts.iter().copied().find(|part| part == text);
+            part.ok_or_else(|| format!("`{text}` is not one of: {}", parts.join(", ")))
+        };
+        self.arguments.iter().map(find).collect()
+    }
+}
+
+/// Runs a benchmark with the options of this process, or prints `usage` for `--help`.
+pub(crate) fn run(usage: &str, benchmark: impl FnOnce(&Options) -> Result<(), String>) -> ExitCode {
+    let arguments: Vec<String> = env::args().skip(1).filter(|it| it != "--bench").collect();
+    if arguments.iter().any(|it| it == "--help" || it == "-h") {
+        println!("Usage: cargo bench --bench {usage}\n\n{VARIABLES}");
+        return ExitCode::SUCCESS;
+    }
+    match Options::read(arguments).and_then(|options| benchmark(&options)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("error: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}
