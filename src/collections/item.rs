@@ -125,6 +125,15 @@ impl Layout {
         Some(at + self.first(bytes.get(at..)?)?.len)
     }
 
+    /// Returns the size of an item if `bytes` are `count` texts of one length, as in a queue of
+    /// ids. Checking that is several times faster than a walk, whose reads wait for each other.
+    pub(super) fn common_size(self, bytes: &[u8], count: usize) -> Option<usize> {
+        let length = *bytes.first().filter(|length| self == Self::Text && **length < TIMED)?;
+        let size = 1 + usize::from(length);
+        (size * count == bytes.len() && bytes.chunks_exact(size).all(|item| item[0] == length))
+            .then_some(size)
+    }
+
     /// Returns the offsets of all items.
     pub(super) fn starts(self, bytes: &[u8]) -> Vec<usize> {
         let mut starts = Vec::with_capacity(64);
@@ -204,7 +213,8 @@ fn text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)
 }
 
-fn put_text(out: &mut Vec<u8>, text: &[u8]) {
+/// Appends a text with its length.
+pub(super) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     match u8::try_from(text.len()) {
         Ok(length) if length < TIMED => out.push(length),
         _ => {

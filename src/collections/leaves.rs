@@ -47,9 +47,8 @@ impl Leaves<'_> {
         if view.is_small() {
             return self.splice(0, at + 1, removed, part);
         }
-        if let Some(number) = view.numbers().get(leaf) {
-            let number = u32::from_le_bytes(*number) as usize;
-            self.splice(number, at, removed, part);
+        if let Some(block) = view.block_of(leaf) {
+            self.splice(block, at, removed, part);
         }
     }
 
@@ -66,8 +65,11 @@ impl Leaves<'_> {
     }
 
     fn add_to_total(&mut self, more: isize) {
+        self.set_total(self.view().len().saturating_add_signed(more));
+    }
+
+    fn set_total(&mut self, count: usize) {
         if self.shape.tables == MAIN {
-            let count = self.view().len().saturating_add_signed(more);
             let count = u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes();
             self.splice(0, 1, 4, &count);
         }
@@ -79,8 +81,10 @@ impl Leaves<'_> {
         if view.is_small() {
             return self.change(0, location.at, 0, item);
         }
-        let length = view.leaf(location.leaf).len();
+        let Some(block) = view.block_of(location.leaf) else { return };
+        let length = view.blocks.block(block).len();
         let count = view.count(location.leaf);
+        let total = view.len();
         let overflows = length + item.len() > LEAF_MAX || count >= self.shape.leaf_items();
         let is_full = length > 0 && overflows && !self.shape.is_hashed();
         // At either end, start a new leaf instead of splitting. This keeps queues and ordered
@@ -90,13 +94,13 @@ impl Leaves<'_> {
         } else if is_full && location.leaf == 0 && location.at == 0 {
             self.add_leaf(0, item, 1, 0);
         } else {
-            self.change(location.leaf, location.at, 0, item);
+            self.splice(block, location.at, 0, item);
             self.set_count(location.leaf, count + 1);
             if overflows {
                 self.split(location.leaf);
             }
         }
-        self.add_to_total(1);
+        self.set_total(total + 1);
     }
 
     /// Replaces `length` bytes at a location with `item`.
@@ -109,11 +113,17 @@ impl Leaves<'_> {
 
     /// Removes `items` items, which take `length` bytes, from a location in one leaf.
     pub(super) fn remove(&mut self, location: Location, length: usize, items: usize) {
-        self.change(location.leaf, location.at, length, &[]);
-        if !self.view().is_small() {
-            self.add_to_counts(location.leaf, -isize::try_from(items).unwrap_or(isize::MAX));
-            self.join(location.leaf);
+        let view = self.view();
+        if view.is_small() {
+            return self.splice(0, location.at + 1, length, &[]);
         }
+        let Some(block) = view.block_of(location.leaf) else { return };
+        let count = view.count(location.leaf).saturating_sub(items);
+        let total = view.len().saturating_sub(items);
+        self.splice(block, location.at, length, &[]);
+        self.set_count(location.leaf, count);
+        self.set_total(total);
+        self.join(location.leaf);
     }
 
     /// Removes `count` items starting at a position.
@@ -216,7 +226,7 @@ impl Leaves<'_> {
         // A leaf whose items all have the same hash cannot be split. Retry only occasionally,
         // because each attempt sorts the leaf.
         let is_due =
-            count <= 2 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
+            count <= 4 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
         let halves = match self.shape.is_hashed() {
             true if is_due => self.halves_by_hash(leaf),
             true => None,

@@ -19,6 +19,8 @@ pub(super) const HEAD: usize = 5;
 const DROPPED_BITS: u32 = 16;
 /// The number of leaf counts that are summed in one chunk.
 const SUM_CHUNK: usize = 64;
+/// The number of leaves that one step of a search compares.
+const PROBES: usize = 3;
 
 /// The encoding and order of a sequence's items, and the blocks that index its leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +48,10 @@ impl SequenceShape {
     /// Returns the maximum number of items in a leaf. A search by name reads a leaf item by item,
     /// so leaves that are searched by name are shorter. Lists are accessed by position, and longer
     /// leaves keep queues dense.
-    pub(super) const fn leaf_items(self) -> usize {
+    pub(super) fn leaf_items(self) -> usize {
         match (self.order, self.layout) {
             (ItemOrder::Positional, Layout::Text) => 128,
+            _ if super::design(1) => 32,
             _ => 64,
         }
     }
@@ -144,6 +147,12 @@ impl<'a> Sequence<'a> {
         self.numbers().get(index).map_or(&[], |number| self.numbered(*number))
     }
 
+    /// Returns the block number of a leaf of a large collection.
+    #[inline]
+    pub(super) fn block_of(self, leaf: usize) -> Option<usize> {
+        self.numbers().get(leaf).map(|number| u32::from_le_bytes(*number) as usize)
+    }
+
     /// Returns the encoded items of the leaf with this block number.
     #[inline]
     fn numbered(self, number: [u8; 4]) -> &'a [u8] {
@@ -207,6 +216,9 @@ impl<'a> Sequence<'a> {
     pub(super) fn last(self) -> Location {
         let leaf = self.leaves().saturating_sub(1);
         let bytes = self.leaf(leaf);
+        if let Some(size) = self.shape.layout.common_size(bytes, self.count(leaf)) {
+            return Location { leaf, at: bytes.len() - size, nth: self.count(leaf) - 1 };
+        }
         let mut location = Location { leaf, at: 0, nth: 0 };
         while let Some(end) =
             self.shape.layout.end(bytes, location.at).filter(|end| *end < bytes.len())
@@ -240,14 +252,47 @@ impl<'a> Sequence<'a> {
     /// by it, as for [`slice::partition_point`].
     pub(super) fn partition(self, is_before: impl Fn(&Item<'a>) -> bool) -> Location {
         let layout = self.shape.layout;
-        let begins_before = |number: &[u8; 4]| {
-            layout.first(self.numbered(*number)).is_some_and(|item| is_before(&item))
-        };
-        let numbers = if self.is_small() { &[] } else { self.numbers() };
-        let leaf = numbers.partition_point(begins_before).saturating_sub(1);
+        let leaf = if self.is_small() { 0 } else { self.partition_leaves(&is_before) };
         let items = layout.items(self.fetch_leaf(leaf)).take_while(is_before);
         let (nth, at) = items.fold((0, 0), |(nth, at), item| (nth + 1, at + item.len));
         Location { leaf, at, nth }
+    }
+
+    /// Returns the last leaf whose first item satisfies `is_before`, or the first leaf.
+    fn partition_leaves(self, is_before: &impl Fn(&Item<'a>) -> bool) -> usize {
+        let numbers = self.numbers();
+        let leaf = |index: usize| self.numbered(numbers[index]);
+        let begins_before =
+            |leaf: &'a [u8]| self.shape.layout.first(leaf).is_some_and(|item| is_before(&item));
+        // Streams, and sorted sets with times as scores, are used mostly at their ends.
+        if numbers.len() < 2 || !begins_before(leaf(1)) {
+            return 0;
+        }
+        let mut low = 1;
+        let mut high = numbers.len() - 1;
+        if begins_before(leaf(high)) {
+            return high;
+        }
+        if !super::design(2) {
+            return numbers
+                .partition_point(|it| begins_before(self.numbered(*it)))
+                .saturating_sub(1);
+        }
+        while high > low + 1 {
+            // Each leaf is probably a cache miss, so several are fetched at once.
+            let probes: [usize; PROBES] =
+                std::array::from_fn(|nth| low + (high - low) * (nth + 1) / (PROBES + 1));
+            let leaves = probes.map(leaf);
+            std::hint::black_box(leaves.map(|leaf| leaf.first().copied()));
+            for (probe, leaf) in probes.into_iter().zip(leaves) {
+                if !begins_before(leaf) {
+                    high = probe;
+                    break;
+                }
+                low = probe;
+            }
+        }
+        low
     }
 
     /// Normalizes a location at the end of a leaf to the start of the next leaf, if there is one.

@@ -17,7 +17,7 @@ use std::cmp::Ordering;
 
 use crate::types::{BlocksMut, BlocksRef};
 
-use super::item::{Item, Layout};
+use super::item::{Item, Layout, put_text};
 use super::leaves::Leaves;
 use super::list::ELEMENTS;
 use super::sequence::{Location, Sequence};
@@ -317,7 +317,12 @@ impl<'a> StreamRef<'a> {
 
     /// Returns the value of the record with this key.
     fn find(self, key: &[u8]) -> Option<&'a [u8]> {
-        self.0.from(self.locate(key)).next()?.name.strip_prefix(key)
+        self.value_at(self.locate(key), key)
+    }
+
+    /// Returns the value of the record at a location, if it has this key.
+    fn value_at(self, location: Location, key: &[u8]) -> Option<&'a [u8]> {
+        self.0.from(location).next()?.name.strip_prefix(key)
     }
 
     /// Iterates from `key` over the records with the prefix `start`, and strips that prefix.
@@ -353,7 +358,12 @@ impl<'a> StreamRef<'a> {
 
     /// Returns the stream's metadata.
     pub fn head(self) -> StreamHead {
-        self.find(&[HEAD]).map_or_else(StreamHead::default, StreamHead::read)
+        self.head_record().map_or_else(StreamHead::default, StreamHead::read)
+    }
+
+    /// Returns the value of the metadata record, which precedes all others.
+    fn head_record(self) -> Option<&'a [u8]> {
+        Layout::Text.first(self.0.leaf(0))?.name.strip_prefix(&[HEAD])
     }
 
     /// Returns the data for computing read counts and lags.
@@ -443,7 +453,7 @@ impl<'b> StreamMut<'b> {
     fn put(&mut self, key: &[u8], value: &[u8]) {
         let view = self.view();
         let location = view.locate(key);
-        let before = view.find(key);
+        let before = view.value_at(location, key);
         let length = before.map(<[u8]>::len);
         let is_same = before == Some(value);
         match length {
@@ -485,16 +495,27 @@ impl<'b> StreamMut<'b> {
 
     /// Sets the stream's metadata.
     pub fn set_head(&mut self, head: StreamHead) {
-        self.put(&[HEAD], &head.to_bytes());
+        let value = head.to_bytes();
+        match self.view().head_record() {
+            Some(old) if old == value => {}
+            Some(old) if old.len() == value.len() => {
+                // The value follows the record's length and its key, one byte each.
+                self.0.replace(Location { at: 2, ..Location::default() }, value.len(), &value);
+            }
+            _ => self.put(&[HEAD], &value),
+        }
     }
 
     /// Appends an entry. Its id must be above the last one.
     pub fn push(&mut self, id: EntryId, entry: &[&[u8]]) {
         let head = self.view().head();
         self.set_head(StreamHead { last: id, added: head.added.saturating_add(1), ..head });
-        let mut record = entry_key(id);
+        let texts: usize = entry.iter().map(|text| 1 + text.len()).sum();
+        let mut record = Vec::with_capacity(1 + ID + texts);
+        record.push(ENTRY);
+        record.extend_from_slice(&id.to_bytes());
         for text in entry {
-            record.extend(Layout::Text.item(text, &[]));
+            put_text(&mut record, text);
         }
         let end = self.0.view().end();
         self.0.insert(end, &Layout::Text.item(&record, &[]));

@@ -383,6 +383,8 @@ impl<'a> Encoder<'a> {
     }
 }
 
+/// The magnitude below which a whole number is always written without an exponent: 2^52.
+const WHOLE_MAX: f64 = 4_503_599_627_370_496.0;
 /// The number of trailing zeros up to which a large number is written without an exponent.
 const ZEROS_MAX: i32 = 7;
 /// The number of decimal places up to which a small number is written without an exponent.
@@ -396,6 +398,10 @@ pub(crate) fn double_text(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "inf".to_owned() } else { "-inf".to_owned() };
     }
+    if value != 0.0 && value.abs() < WHOLE_MAX && value.fract() == 0.0 {
+        #[expect(clippy::cast_possible_truncation, reason = "it is a whole number that fits")]
+        return itoa::Buffer::new().format(value as i64).to_owned();
+    }
     let scientific = format!("{value:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
@@ -404,7 +410,7 @@ pub(crate) fn double_text(value: f64) -> String {
     // The power of ten of the last digit.
     let last = exponent - digits + 1;
     let is_plain = if last >= 0 {
-        exponent < digits + ZEROS_MAX || value.abs() < 4_503_599_627_370_496.0
+        exponent < digits + ZEROS_MAX || value.abs() < WHOLE_MAX
     } else {
         last > -PLACES_MAX || exponent.abs() < 4
     };

@@ -10,6 +10,8 @@ use super::slabs::{Extent, SlabPool, extent_len};
 const GAP_MAX: usize = 8;
 /// The length up to which a growing block gets twice the capacity that it needs.
 const DOUBLED_MAX: usize = BLOCK / 8;
+/// The longest entry in a table of a collection, in bytes.
+const TABLE_ENTRY_MAX: usize = 8;
 
 /// A collection with its key.
 #[derive(Debug, Default)]
@@ -172,8 +174,14 @@ impl Block {
         if length > self.extent.len() || self.extent.len() > 2 * wanted {
             // Without doubling, a block that starts with one item would be reallocated on nearly
             // every insert.
-            let new_capacity =
-                if length > old && length <= DOUBLED_MAX { 2 * length } else { capacity(length) };
+            let new_capacity = match length {
+                ..=DOUBLED_MAX if length > old => 2 * length,
+                // The tables of a large collection grow by a few bytes for each new leaf.
+                _ if length > BLOCK.max(old) && part.len() <= TABLE_ENTRY_MAX => {
+                    length + length / 16
+                }
+                _ => capacity(length),
+            };
             let mut new_extent =
                 if length == 0 { Extent::default() } else { pool.allocate(new_capacity) };
             let kept = at.min(old);

@@ -59,7 +59,8 @@ impl Seeds {
 
     /// Computes the contribution from a value's type and length; `value` is `None` for a tombstone.
     #[inline]
-    fn share_with(
+    #[inline]
+    pub(super) fn share_with(
         self,
         key_hash: u64,
         version: Version,

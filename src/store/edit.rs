@@ -7,7 +7,7 @@ use crate::types::{
     Version, WallMillis,
 };
 
-use super::digest::{EntryShare, db_of};
+use super::digest::db_of;
 use super::entry::{EntryRef, Shape, head};
 use super::handle::Handle;
 use super::large_values::{self, OutsideRef, OutsideValue};
@@ -172,13 +172,15 @@ impl Shard {
         let base = entry.version();
         let expiry = entry.expires_at();
         let uses = entry.uses() + 1;
-        let (old_share, old_bytes) = self.contribution(hash, old);
-        let length = entry.value_len();
-        let (version, expires_at) = if self.log.change_outside(old, change) {
+        let (old_length, old_bytes) = (entry.value_len(), entry.charged());
+        let is_changed = self.log.change_outside(old, change);
+        let entry = self.log.entry(old);
+        let (new_length, new_bytes) = (entry.value_len(), entry.charged());
+        let is_large =
+            matches!(entry.outside(), Some(OutsideRef::Blocks(blocks)) if blocks.count() > 1);
+        let (version, expires_at) = if is_changed {
             (self.stamp_at(place, base, stamp), expires_at)
-        } else if (self.log.entry(old).value_len(), self.log.entry(old).charged())
-            == (length, old_bytes)
-        {
+        } else if (new_length, new_bytes) == (old_length, old_bytes) {
             self.log.touch(old);
             return EditOutcome::Done(base, base);
         } else {
@@ -187,15 +189,16 @@ impl Shard {
         };
         let shape = self.log.head_shape(Some(kind), version, expires_at, 0);
         let queue = self.queue_at(place, Some(old), shape);
-        let entry = self.log.entry(old);
-        let stays = self.log.queue_of(old) == queue
-            && entry.has_head(shape)
-            && matches!(entry.outside(), Some(OutsideRef::Blocks(blocks)) if blocks.count() > 1);
-        if stays {
+        let stays =
+            is_large && self.log.queue_of(old) == queue && self.log.entry(old).has_head(shape);
+        let old_share = self.seeds.share_with(hash, base, expiry, Some((Some(kind), old_length)));
+        let new_share = if stays {
             self.sweep.note(expires_at);
             self.log.overwrite(old, &head(Some(kind), version, expires_at), shape);
-        }
-        let (new_share, new_bytes) = self.contribution(hash, old);
+            self.seeds.share_with(hash, version, expires_at, Some((Some(kind), new_length)))
+        } else {
+            self.seeds.share_of(hash, self.log.entry(old))
+        };
         let header = self.header_mut(slot);
         header.subtract(&old_share, old_bytes);
         header.add(&new_share, new_bytes);
@@ -218,12 +221,6 @@ impl Shard {
             self.charge();
         }
         EditOutcome::Done(base, version)
-    }
-
-    /// Returns an entry's contribution to the sums of its slot, and its charged bytes.
-    fn contribution(&self, hash: u64, handle: Handle) -> (EntryShare, usize) {
-        let entry = self.log.entry(handle);
-        (self.seeds.share_of(hash, entry), entry.charged())
     }
 
     /// Rewrites an existing value in full, if `reserve` grants the bytes.

@@ -114,9 +114,17 @@ impl Shape {
         Self { flags, kind, key, value, len, outside }
     }
 
-    /// Sets the bytes charged for the outside value.
-    pub(super) const fn with_outside(self, outside: usize) -> Self {
-        Self { outside, ..self }
+    /// Computes the shape of the head of an outside value, for which `outside` bytes are charged.
+    #[inline]
+    pub(super) fn of_head(
+        kind: Option<Kind>,
+        expires_at: Option<WallMillis>,
+        numbered: bool,
+        outside: usize,
+    ) -> Self {
+        let flags = OUTSIDE | expiry_flags(expires_at) | if numbered { 0 } else { INLINE_STAMP };
+        let kind = kind.map_or(0, Kind::number);
+        Self { flags, kind, key: 0, value: 0, len: head_len(flags) + NUMBER_LEN, outside }
     }
 
     pub(super) const fn is_outside(self) -> bool {

@@ -43,5 +43,5 @@ pub(super) fn parse_end(text: &[u8], is_lower: bool) -> Result<EntryId, CommandE
 }
 
 pub(super) fn text_of(id: EntryId) -> String {
-    format!("{}-{}", id.millis, id.number)
+    [itoa::Buffer::new().format(id.millis), "-", itoa::Buffer::new().format(id.number)].concat()
 }

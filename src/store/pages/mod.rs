@@ -23,7 +23,7 @@ use std::sync::Arc;
 use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
 
 use super::budget::Budget;
-use super::entry::{self, EntryRef, Shape, SideNumbers, SideTables, head};
+use super::entry::{self, EntryRef, Shape, SideNumbers, SideTables};
 use super::handle::{Handle, PAGES_MAX};
 use super::large_values::{OutsideValue, OutsideValues};
 use super::order::Order;
@@ -184,8 +184,7 @@ impl Log {
         expires_at: Option<WallMillis>,
         outside: usize,
     ) -> Shape {
-        let head = head(kind, version, expires_at);
-        Shape::of(&head, 0, self.side_tables.stamps.fits(Stamp::of(version))).with_outside(outside)
+        Shape::of_head(kind, expires_at, self.side_tables.stamps.fits(Stamp::of(version)), outside)
     }
 
     /// Returns the entry of a handle.
