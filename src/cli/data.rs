@@ -37,7 +37,7 @@ pub(super) async fn data(
             set(&mut connect(admin_client, db.db).await?, key, &value, *ttl, output).await
         }
         Data::Del { pattern: Some(pattern), dry_run, db, .. } => {
-            let args = PatternArgs { pattern, db: db.db, is_dry_run: *dry_run };
+            let args = PatternArgs { pattern, is_dry_run: *dry_run };
             delete_pattern(admin_client, connect(admin_client, db.db).await?, args, output).await
         }
         Data::Del { keys, db, .. } => {

@@ -14,7 +14,7 @@ use crate::cli::resp_client::{RespClient, refusal};
 use crate::command::key::delete_match::DeletionStep;
 use crate::resp::Reply;
 use crate::runtime::clock::{Clock, SystemClock};
-use crate::types::{Db, Instant, SLOTS};
+use crate::types::{Instant, SLOTS};
 
 /// The most passes over all slots.
 const PASSES_MAX: usize = 4;
@@ -31,7 +31,6 @@ const OUTCOME_UNKNOWN: &str = "ERR outcome unknown";
 #[derive(Clone, Copy)]
 pub(super) struct PatternArgs<'a> {
     pub(super) pattern: &'a str,
-    pub(super) db: Db,
     pub(super) is_dry_run: bool,
 }
 
