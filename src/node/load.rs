@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use crate::types::{FigureId, Figures, Instant, SPAN_SECONDS};
 
+/// The least change of CPU use that is reported, in thousandths of a core. Peers fetch figures that
+/// have changed, so the noise of an idle node would cause traffic.
+const CPU_CHANGE_MIN: u64 = 10;
+
 /// The counters of a node at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoadSample {
@@ -36,7 +40,11 @@ impl LoadMeter {
         let per_second =
             |count: u128| u64::try_from(count * 1_000 / elapsed.as_millis()).unwrap_or(u64::MAX);
         let used = sample.cpu_time.zip(start.cpu_time).map(|(now, then)| now.saturating_sub(then));
-        self.cpu_permille = used.map(|used| per_second(used.as_millis()));
+        let permille = used.map(|used| per_second(used.as_millis()));
+        let change = permille.zip(self.cpu_permille).map(|(new, old)| new.abs_diff(old));
+        if change.is_none_or(|change| change >= CPU_CHANGE_MIN) {
+            self.cpu_permille = permille;
+        }
         self.proxied_rate = per_second(sample.proxied.saturating_sub(start.proxied).into());
         self.start = Some(sample);
     }
@@ -72,5 +80,6 @@ mod tests {
         assert_eq!(rates_at(8, 12_700, 840), [Some(1_500), Some(100)]);
         assert_eq!(rates_at(9, 12_700, 840), [Some(1_500), Some(100)]);
         assert_eq!(rates_at(13, 12_700, 840), [Some(0), None]);
+        assert_eq!(rates_at(18, 12_720, 840), [Some(0), None], "noise is no news");
     }
 }
