@@ -10,6 +10,7 @@ use crate::limits::OLD_TOMBSTONES_DIVISOR;
 use crate::metrics::Metrics;
 use crate::metrics::level;
 use crate::pubsub::Channels;
+use crate::runtime::beat;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
@@ -45,7 +46,7 @@ pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
     let mut sweeps = 0u32;
     let mut shown = None;
     let mut walk = (0, 0);
-    while stop.sleep(SWEEP_INTERVAL).await {
+    while stop.sleep(beat::pause(SWEEP_INTERVAL)).await {
         if shared.clocks.is_set() {
             shared.sweep().await;
         }
@@ -90,7 +91,10 @@ impl ClusterState {
     /// it has been replicated, so the sweep first waits for the writes in flight.
     async fn sweep(&self) {
         let now = self.clock.wall();
+        // The wait visits every member, so it is skipped if nothing will be removed.
+        let is_due = |index| self.store.lock_shard(index).is_sweep_due(now);
         let is_replicated = !self.replication.is_incomplete()
+            && (self.events.are_wanted() || (0..self.store.shards()).any(is_due))
             && within(SWEEP_REPLICATION_TIMEOUT, self.has_all_arrived()).await == Some(true);
         let remains = if is_replicated { Remains::Nothing } else { Remains::Tombstone };
         // Rotate the first shard, so that a sweep that waits for event readers does not always stop

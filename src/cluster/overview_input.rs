@@ -1,17 +1,18 @@
 //! Collects the input of the cluster overview: the members, the statistics (*figures*) that they
 //! reported, and the locations of the copies according to their slot reports.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use crate::cluster::ClusterOptions;
 use crate::cluster::ownership::Ownership;
+use crate::cluster::ownership::reports::PeerReport;
 use crate::membership::service::MemberInfo;
 use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
 use crate::peer::wire::message::SlotReport;
 use crate::runtime::tasks::lock;
-use crate::types::{Db, FigureId, Figures, Instant, NodeId, SLOTS, Slot, SlotSet};
+use crate::types::{Db, FigureId, Figures, Instant, NodeId, SLOTS, Slot, SlotSet, Span};
 
 use super::ClusterState;
 use super::view::{Liveness, View};
@@ -22,6 +23,8 @@ pub(super) struct MemberFigures {
     by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
     /// The number of times that this node's figures changed by more than the passing of time.
     own_changes: AtomicU64,
+    /// The holdings in the last scene.
+    holdings: Mutex<Option<Holdings>>,
 }
 
 /// A member's figures, and the time of their arrival.
@@ -90,6 +93,59 @@ impl CopyCounts {
     }
 }
 
+/// The part of a scene that follows from the view and the slot reports.
+#[derive(Clone, Debug)]
+struct Holdings {
+    view: Arc<View>,
+    input: HoldingsInput,
+    /// The members by name, without their figures.
+    members: Vec<Member>,
+    slots: SlotsShort,
+    /// The members that answer and have sent a slot report.
+    reporting: BTreeSet<NodeId>,
+}
+
+/// The state from which holdings were counted, apart from the view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct HoldingsInput {
+    /// The revision of this node's slot report.
+    own_report: u64,
+    /// The number of changes in the peers' slot reports.
+    peer_reports: u64,
+    answering: BTreeSet<NodeId>,
+}
+
+impl Holdings {
+    fn count(
+        view: &Arc<View>,
+        input: HoldingsInput,
+        own: &SlotReport,
+        peers: &BTreeMap<NodeId, PeerReport>,
+    ) -> Self {
+        let mut reports = BTreeMap::from([(view.me, own)]);
+        let answering = peers.iter().filter(|(node, _)| input.answering.contains(*node));
+        reports.extend(answering.map(|(node, peer)| (*node, &peer.report)));
+        let copies = CopyCounts::count(reports.values().copied());
+        let mut served = SlotSet::new();
+        for report in reports.values() {
+            served.union_with(&report.primary);
+        }
+        let describe = |member: &MemberInfo| {
+            describe_member(view, member, reports.get(&member.identity.node).copied(), &copies)
+        };
+        let mut members: Vec<Member> = view.table.members.iter().map(describe).collect();
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        let slots = copies.shortfall(view, &served);
+        Self {
+            view: Arc::clone(view),
+            input,
+            members,
+            slots,
+            reporting: reports.into_keys().collect(),
+        }
+    }
+}
+
 fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
@@ -103,36 +159,22 @@ impl ClusterState {
     /// Returns this node's current picture of the cluster.
     pub fn scene(&self) -> Scene {
         let view = self.view();
-        let own = self.own_report();
-        let peers = self.ownership.reports().peers();
-        let mut reports: BTreeMap<NodeId, &SlotReport> = BTreeMap::from([(view.me, &own)]);
-        let answering =
-            peers.iter().filter(|(node, _)| self.replication.is_answering(&view, **node));
-        reports.extend(answering.map(|(node, peer)| (*node, &peer.report)));
-        let copies = CopyCounts::count(reports.values().copied());
-        let mut served = SlotSet::new();
-        for report in reports.values() {
-            served.union_with(&report.primary);
-        }
+        let Holdings { mut members, slots, reporting, .. } = self.holdings(&view);
         let now = self.clock.now();
         let wall = self.clock.wall();
         // A member that answers sends its figures when they change, so only time has passed there.
         let current = |(node, reported): (&NodeId, &ReportedFigures)| {
             let mut figures = reported.figures.clone();
-            if reports.contains_key(node) {
+            if reporting.contains(node) {
                 figures.advance(now.saturating_since(reported.at), wall);
             }
             (*node, figures)
         };
         let mut by_node: BTreeMap<_, _> = lock(&self.figures.by_node).iter().map(current).collect();
         by_node.insert(view.me, self.figures.own_figures(&self.ownership, &self.options));
-        let mut members = Vec::new();
-        for member in &view.table.members {
-            let report = reports.get(&member.identity.node).copied();
-            let figures = by_node.remove(&member.identity.node);
-            members.push(Member { figures, ..describe_member(&view, member, report, &copies) });
+        for member in &mut members {
+            member.figures = by_node.remove(&member.node);
         }
-        members.sort_by(|a, b| a.name.cmp(&b.name));
         let facts = &view.table.facts;
         Scene {
             now: wall,
@@ -142,10 +184,35 @@ impl ClusterState {
             waiting_for: (!view.table.formed).then(|| view.table.waiting_for.clone()),
             level: view.table.level.clone(),
             members,
-            slots: copies.shortfall(&view, &served),
+            slots,
             snapshots: SnapshotState::default(),
             minority: None,
         }
+    }
+
+    /// Returns the activity of this node in its last completed span.
+    pub(crate) fn last_span(&self) -> Span {
+        let by_node = lock(&self.figures.by_node);
+        by_node.get(&self.options.me).map(|own| own.figures.last).unwrap_or_default()
+    }
+
+    /// Returns the current holdings. Counting visits every slot, so it is skipped if its input has
+    /// not changed.
+    fn holdings(&self, view: &Arc<View>) -> Holdings {
+        let reports = self.ownership.reports();
+        let is_answering = |node: &NodeId| self.replication.is_answering(view, *node);
+        let input = HoldingsInput {
+            own_report: reports.revision(),
+            peer_reports: reports.peer_changes(),
+            answering: view.peers().filter(is_answering).collect(),
+        };
+        let mut last = lock(&self.figures.holdings);
+        if let Some(last) =
+            last.as_ref().filter(|it| it.input == input && Arc::ptr_eq(&it.view, view))
+        {
+            return last.clone();
+        }
+        last.insert(Holdings::count(view, input, &self.own_report(), &reports.peers())).clone()
     }
 
     /// Returns the cluster-wide number of keys in each database, and how many of them have an

@@ -27,6 +27,11 @@ impl TimerLag {
         Self { interval: every, last: now, window_start: now, worst: none, previous_worst: none }
     }
 
+    /// Sets the time between the timer's last firing and its next.
+    pub(super) const fn expect_after(&mut self, interval: Duration) {
+        self.interval = interval;
+    }
+
     /// Records that the timer fired, and returns the worst recent delay.
     pub(super) fn record(&mut self, now: Instant) -> Duration {
         if now.saturating_since(self.window_start) >= WINDOW {

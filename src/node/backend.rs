@@ -21,8 +21,8 @@ use crate::server::{
     Backend, DatabaseFacts, PendingWrite, SentinelView, ServerFacts, SlotRange, Topology,
     TopologyNode,
 };
-use crate::store::{Access, KeyPlace, Store, Totals};
-use crate::types::{ByteSize, Db, Instant, MemberState, Phase, Slot};
+use crate::store::{Access, KeyPlace, Store};
+use crate::types::{ByteSize, Db, Instant, MemberState, Phase, SPAN_SECONDS, Slot};
 
 use super::NodeState;
 
@@ -198,15 +198,11 @@ impl Backend for FrontEnd {
         let node = &self.node;
         let totals = node.shared.store().totals(node.clock.wall());
         let counts = node.shared.counts();
-        let databases = served_databases(node.shared.store(), &totals);
+        let databases = served_databases(node.shared.store());
         let own: Vec<_> = databases.iter().map(|it| (it.db, it.keys, it.expires)).collect();
         let all = node.shared.databases(&own).into_iter();
         let cluster_databases =
             all.map(|(db, (keys, expires))| DatabaseFacts { db, keys, expires });
-        let overview = node.overviews();
-        let overview = overview.borrow();
-        let nodes = &overview.overview.present.nodes;
-        let figures = nodes.iter().find(|row| row.is_self).and_then(|row| row.figures.as_ref());
         ServerFacts {
             node: node.me,
             name: node.config.node.name.clone(),
@@ -224,8 +220,7 @@ impl Backend for FrontEnd {
             memory_policy: node.overrides.effective().memory_policy,
             cluster_databases: cluster_databases.collect(),
             cpu: processor_time(),
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
-            commands_per_second: figures.map_or(0, |figures| figures.commands as u64),
+            commands_per_second: node.shared.last_span().commands / SPAN_SECONDS,
             databases,
             hits: totals.reads.hits,
             misses: totals.reads.misses,
@@ -237,23 +232,9 @@ impl Backend for FrontEnd {
 }
 
 /// Returns the databases that have keys in the slots whose primary is this node.
-pub(super) fn served_databases(store: &Store, totals: &Totals) -> Vec<DatabaseFacts> {
-    let held = Db::all().zip(totals.dbs).filter(|(_, held)| held.keys > 0);
-    held.map(|(db, _)| as_primary(store, db)).filter(|served| served.keys > 0).collect()
-}
-
-/// Counts the keys of a database in the slots whose primary is this node. The counts of all nodes
-/// add up to the cluster's total.
-fn as_primary(store: &Store, db: Db) -> DatabaseFacts {
-    let mut facts = DatabaseFacts { db, keys: 0, expires: 0 };
-    for index in 0..store.shards() {
-        let shard = store.lock_shard(index);
-        for (_, header) in shard.headers().filter(|(_, header)| header.copy.is_primary()) {
-            facts.keys += u64::from(header.keys_in(db));
-            facts.expires += u64::from(header.expiring_in(db));
-        }
-    }
-    facts
+pub(super) fn served_databases(store: &Store) -> Vec<DatabaseFacts> {
+    let served = Db::all().zip(store.served_keys()).filter(|(_, served)| served.keys > 0);
+    served.map(|(db, it)| DatabaseFacts { db, keys: it.keys, expires: it.expiring }).collect()
 }
 
 /// Builds the topology that cluster clients are shown.

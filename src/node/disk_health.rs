@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::limits::DISK_RESERVE;
 use crate::metrics::level;
 use crate::persist::{Storage, StorageError};
+use crate::runtime::beat;
 use crate::runtime::tasks::Executor;
 use crate::server::backend::SnapshotFacts;
 use crate::store::Totals;
@@ -91,7 +92,7 @@ impl NodeState {
         let inner = Arc::clone(self);
         let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "disk", async move {
-            while stop.sleep(MEASURE_INTERVAL).await {
+            while stop.sleep(beat::pause(MEASURE_INTERVAL)).await {
                 tokio::select! {
                     biased;
                     () = stop.stopped() => return,

@@ -1,4 +1,5 @@
-//! Rebuilds the cluster overview every second, and collects this node's figures for it.
+//! Observes the cluster every second, and collects this node's figures. The history, the journal
+//! and the count of the majority are always updated. The overview is built only for its readers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::admin::OverviewSnapshot;
 use crate::overview::{Level, MajorityTracker, Scene, SnapshotState, Verdict};
+use crate::runtime::beat;
 use crate::runtime::tasks::{Executor, lock};
 use crate::server::stats::{BUCKETS, p99_micros};
 use crate::types::{FigureId, Figures, Instant, Span, Trailer};
@@ -79,7 +81,7 @@ impl CounterSample {
 }
 
 impl NodeState {
-    /// Starts a task on `executor` that rebuilds the overview every second until the node stops.
+    /// Starts a task on `executor` that observes the cluster every second until the node stops.
     pub(super) fn spawn_overview(self: &Arc<Self>, executor: &Executor) {
         let inner = Arc::clone(self);
         self.tasks.spawn_on(executor, "overview", async move {
@@ -102,21 +104,27 @@ impl NodeState {
                 });
                 load.report(&mut figures);
                 inner.shared.tell(figures);
-                let overview = {
-                    let mut observer = lock(&inner.observer);
-                    let mut scene = inner.scene();
-                    inner.minority.record(majority.observe(&scene));
-                    scene.minority = inner.minority.minority();
-                    observer.observe(scene)
-                };
-                inner.overview.send_replace(Arc::new(OverviewSnapshot::new(overview)));
+                inner.observe_cluster(&mut majority);
                 tokio::select! {
                     biased;
                     () = stop.stopped() => return,
-                    () = tokio::time::sleep(REBUILD_INTERVAL) => {}
+                    () = tokio::time::sleep(beat::pause(REBUILD_INTERVAL)) => {}
                 }
             }
         });
+    }
+
+    /// Records the current scene. Builds an overview from it only if that has a subscriber.
+    fn observe_cluster(&self, majority: &mut MajorityTracker) {
+        let mut observer = lock(&self.observer);
+        let mut scene = self.scene();
+        self.minority.record(majority.observe(&scene));
+        scene.minority = self.minority.minority();
+        if self.overview.receiver_count() == 0 {
+            observer.record(scene);
+        } else {
+            self.overview.send_replace(Arc::new(OverviewSnapshot::new(observer.observe(scene))));
+        }
     }
 
     /// Returns the input of the overview: the cluster layer's view, the state of this node's
@@ -144,7 +152,7 @@ impl NodeState {
             evicted: self.shared.counts().evicted,
             answered: stats.answered(),
         };
-        let served = served_databases(self.shared.store(), &totals);
+        let served = served_databases(self.shared.store());
         let databases = served.iter().map(|it| (it.db, it.keys, it.expires)).collect();
         let mut figures = Figures {
             used_bytes: totals.used_bytes,
@@ -178,7 +186,7 @@ impl NodeState {
     /// Returns the verdict of the latest overview. If the node is ready but that verdict was not
     /// healthy, the verdict may still describe the node's startup, so a new one is computed.
     pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
-        let latest = Arc::clone(&self.overview.borrow());
+        let latest = Arc::clone(&self.overviews().borrow());
         let present = &latest.overview.present;
         let was_settled = present.nodes.iter().any(|row| row.is_self && row.level == Level::Well);
         if is_ready && !was_settled {
@@ -187,8 +195,14 @@ impl NodeState {
         present.verdict.clone()
     }
 
-    /// Subscribes to the overview.
+    /// Subscribes to the overview. Builds a new one first if the last is not recent.
     pub(super) fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
+        let mut observer = lock(&self.observer);
+        let built = self.overview.borrow().overview.present.now;
+        if Duration::from_millis(self.clock.wall().0.abs_diff(built)) >= REBUILD_INTERVAL {
+            let overview = observer.observe(self.scene());
+            self.overview.send_replace(Arc::new(OverviewSnapshot::new(overview)));
+        }
         self.overview.subscribe()
     }
 }

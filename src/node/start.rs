@@ -18,6 +18,7 @@ use crate::peer::wire::hello::Protocols;
 use crate::peer::{Directory, Peers};
 use crate::persist::Storage;
 use crate::persist::machine::resident_memory;
+use crate::runtime::beat;
 use crate::runtime::clock::SystemClock;
 use crate::runtime::net::{Net, TcpListener};
 use crate::runtime::rng::Randomness;
@@ -195,7 +196,7 @@ async fn maintain_node_file(inner: Arc<NodeState>) {
     loop {
         let noted = async {
             inner.update_node_file().await;
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            tokio::time::sleep(beat::pause(CHECK_INTERVAL)).await;
         };
         tokio::select! {
             biased;

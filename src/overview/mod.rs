@@ -7,6 +7,8 @@
 //!                              └ verdict   three sentences from the first rule that matches
 //! ```
 //!
+//! The observer records every scene, but an overview is built only if it has a reader.
+//!
 //! Every node builds its own overview from the slot reports of all members. So any node can be
 //! asked, even about nodes that are gone. The overview is computed only from *scenes*: snapshots of
 //! what this node knows about the cluster at one moment.
@@ -227,13 +229,34 @@ pub struct Observer {
 impl Observer {
     /// Records a scene, and returns the current overview.
     pub fn observe(&mut self, mut scene: Scene) -> Overview {
+        let observations = self.note(&mut scene);
+        let own = scene.members.iter().find(|member| member.is_self);
+        let present = Present {
+            now: scene.now.0,
+            cluster: scene.cluster.clone(),
+            node: own.map_or_else(String::new, |own| own.name.clone()),
+            verdict: verdict_on(&scene, observations),
+            moves: moves(&scene, observations.recovery_eta),
+            nodes: scene.members.iter().map(row).collect(),
+            keys: Some(served_keys(&scene)),
+        };
+        Overview { present, past: self.past(&scene) }
+    }
+
+    /// Records a scene for the history and the journal, without building an overview.
+    pub(crate) fn record(&mut self, mut scene: Scene) {
+        self.note(&mut scene);
+    }
+
+    /// Records a scene, completes it from the earlier ones, and returns the conclusions.
+    fn note(&mut self, scene: &mut Scene) -> Observations {
         let now = scene.now;
         scene.members.retain(|member| is_shown(member, now));
-        self.note_silent(&mut scene);
-        self.note_restored(&mut scene);
-        self.note_losses(&scene);
-        self.history.note(&scene);
-        self.journal.note(&scene);
+        self.note_silent(scene);
+        self.note_restored(scene);
+        self.note_losses(scene);
+        self.history.note(scene);
+        self.journal.note(scene);
         let mut placements: Vec<_> =
             scene.members.iter().filter(|it| it.is_well()).filter_map(|it| it.placement).collect();
         placements.sort_unstable();
@@ -245,23 +268,10 @@ impl Observer {
         let disagree = lasts(&mut self.disagree_since, placements.len() > 1) >= DISAGREE_MILLIS;
         let is_lost = lasts(&mut self.lost_since, scene.waiting_for.is_some()) >= LOST_MILLIS;
         let unserved = lasts(&mut self.unserved_since, scene.slots.unserved > 0) >= UNSERVED_MILLIS;
-        let recovery_eta = self.recovery_eta(&scene);
+        let recovery_eta = self.recovery_eta(scene);
         let failures = self.history.failures();
         let loss = self.loss;
-        let observations =
-            Observations { disagree, is_lost, unserved, loss, recovery_eta, failures };
-        let verdict = verdict_on(&scene, observations);
-        let own = scene.members.iter().find(|member| member.is_self);
-        let present = Present {
-            now: now.0,
-            cluster: scene.cluster.clone(),
-            node: own.map_or_else(String::new, |own| own.name.clone()),
-            verdict,
-            moves: moves(&scene, recovery_eta),
-            nodes: scene.members.iter().map(row).collect(),
-            keys: Some(served_keys(&scene)),
-        };
-        Overview { present, past: self.past(&scene) }
+        Observations { disagree, is_lost, unserved, loss, recovery_eta, failures }
     }
 
     /// Sets `silent_since`. A death is dated to when the member stopped answering, not to when it

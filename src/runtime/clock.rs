@@ -33,6 +33,12 @@ pub trait Clock: Send + Sync + 'static {
 /// A shared clock.
 pub type SharedClock = Arc<dyn Clock>;
 
+/// Returns the time by which the runtime's timers go.
+#[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
+pub(super) fn timer_now() -> tokio::time::Instant {
+    tokio::time::Instant::now()
+}
+
 /// Waits until `at` on `clock`.
 pub async fn sleep_until(clock: &dyn Clock, at: Instant) {
     tokio::time::sleep_until(clock.timer(at)).await;

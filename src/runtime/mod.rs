@@ -1,11 +1,13 @@
 //! Access to the host. The simulation replaces the clock, the randomness and the sockets.
 //!
 //! - `clock`: monotonic and wall-clock time.
+//! - `beat`: the pauses of periodic tasks.
 //! - `rng`: seedable randomness.
 //! - `net`: TCP and UDP sockets.
 //! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
 
+pub(crate) mod beat;
 pub mod clock;
 pub(crate) mod input_file;
 pub mod net;

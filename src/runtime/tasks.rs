@@ -231,10 +231,12 @@ impl RuntimeThread {
             super::trial::nap(&mut builder);
         }
         let runtime = builder.enable_all().build()?;
+        let origin = super::beat::WheelOrigin::now();
         let executor = Executor::Thread(runtime.handle().clone());
         let (stop, stopped) = tokio::sync::oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(THREAD_STACK);
         let thread = thread.spawn(move || {
+            origin.align_thread();
             // An error means that the sender was dropped, which is also a stop.
             let _either_is_a_stop = runtime.block_on(stopped);
             runtime.shutdown_background();

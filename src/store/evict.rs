@@ -558,6 +558,7 @@ impl Shard {
                 let body = BodyRef::Tombstone;
                 let record = RecordRef { key: &key, version, expires_at: None, body };
                 let shape = self.log.shape(&record);
+                self.are_sums_stale = true;
                 let header = &mut self.slots[self.layout.local(slot)].header;
                 header.add(&self.seeds.share(hash, &record), shape.charged());
                 let target = Target::End(Queue::Tombstones);

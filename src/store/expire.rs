@@ -126,14 +126,17 @@ impl Shard {
         self.sweep.is_prompt = is_prompt;
     }
 
+    /// Returns whether a page must be scanned for values that have expired by `now`.
+    pub(crate) const fn is_sweep_due(&self, now: WallMillis) -> bool {
+        now.0 >= self.sweep.from || self.sweep.scan.is_some()
+    }
+
     /// Removes values that have expired by `now`, resuming where the last call stopped and
     /// examining up to `limit` entries. Returns the number removed. Only pages that are due are
     /// scanned, so the call returns at once if there are none.
     pub fn sweep(&mut self, now: WallMillis, limit: usize, expired: &mut OnRemoval<'_>) -> usize {
         self.drop_idle_arrivals(now);
-        if self.garbage.has_detached_entries()
-            || now.0 < self.sweep.from && self.sweep.scan.is_none()
-        {
+        if self.garbage.has_detached_entries() || !self.is_sweep_due(now) {
             return 0;
         }
         let mut examined = 0;

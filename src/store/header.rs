@@ -9,9 +9,9 @@ use thin_vec::ThinVec;
 
 use crate::types::{Db, NodeId, Version};
 
-use super::Totals;
 use super::copy::SlotCopy;
 use super::digest::EntryShare;
+use super::header_sums::KeyCounts;
 
 /// The cluster state of one slot at one node, and sums over its data.
 ///
@@ -149,12 +149,10 @@ impl SlotHeader {
         is_new
     }
 
-    /// Adds the counts to those of the whole store.
-    pub(super) fn add_to(&self, totals: &mut Totals) {
+    /// Adds the key counts of each database to `counts`.
+    pub(super) fn add_keys_to(&self, counts: &mut KeyCounts) {
         for (db, sums) in &self.sums {
-            totals.keys += u64::from(sums.keys);
-            totals.tombstones += u64::from(sums.tombstones);
-            let of_db = &mut totals.dbs[usize::from(db.get())];
+            let of_db = &mut counts[usize::from(db.get())];
             of_db.keys += u64::from(sums.keys);
             of_db.expiring += u64::from(sums.expiring);
         }

@@ -31,7 +31,7 @@
 //! | writes | `put`, `edit`, `arrival` |
 //! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
 //! | other removals | `removal`, `expire`, `garbage`, `shrink` |
-//! | statistics | `census` |
+//! | statistics | `header_sums`, `census` |
 
 mod arrival;
 mod balance;
@@ -50,6 +50,7 @@ mod garbage;
 mod ghost;
 mod handle;
 mod header;
+mod header_sums;
 mod large_values;
 mod order;
 mod pages;
@@ -252,11 +253,11 @@ impl Store {
     /// Returns the slots whose headers satisfy `test`. Takes every shard lock in turn.
     pub fn slots_where(&self, test: impl Fn(&SlotHeader) -> bool) -> SlotSet {
         let mut slots = SlotSet::new();
-        self.each_header(|slot, header| {
-            if test(header) {
+        for index in 0..self.shards() {
+            for (slot, _) in self.lock_shard(index).headers().filter(|(_, header)| test(header)) {
                 slots.insert(slot);
             }
-        });
+        }
         slots
     }
 
@@ -386,10 +387,11 @@ impl Store {
             totals.expiry_lag = totals.expiry_lag.max(shard.expiry_lag(now));
             totals.reads.hits += shard.reads().hits;
             totals.reads.misses += shard.reads().misses;
-            for (_, header) in shard.headers() {
-                header.add_to(&mut totals);
-            }
+            let sums = shard.sums();
+            totals.tombstones += sums.tombstones;
+            header_sums::add_counts(&mut totals.dbs, &sums.held);
         }
+        totals.keys = totals.dbs.iter().map(|db| db.keys).sum();
         let before = self.peak.fetch_max(totals.used_bytes, Ordering::Relaxed);
         totals.peak_bytes = before.max(totals.used_bytes);
         totals

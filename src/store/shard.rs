@@ -23,6 +23,7 @@ use super::garbage::Garbage;
 use super::ghost::Ghost;
 use super::handle::Handle;
 use super::header::SlotHeader;
+use super::header_sums::HeaderSums;
 use super::large_values::OutsideValue;
 use super::pages::Log;
 use super::place::KeyPlace;
@@ -68,6 +69,10 @@ pub struct Shard {
     /// Prefixes of the names that are never evicted.
     pub(super) protected: Arc<[Vec<u8>]>,
     pub(super) slots: Box<[SlotData]>,
+    pub(super) sums: Box<HeaderSums>,
+    /// Whether a header may have changed since `sums` was computed. All mutable access to a header
+    /// sets it.
+    pub(super) are_sums_stale: bool,
     pub(super) log: Log,
     pub(super) ghost: Ghost,
     clock: Hlc,
@@ -105,6 +110,8 @@ impl Shard {
             policy,
             protected: Arc::default(),
             slots: (0..layout.slots()).map(|_| SlotData::default()).collect(),
+            sums: Box::default(),
+            are_sums_stale: false,
             log: Log::new(&budget),
             ghost: Ghost::default(),
             clock: Hlc::default(),
@@ -146,6 +153,7 @@ impl Shard {
 
     /// Like [`Shard::headers`], with mutable headers.
     pub(super) fn headers_mut(&mut self) -> impl Iterator<Item = (Slot, &mut SlotHeader)> {
+        self.are_sums_stale = true;
         (0..).zip(&mut self.slots).map(|(local, data)| (self.layout.slot(local), &mut data.header))
     }
 
@@ -279,6 +287,7 @@ impl Shard {
         hash: u64,
         handle: Handle,
     ) -> Option<OutsideValue> {
+        self.are_sums_stale = true;
         let keys = KeyReader { log: &self.log, seeds: self.seeds };
         let SlotData { header, table } = &mut self.slots[self.layout.local(slot)];
         let entry = self.log.entry(handle);
@@ -483,6 +492,7 @@ impl Shard {
 
     fn data_mut(&mut self, slot: Slot) -> &mut SlotData {
         debug_assert!(self.layout.has(slot), "BUG: {slot} is a slot of another shard");
+        self.are_sums_stale = true;
         &mut self.slots[self.layout.local(slot)]
     }
 }

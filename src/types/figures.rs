@@ -11,6 +11,8 @@ use super::{Db, Trailer, WallMillis};
 pub const SPAN_SECONDS: u64 = 5;
 /// The number of spans after the start of one by which its activity has reached all members.
 const SPANS_UNTIL_REPORTED: u64 = 3;
+/// The steps in which a change of the CPU use is news. An idle node stays within the first.
+const CPU_NOISE_PERMILLE: u64 = 20;
 
 /// The activity of a node during one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,6 +128,8 @@ impl Figures {
         let timeless = |figures: &Self| {
             let mut figures = figures.clone();
             figures.set(FigureId::UPTIME_SECONDS, 0);
+            let cpu = figures.get(FigureId::CPU_PERMILLE).unwrap_or(0);
+            figures.set(FigureId::CPU_PERMILLE, cpu / CPU_NOISE_PERMILLE);
             if figures.last.is_idle() {
                 figures.last.number = 0;
             }
@@ -157,6 +161,7 @@ mod tests {
         let mut later = earlier.clone();
         later.advance(Duration::from_mins(1), WallMillis(60_000));
         assert_eq!((later.get(FigureId::UPTIME_SECONDS), later.last.number), (Some(150), 9));
+        later.set(FigureId::CPU_PERMILLE, 3);
         assert!(!later.has_news_since(&earlier));
         assert!(Figures { keys: 8, ..later.clone() }.has_news_since(&earlier));
 

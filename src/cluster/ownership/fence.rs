@@ -23,12 +23,13 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::timer_lag::TimerLag;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::TICK_LATE;
+use crate::runtime::beat;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, Slot};
 
 use super::Ownership;
 
-/// The interval between ticks.
+/// The average interval between ticks.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The reason for a fence.
@@ -218,7 +219,9 @@ pub(in crate::cluster) async fn run(cache: ClusterHandle, mut stop: crate::runti
         cache.shared.tick(now);
         let worst = lateness.record(now);
         cache.shared.metrics.cluster.tick_delay.set(worst.as_secs_f64());
-        if !stop.sleep(TICK).await {
+        let pause = beat::pause(TICK);
+        lateness.expect_after(pause);
+        if !stop.sleep(pause).await {
             return;
         }
     }

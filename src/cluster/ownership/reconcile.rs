@@ -15,6 +15,7 @@ use crate::cluster::{ClusterHandle, MemberPort};
 use crate::limits::RECONCILE_INTERVAL;
 use crate::peer::wire::message::RoundNotice;
 use crate::peer::{Answer, CallError};
+use crate::runtime::beat;
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
 use crate::types::{NodeId, Phase, SlotSet};
 
@@ -63,11 +64,15 @@ pub(in crate::cluster) async fn run(
             cache.shared.end_full_round(result.is_idle);
             result
         };
+        let is_quiet = sample.is_some();
         let asked = sample.map_or_else(|| cache.view().peers().count(), |asked| asked.len());
         cache.shared.ownership.rounds.send_modify(|count| *count += 1);
         let mut pacing = lock(&cache.shared.ownership.pacing);
         pacing.record(cache.shared.clock.now(), asked, late);
         pause = pacing.pause(is_idle);
+        if is_quiet && pause == RECONCILE_INTERVAL {
+            pause = beat::pause(pause);
+        }
     }
 }
 

@@ -189,6 +189,14 @@ impl SlotReports {
         }
     }
 
+    /// Returns whether a peer last reported all of `slots` as in sync, no copy as doubtful, and no
+    /// fence.
+    pub(in crate::cluster) fn holds_all(&self, node: NodeId, slots: &SlotSet) -> bool {
+        lock(&self.peers).get(&node).filter(|peer| peer.is_reliable()).is_some_and(|peer| {
+            peer.report.doubtful.is_empty() && slots.count_outside(&peer.report.in_sync) == 0
+        })
+    }
+
     /// Returns whether a peer last reported a slot as in sync.
     pub(in crate::cluster) fn is_in_sync(&self, node: NodeId, slot: Slot) -> bool {
         lock(&self.peers).get(&node).is_some_and(|known| known.report.in_sync.contains(slot))

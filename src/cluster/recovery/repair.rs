@@ -37,6 +37,7 @@ use crate::peer::CallError;
 use crate::peer::wire::message::{ListedEntry, Request, Response};
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::peer::wire::snapshot::{Reader, put_record};
+use crate::runtime::beat;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::tasks::Stop;
 use crate::store::{LEDGER_HASH, MergeOutcome, Shard, Store};
@@ -80,7 +81,7 @@ async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
     let interval = cache.shared.options.repair_interval;
     let mut last_full = cache.shared.clock.now();
     let mut lives = generations_in(&cache.view());
-    while stop.sleep(DIRTY_INTERVAL).await {
+    while stop.sleep(beat::pause(DIRTY_INTERVAL)).await {
         let last_lives = std::mem::replace(&mut lives, generations_in(&cache.view()));
         let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
         let is_due = cache.shared.clock.now().saturating_since(last_full) >= interval;

@@ -11,12 +11,13 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 
 use crate::cluster::ClusterHandle;
-use crate::limits::REGISTRY_INTERVAL;
+use crate::limits::{RECONCILE_INTERVAL, REGISTRY_INTERVAL};
 use crate::membership::service::MemberInfo;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::registry::{RegistryAnswer, RegistryEntry};
 use crate::peer::{Directory as _, ServerAnswer};
 use crate::resp::errors;
+use crate::runtime::beat;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{Stop, lock};
 use crate::types::{Generation, NodeId, Phase};
@@ -127,7 +128,10 @@ impl ClusterHandle {
             loop {
                 views.mark_unchanged();
                 self.exchange_where_needed(&mut agreements).await;
-                within(REGISTRY_INTERVAL, views.changed()).await;
+                // While rounds are quiet, all members answer, so few of them miss a change.
+                let is_quiet = self.shared.ownership.is_quiet();
+                let interval = if is_quiet { RECONCILE_INTERVAL } else { REGISTRY_INTERVAL };
+                within(beat::pause(interval), views.changed()).await;
             }
         };
         stop.until(exchanging).await;

@@ -100,14 +100,7 @@ impl Ownership {
     /// Returns whether every other member last reported all its assigned slots as in sync, and none
     /// as doubtful. This node may become the primary of any of those slots.
     fn are_all_in_sync(&self, view: &View) -> bool {
-        let peers = self.reports().peers();
-        view.peers().all(|node| {
-            let peer = peers.get(&node).filter(|peer| peer.is_reliable()).map(|peer| &peer.report);
-            peer.is_some_and(|peer| {
-                let assigned = view.placement.slots_of(node);
-                peer.doubtful.is_empty() && assigned.count_outside(&peer.in_sync) == 0
-            })
-        })
+        view.peers().all(|node| self.reports().holds_all(node, view.placement.slots_of(node)))
     }
 }
 

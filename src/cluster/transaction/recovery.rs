@@ -127,9 +127,7 @@ impl ClusterHandle {
             (state.watched.clone(), std::mem::replace(&mut state.revision, revision) != revision)
         };
         if searches_all || has_new_roles {
-            slots.union_with(
-                &shared.store.slots_where(|it| it.has_ledger() && it.copy.is_primary()),
-            );
+            slots.union_with(&shared.store.served_ledgers());
         }
         for slot in shared.transactions.locks.slots() {
             slots.insert(slot);

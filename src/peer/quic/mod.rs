@@ -37,6 +37,7 @@ use tokio::sync::Notify;
 use crate::metrics::TransportMetrics;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::{Caller, Directory, Peers};
+use crate::runtime::beat;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
@@ -301,13 +302,16 @@ impl Transport {
     /// Accepts connections and distributes them round-robin to the acceptors, until the transport
     /// closes.
     pub(crate) async fn run(&self) {
-        let mut observe = tokio::time::interval(OBSERVE_EVERY);
+        let mut observe = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             tokio::select! {
                 biased;
                 // This branch comes first. Otherwise a flood of connections would starve it, and
                 // the loop would appear stalled.
-                _ = observe.tick() => self.observe(),
+                () = &mut observe => {
+                    self.observe();
+                    observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
+                }
                 incoming = self.server.accept() => match incoming {
                     Some(incoming) => self.intake.hand_over(incoming, self.server.open_connections()),
                     None => return,

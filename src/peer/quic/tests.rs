@@ -488,7 +488,7 @@ async fn a_dead_peer_is_disconnected_at_once_and_stats_show_it() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(ScriptedServer::default()));
     let peers = flock.caller();
-    let traffic = || flock.caller.context.connections.collect();
+    let traffic = || flock.caller.context.connections.collect(flock.caller.context.clock.now());
     assert_eq!(traffic(), Traffic::default());
     let pending = peers.call(PEER, Bytes::from_static(b"never"), LONG_BUDGET);
     peers.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();

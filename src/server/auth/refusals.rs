@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::audit;
 use crate::limits::{AUTH_FAILURE_DELAY, CLIENT_LOGIN_TIMEOUT};
 use crate::pending_connections::RemoteHost;
+use crate::runtime::beat;
 use crate::runtime::clock::sleep_until;
 use crate::runtime::tasks::{BoxFuture, Stop, lock};
 use crate::server::Server;
@@ -109,7 +110,7 @@ impl Server {
             tokio::select! {
                 biased;
                 () = stop.stopped() => return,
-                () = sleep_until(&*self.clock, now + CHECK_INTERVAL) => {}
+                () = sleep_until(&*self.clock, now + beat::pause(CHECK_INTERVAL)) => {}
             }
             let now = self.clock.now();
             self.clients.close_unauthenticated(now, CLIENT_LOGIN_TIMEOUT);

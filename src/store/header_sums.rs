@@ -1,0 +1,133 @@
+//! The sums over the slot headers of a shard. They are kept until a header changes, so that an idle
+//! node does not visit 16,384 headers for each of its periodic tasks.
+
+use crate::types::{Db, Slot, SlotSet};
+
+use super::{DbTotals, Shard, SlotHeader, Store};
+
+/// The key counts of all databases.
+pub(crate) type KeyCounts = [DbTotals; Db::COUNT as usize];
+
+/// The sums over the slot headers of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct HeaderSums {
+    /// The keys in all slots.
+    pub(super) held: KeyCounts,
+    pub(super) tombstones: u64,
+    /// The keys in the slots of which this node is the primary.
+    served: KeyCounts,
+    /// Whether any of those slots has a ledger.
+    serves_ledger: bool,
+    has_followers: bool,
+}
+
+impl HeaderSums {
+    fn of(shard: &Shard) -> Self {
+        let mut sums = Self::default();
+        for (_, header) in shard.headers() {
+            header.add_keys_to(&mut sums.held);
+            sums.tombstones += u64::from(header.tombstones());
+            sums.has_followers |= !header.followers.is_empty();
+            if header.copy.is_primary() {
+                header.add_keys_to(&mut sums.served);
+                sums.serves_ledger |= header.has_ledger();
+            }
+        }
+        sums
+    }
+}
+
+/// Adds the counts of `more` to `sum`.
+pub(super) fn add_counts(sum: &mut KeyCounts, more: &KeyCounts) {
+    for (sum, more) in sum.iter_mut().zip(more) {
+        sum.keys += more.keys;
+        sum.expiring += more.expiring;
+    }
+}
+
+impl Shard {
+    /// Returns the sums, and computes them again if a header may have changed.
+    pub(super) fn sums(&mut self) -> &HeaderSums {
+        if std::mem::take(&mut self.are_sums_stale) {
+            *self.sums = HeaderSums::of(self);
+        }
+        debug_assert_eq!(*self.sums, HeaderSums::of(self), "a change of a header was not noted");
+        &self.sums
+    }
+}
+
+impl Store {
+    /// Returns the key counts of the slots of which this node is the primary. The counts of all
+    /// nodes add up to the cluster's.
+    pub(crate) fn served_keys(&self) -> KeyCounts {
+        let mut served = KeyCounts::default();
+        for index in 0..self.shards() {
+            add_counts(&mut served, &self.lock_shard(index).sums().served);
+        }
+        served
+    }
+
+    /// Returns the slots that have a ledger, and of which this node is the primary.
+    pub(crate) fn served_ledgers(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        for index in 0..self.shards() {
+            let mut shard = self.lock_shard(index);
+            if !shard.sums().serves_ledger {
+                continue;
+            }
+            for (slot, header) in shard.headers() {
+                if header.has_ledger() && header.copy.is_primary() {
+                    slots.insert(slot);
+                }
+            }
+        }
+        slots
+    }
+
+    /// Like [`Store::each_header`], but may skip the slots that have no followers.
+    pub(crate) fn each_followed_header(&self, mut visit: impl FnMut(Slot, &mut SlotHeader)) {
+        for index in 0..self.shards() {
+            let mut shard = self.lock_shard(index);
+            if shard.are_sums_stale || shard.sums.has_followers {
+                shard.headers_mut().for_each(|(slot, header)| visit(slot, header));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ring::slot_of;
+    use crate::store::{Policy, SlotCopy, StoreOptions};
+    use crate::types::{BodyRef, ByteSize, NodeId, RecordRef, Version};
+
+    #[test]
+    fn only_a_changed_shard_is_counted_again() {
+        let limit = ByteSize(4 << 20);
+        let policy = Policy::Refuse;
+        let store = Store::new(StoreOptions {
+            shards: 4,
+            limit,
+            policy,
+            digest_seed: 1,
+            hash_seed: 2,
+            slot_of,
+        });
+        let stale = || (0..4).filter(|index| store.lock_shard(*index).are_sums_stale).count();
+        let visits = || {
+            let mut visits = 0;
+            store.each_followed_header(|_, _| visits += 1);
+            visits
+        };
+        let slot = slot_of(b"key");
+        let version = Version { clock: 1, ..Version::ZERO };
+        let body = BodyRef::String(b"value");
+        store.lock(slot).merge(slot, RecordRef { key: b"\0key", version, expires_at: None, body });
+        assert_eq!((stale(), store.served_keys()[0].keys, stale()), (1, 0, 0));
+        store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        assert_eq!((stale(), store.served_keys()[0].keys, visits()), (1, 1, 0));
+        store.lock(slot).header_mut(slot).add_follower(NodeId(1));
+        assert_eq!((store.served_ledgers().len(), visits()), (0, 4_096));
+    }
+}
