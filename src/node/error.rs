@@ -59,7 +59,7 @@ pub enum Error {
     #[error("{0}")]
     Command(String),
     /// A value could not be encoded or decoded.
-    #[error("the value cannot be read as that type: {0}")]
+    #[error("the value cannot be encoded or decoded as the requested type: {0}")]
     Value(#[source] postcard::Error),
     /// The node was stopped.
     #[error("the node has stopped")]

@@ -160,16 +160,9 @@ pub(crate) fn is_outcome_unknown(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR outcome unknown")
 }
 
-/// The commands for Redis functions, which are not supported.
-const FUNCTIONS: [&[u8]; 3] = [b"function", b"fcall", b"fcall_ro"];
-
 /// Returns the error for an unknown command. It quotes the client's bytes unchanged.
 pub(crate) fn unknown_command(args: &[&[u8]]) -> Vec<u8> {
     let name = quoted(args.first().copied().unwrap_or_default(), QUOTED_MAX);
-    if FUNCTIONS.iter().any(|function| name.eq_ignore_ascii_case(function)) {
-        let why = b"': there are no functions here, send the script with EVAL or EVALSHA";
-        return [b"ERR unknown command '", name, why].concat();
-    }
     let mut listed = Vec::new();
     for arg in args.get(1..).unwrap_or_default() {
         if listed.len() >= QUOTED_MAX {

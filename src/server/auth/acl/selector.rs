@@ -156,7 +156,7 @@ impl SelectorRules {
             ("+", name) => self.put_commands(name, true),
             ("-", name) => self.put_commands(name, false),
             ("(", _) => Err("begins a selector inside another".to_owned()),
-            _ => Err("is no rule here".to_owned()),
+            _ => Err("is not a known rule".to_owned()),
         }
     }
 

@@ -136,7 +136,7 @@ fn an_error_in_a_file_is_reported_with_its_line_and_without_passwords() {
         ("%X~a", "is not one of %R~pattern"),
         ("(+get ~a", "has no )"),
         ("(+get (~a))", "inside another"),
-        ("(>secret)", "rule 1 is no rule here"),
+        ("(>secret)", "rule 1 is not a known rule"),
         ("(~a) resetchannels -@all +get +select|0)", "rule 5 has a ) outside a selector"),
         (&"() ".repeat(129), "one selector too many"),
         ("secret", "rule 1 is no rule"),
