@@ -21,6 +21,7 @@
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
 //! - `pacing`: the rate of rounds, and their timeouts under overload.
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
+//! - `mass_join`: the work that is delayed or omitted when many nodes start at once.
 //! - `attempt`, `terms`, `take`, `failover`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `fence`, `after_fence`: dropping all roles, and validating the copies afterwards.
@@ -44,6 +45,7 @@ pub(super) mod reports;
 pub(super) mod attempt;
 pub(super) mod failover;
 pub(super) mod handover;
+mod mass_join;
 mod pacing;
 pub(super) mod pending_handovers;
 pub(super) mod plan;

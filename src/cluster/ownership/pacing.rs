@@ -26,7 +26,7 @@ const BURST_TIME: Duration = Duration::from_secs(2);
 const BURST_ROUNDS: u32 = 4;
 /// Up to this many late members never count as overload, because that many may really fail at the
 /// same time.
-const LATE_TOLERATED: usize = 6;
+pub(super) const LATE_TOLERATED: usize = 6;
 /// The largest factor for timeouts and intervals.
 const STRETCH_MAX: u32 = 8;
 
@@ -70,6 +70,8 @@ impl Pacing {
         let tolerated = LATE_TOLERATED.max(peers / 4);
         if late > tolerated {
             self.stretch = (self.stretch * 2).min(STRETCH_MAX);
+        } else if late == 0 {
+            self.stretch = (self.stretch / 2).max(1);
         } else if late <= tolerated / 2 {
             self.stretch = (self.stretch - 1).max(1);
         }

@@ -9,6 +9,8 @@ use crate::metrics::level;
 use crate::runtime::tasks::lock;
 use crate::types::Phase;
 
+use super::mass_join::awaits_other_joiners;
+
 /// The slot counts of the last round.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
@@ -55,7 +57,7 @@ impl ClusterState {
         if done || is_sure && !self.recovery.warm_restart().is_loading() {
             self.recovery.confirm_kept_copies(&self.ownership);
         }
-        done
+        done && !awaits_other_joiners(view, self.clock.wall())
     }
 }
 

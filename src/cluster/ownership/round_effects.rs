@@ -1,6 +1,5 @@
 //! Runs the effects of a [`Round`] on this node, and passes their results back to it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster::ClusterState;
@@ -10,6 +9,7 @@ use crate::cluster::view::View;
 use crate::peer::wire::message::RoundNotice;
 use crate::types::{NodeId, Slot};
 
+use super::mass_join::{skip_strangers, spared_members};
 use super::round::Round;
 use super::round::effect::{
     ClaimedRoles, CopyComparison, Effect, Epoch, PeerCopy, PlanStart, RoundPlan, SilentMember,
@@ -29,7 +29,9 @@ pub(super) fn begin_round(shared: &ClusterState, notice: Option<RoundNotice>) ->
             witnesses: is_pinged.then(|| shared.replication.witnesses(&shared.rng, &view, node)),
         }
     };
-    let silent = shared.replication.unresponsive(&view).iter().map(silent_member).collect();
+    let mut silent: Vec<_> =
+        shared.replication.unresponsive(&view).iter().map(silent_member).collect();
+    skip_strangers(&mut silent, &view, |node| shared.ownership.reports.known(node).is_some());
     let mut round = Round::new(view, fences, silent, notice);
     run_effects(shared, &mut round);
     round
@@ -102,17 +104,6 @@ fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
         Effect::RequestRound => ownership.request_round(),
         Effect::TakeRoles(roles) => take_roles(shared, round, *roles),
     }
-}
-
-/// Returns the members that this round does not ask for a report. A round that skips members claims
-/// no slot, so no member is skipped if a slot has no primary, or if this node has copies from
-/// before a restart.
-fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<NodeId> {
-    let joiners = view.fellow_joiners();
-    let is_spared = !joiners.is_empty()
-        && shared.recovery.warm_restart().until() == 0
-        && !shared.ownership.reports.lack_a_primary();
-    if is_spared { joiners } else { BTreeSet::new() }
 }
 
 fn epoch(shared: &ClusterState) -> Epoch {

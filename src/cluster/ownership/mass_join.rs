@@ -1,0 +1,108 @@
+//! Rules that keep the work small when many nodes start at once.
+//!
+//! Each rule only delays a step or omits a request, as a slow network could. None affects safety.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::ClusterState;
+use crate::cluster::view::{Liveness, View};
+use crate::limits::SMALL_CLUSTER;
+use crate::types::{NodeId, WallMillis};
+
+use super::pacing::LATE_TOLERATED;
+use super::round::effect::SilentMember;
+
+/// The time that each other joining member adds to the wait before activation, in milliseconds.
+const WAIT_PER_JOINER: u64 = 150;
+/// The time after its start at which a node stops waiting for the others, in milliseconds.
+const WAIT_MAX: u64 = 30_000;
+
+/// Returns the members that this round does not ask for a report. A round that skips members claims
+/// no slot, so no member is skipped if a slot has no primary, or if this node has copies from
+/// before a restart.
+pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<NodeId> {
+    let joiners = view.fellow_joiners();
+    let is_spared = !joiners.is_empty()
+        && shared.recovery.warm_restart().until() == 0
+        && !shared.ownership.reports.lack_a_primary();
+    if is_spared { joiners } else { BTreeSet::new() }
+}
+
+/// Returns whether a joining node that is in sync should wait for other joining nodes.
+///
+/// Nodes that become active together change the placement once. Otherwise each group would move
+/// slots that the next group moves again. The wait counts from the latest arrival, so all joining
+/// nodes end it at about the same time. It adds nothing to a sync that takes longer.
+pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
+    let joiners = view.fellow_joiners();
+    let since = |node: &NodeId| view.table.get(*node).map(|member| member.since);
+    // A system clock that was set back ends the wait.
+    let is_within = |since: Option<WallMillis>, millis: u64| {
+        since.and_then(|since| now.0.checked_sub(since.0)).is_some_and(|age| age < millis)
+    };
+    let latest = joiners.iter().filter_map(since).max();
+    joiners.len() >= SMALL_CLUSTER
+        && is_within(latest, WAIT_PER_JOINER * joiners.len() as u64)
+        && is_within(since(&view.me), WAIT_MAX)
+}
+
+/// Exempts members from pings if many are silent, and they are alive and have never reported.
+///
+/// Such members are most likely still being dialled. Their pings would dial further lanes at each
+/// witness, and could cause false failovers. One that has really failed soon becomes suspect, and
+/// is then pinged.
+pub(super) fn skip_strangers(
+    silent: &mut Vec<SilentMember>,
+    view: &View,
+    has_reported: impl Fn(NodeId) -> bool,
+) {
+    if silent.len() > LATE_TOLERATED {
+        silent.retain(|it| has_reported(it.node) || view.standing(it.node) != Liveness::Alive);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::cluster::tests::table_of;
+    use crate::membership::service::MemberTable;
+    use crate::types::{MemberState, Phase};
+
+    /// Returns the view of a joining node in a cluster with one active member.
+    fn view(joiners: u128, change: impl FnOnce(&mut MemberTable)) -> View {
+        let phase = |node| if node == 1 { Phase::Active } else { Phase::Joining };
+        let members: Vec<_> = (0..=joiners).map(|node| (node, phase(node))).collect();
+        let mut table = table_of(NodeId(0), &members);
+        change(&mut table);
+        View::build(Arc::new(table), &BTreeMap::new(), None)
+    }
+
+    #[test]
+    fn many_joiners_become_active_together_after_the_latest_arrival() {
+        let waits = |joiners, latest, now| {
+            let view = view(joiners, |table| table.members[2].since = WallMillis(latest));
+            awaits_other_joiners(&view, WallMillis(now))
+        };
+        assert!(!waits(8, 1_000, 1_000), "a few joiners never wait");
+        assert!(waits(21, 1_000, 3_999));
+        assert!(!waits(21, 1_000, 4_000));
+        assert!(!waits(21, 29_000, 30_000), "new arrivals cannot prolong the wait forever");
+        assert!(!waits(21, 1_000, 999), "the clock was set back");
+    }
+
+    #[test]
+    fn members_that_are_still_being_dialled_are_pinged_only_if_they_are_few() {
+        let view = view(20, |table| table.members[2].state = MemberState::Suspect);
+        let pinged = |count| {
+            let member = |node| SilentMember { node: NodeId(node), answers: 0, witnesses: None };
+            let mut silent = (1..=count).map(member).collect();
+            skip_strangers(&mut silent, &view, |node| node == NodeId(1));
+            silent.iter().map(|member| member.node.0).collect::<Vec<_>>()
+        };
+        assert_eq!(pinged(6), [1, 2, 3, 4, 5, 6]);
+        assert_eq!(pinged(20), [1, 2]);
+    }
+}
