@@ -59,7 +59,6 @@ impl Seeds {
 
     /// Computes the contribution from a value's type and length; `value` is `None` for a tombstone.
     #[inline]
-    #[inline]
     pub(super) fn share_with(
         self,
         key_hash: u64,
