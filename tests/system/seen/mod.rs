@@ -90,6 +90,16 @@ fn the_page_follows_a_node_failure_until_recovery() {
     browser.run(&format!("present.nodes[1].name = {HOSTILE:?}; turn(); 0"));
     assert!(browser.text("#rows").contains(HOSTILE), "a strange name is text");
     assert_eq!(browser.run("document.images.length"), 0);
+    wait_for("the usage is shown", || {
+        let said = browser.text("#usage-said");
+        (said.starts_with("user: takes") && browser.text("#total").contains("keys")).then_some(())
+    });
+    browser.run(&format!("usage.prefixes[0].prefix = {HOSTILE:?}; showUsage(); 0"));
+    assert!(browser.text("#prefix-rows").contains(HOSTILE), "a strange prefix is text");
+    assert!(browser.text("#usage-said").contains(HOSTILE));
+    assert_eq!(browser.run("document.images.length"), 0);
+    browser.run("usage.prefixes[0].prefix = 'user:'; showUsage(); 0");
+    wait_for("the CPU is shown", || browser.text("#rows .c-cpu").ends_with('%').then_some(()));
     browser.run("document.getElementById('key').value = 'user:7'");
     browser.run("document.getElementById('ask').requestSubmit()");
     wait_for("the key is explained", || browser.text("#told").contains("Primary").then_some(()));
@@ -103,6 +113,9 @@ fn the_page_follows_a_node_failure_until_recovery() {
     until(&mut browser, "n2 does not answer. All data is served.");
     until(&mut browser, "n2 died at");
     assert!(browser.text("#v-advice").contains("Do not restart another node now."));
+    let serves = browser.text("#ring .node:first-child .safe b").replace(',', "");
+    let status = cluster.nodes[0].status().unwrap();
+    assert_eq!(serves, status["ring"]["slots_primary"].to_string(), "with the only copies");
     for (width, dark) in [(1280, false), (1280, true), (700, false), (390, false)] {
         browser.screenshot("killed", Viewport { width, dark });
         let is_wider = "document.documentElement.scrollWidth > innerWidth";
