@@ -208,6 +208,16 @@ groups:
             Check the CPU of the host. If only proxied commands are slow (route="proxied"), check
             the peers. Very large values are slow too.
 
+      - alert: ChickadeeHotKey
+        expr: chickadee_hot_spot == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "One key or hash tag makes {{ $labels.instance }} much busier than the other nodes"
+          runbook: >-
+            `chickadee hotkeys` on any node's host names it. More nodes do not help, because one node
+            serves a slot. Cache the key in the application, or split the key or the hash tag.
+
       - alert: ChickadeeGossipRejected
         expr: >-
           sum by (cluster, instance) (rate(chickadee_gossip_packets_rejected_total{reason=~"aead|replay"}[5m])) > 0.1

@@ -29,6 +29,8 @@ tests:
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="0.001"}', values: '0+1000x80'}
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="+Inf"}', values: '0+1000x80'}
       - {series: 'chickadee_commands_total{cluster="c",instance="a",command="get"}', values: '0+1000x80'}
+      # A burst that has lasted two minutes at the evaluation.
+      - {series: 'chickadee_hot_spot{cluster="c",instance="a"}', values: '0x73 1x6'}
       - {series: 'chickadee_gossip_packets_rejected_total{cluster="c",instance="a",reason="aead"}', values: '2x80'}
       - {series: 'chickadee_client_rejections_total{cluster="c",instance="a",reason="limit"}', values: '2x80'}
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-0.2x80'}
@@ -81,6 +83,7 @@ tests:
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="0.025"}', values: '0+1000x80'}
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="+Inf"}', values: '0+1000x80'}
       - {series: 'chickadee_commands_total{cluster="c",instance="a",command="get"}', values: '0+1000x80'}
+      - {series: 'chickadee_hot_spot{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_gossip_packets_rejected_total{cluster="c",instance="a",reason="aead"}', values: '0+20x80'}
       - {series: 'chickadee_client_rejections_total{cluster="c",instance="a",reason="limit"}', values: '0+2x80'}
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-2x80'}
@@ -107,6 +110,7 @@ tests:
           - {labels: '{alertname="ChickadeeTransactionStalled"}', value: 1}
           - {labels: '{alertname="ChickadeeOutcomesUnknown"}', value: 1}
           - {labels: '{alertname="ChickadeeSlow"}', value: 1}
+          - {labels: '{alertname="ChickadeeHotKey"}', value: 1}
           - {labels: '{alertname="ChickadeeGossipRejected"}', value: 1}
           - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeConnectionsNearLimit"}', value: 1}

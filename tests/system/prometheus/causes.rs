@@ -14,6 +14,8 @@ use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
 
 /// The connection limit of a node.
 const CLIENTS: usize = 40;
+/// The reads of a hot key between two checks of the alert.
+const HOT_READS: usize = 2_000;
 /// How long a node stays stalled once it is suspected. The stall is too short for the node to be
 /// declared dead.
 const STALL: Duration = Duration::from_millis(2_500);
@@ -122,6 +124,17 @@ impl MonitoredCluster {
         });
         drop(crowd);
         self.clear(&["ChickadeeConnectionsNearLimit", "ChickadeeClientsRefused"]);
+    }
+
+    pub(crate) fn a_key_is_hot(&self) {
+        let mut client = self.cluster.client(0);
+        self.fire(&["ChickadeeHotKey"], |_| {
+            client.send_raw(&b"GET hot\r\n".repeat(HOT_READS)).unwrap();
+            for _ in 0..HOT_READS {
+                client.receive().unwrap();
+            }
+        });
+        self.clear(&["ChickadeeHotKey"]);
     }
 
     pub(crate) fn strangers_gossip(&self) {

@@ -242,6 +242,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
     let settings = certificates.settings();
     let mut settings: Vec<&str> = settings.iter().map(String::as_str).collect();
     settings.extend(["memory.limit=16MiB", "node.zone=z", SHORT_REPAIR_INTERVAL]);
+    settings.push("admin.metric_prefixes=large:,0:");
     let cluster = Cluster::started(3, &settings);
     let Some(prometheus) = Prometheus::start(cluster.nodes[0].address("admin")) else { return };
     prometheus.wait_series("up{job=\"chickadee\"} == 1", 3);
@@ -278,6 +279,7 @@ fn alerts_fire_for_real_causes_and_clear_when_these_end() {
     monitored.too_many_clients_connect();
     monitored.strangers_gossip();
     monitored.a_node_has_another_secret();
+    monitored.a_key_is_hot();
     monitored.a_node_is_killed();
     monitored.a_node_stalls();
     monitored.a_node_is_slow();
