@@ -71,7 +71,7 @@ fn no_key_is_missed_when_primaries_change_between_steps() {
     while cursor != "0" || !has_joined {
         let step =
             wait_for("a step succeeds", || match client.run(&["DELMATCH", &cursor, "page:*"]) {
-                Reply::Array(step) => Some(step),
+                Reply::Array(step) => step,
                 _ => None,
             });
         cursor = step[0].text().unwrap();
