@@ -17,6 +17,10 @@ use super::tasks::{self, lock};
 
 pub(crate) struct Trial {
     pub(crate) ack: u32,
+    pub(crate) cap: u32,
+    pub(crate) least: u32,
+    pub(crate) calls: u32,
+    pub(crate) small: u32,
     pub(crate) requeue: u32,
     pub(crate) woken: u32,
     pub(crate) lazy: u32,
@@ -35,12 +39,60 @@ pub(crate) struct Trial {
     pub(crate) rfill: u32,
 }
 
-pub(crate) static TRIAL: LazyLock<Trial> = LazyLock::new(|| {
+pub(crate) struct Switches;
+pub(crate) static TRIAL: Switches = Switches;
+
+impl std::ops::Deref for Switches {
+    type Target = Trial;
+
+    fn deref(&self) -> &Trial {
+        let current: &'static Trial = **CURRENT.load();
+        current
+    }
+}
+
+static CURRENT: LazyLock<arc_swap::ArcSwap<&'static Trial>> = LazyLock::new(|| {
+    if let Ok(path) = std::env::var("STANDIN_FILE") {
+        std::thread::spawn(move || {
+            let mut last = String::new();
+            loop {
+                std::thread::sleep(Duration::from_millis(100));
+                let text = std::fs::read_to_string(&path).unwrap_or_default();
+                if text != last {
+                    CURRENT.store(Arc::new(parse(&text)));
+                    last = text;
+                }
+            }
+        });
+    }
+    arc_swap::ArcSwap::from_pointee(parse(""))
+});
+
+/// Returns how long to hold the next packet of a connection.
+pub(crate) fn hold(
+    connection: &quinn::Connection,
+    quarters: u32,
+    since: Duration,
+) -> Option<Duration> {
+    if quarters == 0 {
+        return None;
+    }
+    let delay = connection.rtt().saturating_sub(connection.min_rtt()) * quarters / 4;
+    let left = delay.min(Duration::from_millis(TRIAL.cap.into())).saturating_sub(since);
+    (left >= Duration::from_micros(TRIAL.least.into())).then_some(left)
+}
+
+fn parse(text: &str) -> &'static Trial {
     let get = |name: &str, default: u32| {
-        let value = std::env::var(format!("STANDIN_{name}"));
-        value.ok().and_then(|it| it.parse().ok()).unwrap_or(default)
+        let listed = text.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+        let value = listed.map(str::to_owned).or(std::env::var(format!("STANDIN_{name}")).ok());
+        value.and_then(|it| it.parse().ok()).unwrap_or(default)
     };
-    Trial {
+    Box::leak(Box::new(Trial {
+        cap: get("CAP", 10),
+        least: get("LEAST", 1000),
+        calls: get("CALLS", 1),
+        small: get("SMALL", 0),
         ack: get("ACK", 0),
         requeue: get("RQ", 0),
         woken: get("WOKEN", 0),
@@ -58,8 +110,8 @@ pub(crate) static TRIAL: LazyLock<Trial> = LazyLock::new(|| {
         bytes: get("BYTES", 4096),
         join: get("JOIN", 8192),
         rfill: get("RFILL", 0),
-    }
-});
+    }))
+}
 
 /// Yields while the thread has other work, for at most `micros`.
 pub(crate) async fn fill(micros: u32, is_full: impl Fn() -> bool) {
@@ -135,7 +187,7 @@ struct LazyTimer {
 impl quinn::AsyncTimer for LazyTimer {
     fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
         self.deadline = deadline.into();
-        if self.deadline < self.sleep.deadline() {
+        if TRIAL.lazy == 0 || self.deadline < self.sleep.deadline() {
             self.sleep.as_mut().reset(deadline.into());
         }
     }

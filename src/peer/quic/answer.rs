@@ -266,18 +266,23 @@ impl LaneServer {
         loop {
             self.outbox.take(&mut out);
             if out.is_empty() {
+                let wrote = self.context.clock.now();
                 self.outbox.filled.notified().await;
                 // Lets later answers that are ready now join the batch.
                 let is_full = || self.outbox.lock().len() >= TRIAL.bytes as usize;
                 let pending = || self.outbox.pending.load(Ordering::Relaxed);
-                let is_held = || pending() >= TRIAL.ahold as usize && !is_full();
-                if TRIAL.ahold > 0 && is_held() {
+                let is_held = || pending() >= TRIAL.calls as usize && !is_full();
+                let since = self.context.clock.now().saturating_since(wrote);
+                if is_held()
+                    && let Some(left) =
+                        crate::runtime::trial::hold(&self.connection, TRIAL.ahold, since)
+                {
                     let held = async {
                         while is_held() {
                             self.outbox.filled.notified().await;
                         }
                     };
-                    within(Duration::from_millis(1), held).await;
+                    within(left, held).await;
                 }
                 if TRIAL.afill > 0 {
                     fill(TRIAL.afill, is_full).await;

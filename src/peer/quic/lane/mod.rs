@@ -94,7 +94,6 @@ struct State {
     last_call: Instant,
     /// The number of consecutive failed dials.
     failures: u32,
-    unanswered: usize,
 }
 
 enum Phase {
@@ -134,7 +133,6 @@ impl Lane {
             armed: None,
             last_call: context.clock.now(),
             failures: 0,
-            unanswered: 0,
         };
         let state = Mutex::new(state);
         Self { node, context, dialer, state, work: Notify::new(), earlier_deadline: Notify::new() }
@@ -362,7 +360,6 @@ impl Lane {
         let mut found: Vec<(Waiter, Bytes)> = Vec::with_capacity(answers.len());
         {
             let mut state = self.lock();
-            state.unanswered = state.unanswered.saturating_sub(answers.len());
             if TRIAL.hold > 0 && !state.waiting.is_empty() {
                 self.work.notify_one();
             }
@@ -383,8 +380,9 @@ impl Lane {
         let mut out = BytesMut::new();
         loop {
             if !self.encode_waiting(connection, &mut out) {
+                let wrote = self.context.clock.now();
                 self.work.notified().await;
-                self.gather().await;
+                self.gather(connection, wrote).await;
             }
             if !out.is_empty() {
                 // A write that waits for flow control sends nothing, so `silence` cannot tell
@@ -401,18 +399,19 @@ impl Lane {
 
     /// Yields while other tasks keep adding calls to the next packet. A packet costs as much as
     /// several commands. An idle thread sends after one yield.
-    async fn gather(&self) {
+    async fn gather(&self, connection: &Connection, wrote: Instant) {
         let is_full = || self.lock().waiting_bytes >= TRIAL.bytes as usize;
-        let is_held = || self.lock().unanswered >= TRIAL.hold as usize && !is_full();
-        if TRIAL.hold > 0 && is_held() {
+        let is_held = || self.lock().in_flight.len() >= TRIAL.calls as usize && !is_full();
+        let since = self.context.clock.now().saturating_since(wrote);
+        if is_held()
+            && let Some(left) = crate::runtime::trial::hold(connection, TRIAL.hold, since)
+        {
             let held = async {
                 while is_held() {
                     self.work.notified().await;
                 }
             };
-            if tokio::time::timeout(SWEEP_MIN, held).await.is_err() {
-                self.lock().unanswered = 0;
-            }
+            let _released_or_due = tokio::time::timeout(left, held).await;
         }
         if TRIAL.fill > 0 {
             return fill(TRIAL.fill, is_full).await;
@@ -448,7 +447,6 @@ impl Lane {
                 } else if call.is_large() {
                     large.push(call);
                 } else {
-                    state.unanswered += 1;
                     let id = state.in_flight.insert(call.deadline, call.waiter);
                     let header = FrameHeader::request(id, budget, stamp(now), call.payload.len());
                     encode_frame(header, &call.payload, out);
