@@ -43,8 +43,8 @@ pub struct View {
     pub placement: Arc<Placement>,
     /// The number of times that the placement has changed.
     pub(super) changes: u64,
-    /// The placement once this node is on the ring. It equals `placement` unless the node is
-    /// joining.
+    /// The placement once this node is on the ring, together with the other nodes of a mass join.
+    /// It equals `placement` unless this node is joining.
     pub target: Arc<Placement>,
     /// The members of `placement`, in its order.
     placed: Vec<Placed>,
@@ -78,6 +78,17 @@ fn ring_member(member: &MemberInfo) -> RingMember {
         weight: member.identity.weight,
         zone: member.identity.zone,
     }
+}
+
+/// Returns the members with which a joining node expects to enter the ring, including itself.
+///
+/// Usually that is the node alone, so that it has all its slots whichever node finishes first. In a
+/// mass join, each node would then copy much of the cluster's data, only to drop most of it. If a
+/// node becomes active before the others, it syncs its further slots as it would after a death.
+fn joining_together(table: &MemberTable) -> Vec<&MemberInfo> {
+    let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
+    let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
+    if joiners.len() > SMALL_CLUSTER { joiners } else { table.get(table.me).into_iter().collect() }
 }
 
 /// The cluster level from which nodes agree on custodians.
@@ -138,7 +149,7 @@ impl View {
         let placement = place(&ring, last.map(|view| &view.placement));
         let target = if phase == Phase::Joining && table.formed {
             let mut with_me = ring;
-            with_me.extend(table.get(me).map(ring_member));
+            with_me.extend(joining_together(&table).into_iter().map(ring_member));
             place(&with_me, last.map(|view| &view.target))
         } else {
             Arc::clone(&placement)

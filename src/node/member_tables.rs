@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use crate::limits::SMALL_CLUSTER;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::runtime::clock::within;
@@ -18,6 +20,8 @@ use super::NodeState;
 const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
 /// The longest time for which joins are collected.
 const WINDOW_MAX: Duration = Duration::from_secs(3);
+/// The number of consecutive windows while nodes keep becoming active and others are still joining.
+const WINDOWS_MAX: usize = 4;
 
 /// Publishes member tables to the cluster layer, and disconnects dead members.
 pub(super) async fn follow_members(inner: Arc<NodeState>) {
@@ -29,13 +33,7 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
         inner.shared.publish(Arc::clone(&table));
         let next = async {
             tables.changed().await.ok()?;
-            let window = join_window(tables.borrow().members.len());
-            if let Some(window) = window {
-                let other_change = tables.wait_for(|next| !differs_only_by_joins(&table, next));
-                // A closed channel ends the loop in the next iteration.
-                let _changed_or_elapsed =
-                    within(window, async { other_change.await.is_ok() }).await;
-            }
+            collect_joins(&mut tables, &table).await;
             Some(())
         };
         tokio::select! {
@@ -44,6 +42,28 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             next = next => if next.is_none() { return },
         }
     }
+}
+
+/// Waits for further joins, unless the table differs from `last` in another way.
+async fn collect_joins(tables: &mut watch::Receiver<Arc<MemberTable>>, last: &MemberTable) {
+    let Some(window) = join_window(tables.borrow().members.len()) else { return };
+    let mut active = count_in(last, Phase::Active);
+    for _ in 0..WINDOWS_MAX {
+        let other_change = tables.wait_for(|next| !differs_only_by_joins(last, next));
+        // A closed channel ends the caller's loop in its next iteration.
+        if within(window, async { other_change.await.is_ok() }).await.is_some() {
+            return;
+        }
+        let next = tables.borrow();
+        let before = std::mem::replace(&mut active, count_in(&next, Phase::Active));
+        if active == before || count_in(&next, Phase::Joining) == 0 {
+            return;
+        }
+    }
+}
+
+fn count_in(table: &MemberTable, phase: Phase) -> usize {
+    table.members.iter().filter(|it| it.identity.phase == phase && !it.is_gone()).count()
 }
 
 /// Closes the connections with dead members, earlier generations, and releases below the level.

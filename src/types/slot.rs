@@ -175,6 +175,17 @@ impl SlotSet {
         words.map(|(mine, theirs)| (mine & !theirs).count_ones() as usize).sum()
     }
 
+    /// Adds the slots from `first` to `last`, inclusive.
+    fn insert_range(&mut self, first: Slot, last: Slot) {
+        let (first_word, first_bit) = Self::word_and_bit(first);
+        let (last_word, last_bit) = Self::word_and_bit(last);
+        for word in first_word..=last_word {
+            let from = if word == first_word { !(first_bit - 1) } else { u64::MAX };
+            let to = if word == last_word { last_bit | (last_bit - 1) } else { u64::MAX };
+            self.0[word] |= from & to;
+        }
+    }
+
     const fn word_and_bit(slot: Slot) -> (usize, u64) {
         (slot.index() / 64, 1 << (slot.0 % 64))
     }
@@ -206,10 +217,17 @@ impl Serialize for SlotSet {
     /// Writes ranges: a list of (first, last) pairs, which is short for neighbouring slots.
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut ranges: Vec<(Slot, Slot)> = Vec::new();
-        for slot in self.iter() {
-            match ranges.last_mut() {
-                Some((_, last)) if last.0 + 1 == slot.0 => *last = slot,
-                _ => ranges.push((slot, slot)),
+        for (base, word) in (0..SLOTS).step_by(64).zip(self.0.iter()) {
+            let mut left = *word;
+            while left != 0 {
+                let start = left.trailing_zeros();
+                let end = start + (left >> start).trailing_ones();
+                left &= u64::MAX.checked_shl(end).unwrap_or(0);
+                let slot = |bit| Slot(base + u16::try_from(bit).unwrap_or(0));
+                match ranges.last_mut() {
+                    Some((_, last)) if last.0 + 1 == slot(start).0 => *last = slot(end - 1),
+                    _ => ranges.push((slot(start), slot(end - 1))),
+                }
             }
         }
         ranges.serialize(serializer)
@@ -225,7 +243,11 @@ impl<'de> Deserialize<'de> for SlotSet {
         if !in_order {
             return Err(serde::de::Error::custom("slot ranges out of order"));
         }
-        Ok(ranges.iter().flat_map(|(first, last)| (first.0..=last.0).map(Slot)).collect())
+        let mut set = Self::new();
+        for (first, last) in ranges {
+            set.insert_range(first, last);
+        }
+        Ok(set)
     }
 }
 
@@ -242,6 +264,16 @@ mod tests {
         set.remove(Slot::new(12).unwrap());
         assert_ne!(postcard::from_bytes::<SlotSet>(&bytes).unwrap(), set);
         assert_eq!(set.len(), 13);
+    }
+
+    #[test]
+    fn ranges_are_joined_and_split_across_words() {
+        let ranges = [(0, 0), (2, 63), (65, 127), (129, 320), (383, 384), (16_000, 16_383)];
+        let set: SlotSet =
+            ranges.iter().flat_map(|(first, last)| *first..=*last).map(Slot).collect();
+        let bytes = postcard::to_stdvec(&set).unwrap();
+        assert_eq!(postcard::from_bytes::<Vec<(u16, u16)>>(&bytes).unwrap(), ranges);
+        assert_eq!(postcard::from_bytes::<SlotSet>(&bytes).unwrap(), set);
     }
 
     #[test]

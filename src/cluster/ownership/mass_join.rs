@@ -94,6 +94,13 @@ mod tests {
     }
 
     #[test]
+    fn each_of_many_joiners_syncs_only_its_final_share() {
+        let share = |joiners| view(joiners, |_| {}).target.slots_of(NodeId(0)).len();
+        assert_eq!(share(8), 16_384, "any of a few joiners may be the first to finish");
+        assert!((500..1_600).contains(&share(31)), "{}", share(31));
+    }
+
+    #[test]
     fn members_that_are_still_being_dialled_are_pinged_only_if_they_are_few() {
         let view = view(20, |table| table.members[2].state = MemberState::Suspect);
         let pinged = |count| {
