@@ -96,6 +96,18 @@ fn a_cluster_that_was_slow_for_a_minute_recovers_by_itself() {
     run_story_with(&Script { nodes: slow.len(), short_grace: false, ..strict(&[&slow]) }, 0..2);
 }
 
+/// Ten nodes join at once, so each syncs only its final share. Then a joining node dies, which
+/// changes the shares of the others, or a node dies from which they sync.
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn a_mass_join_loses_no_write() {
+    for (seed, killed) in [(0, 5), (1, 1)] {
+        let mut faults: Vec<Fault> = (3..13).map(|node| fault(Kind::Join, node, 0)).collect();
+        faults.push(Fault { after: 1_200, ..fault(Kind::Crash, killed, 4_000) });
+        run_story_with(&strict(&[&faults]), seed..seed + 1);
+    }
+}
+
 fn run_story(script: &Script) {
     run_story_with(script, SEEDS);
 }

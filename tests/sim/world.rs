@@ -210,7 +210,8 @@ impl World {
     /// Creates a world with a fixed script. Everything else is drawn from the seed.
     pub(crate) fn scripted(seed: u64, script: Script) -> Self {
         let state = WorldState { wanted: (0..script.nodes).collect(), ..WorldState::default() };
-        let hosts = NODES.max(script.nodes);
+        let faults = script.troubles.iter().flat_map(|episode| &episode.faults);
+        let hosts = faults.map(|fault| fault.node + 1).fold(NODES.max(script.nodes), usize::max);
         Self {
             seed,
             script,
