@@ -65,7 +65,8 @@ impl Replication {
         if !witnesses.is_empty() {
             let first = rng.below(witnesses.len() as u64);
             witnesses.rotate_left(usize::try_from(first).unwrap_or_default());
-            witnesses.sort_by_key(|other| !self.is_answering(view, *other));
+            // Other threads change the keys, and a sort panics if a key differs between two reads.
+            witnesses.sort_by_cached_key(|other| !self.is_answering(view, *other));
             witnesses.truncate(PING_WITNESSES);
         }
         witnesses
