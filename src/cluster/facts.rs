@@ -150,8 +150,8 @@ impl ClusterState {
         self.own_report().primary
     }
 
-    /// Returns the number of times that a replica reported a missing write of which this node was
-    /// not aware.
+    /// Returns how often a replica answered `Gap` although this node did not know that it had
+    /// missed a write.
     pub fn gaps(&self) -> usize {
         self.replication.gaps()
     }

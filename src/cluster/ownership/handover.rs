@@ -149,8 +149,8 @@ impl ClusterState {
         for handover in
             handed_over.iter().filter(|handover| is_handed_over(&self.store, handover, requester))
         {
-            // New members of the replica set may lack writes. Only a primary marks a slot as dirty
-            // for them, and this node was not the primary when that was last done.
+            // New members of the replica set may lack writes. A view that was published during the
+            // handover did not mark the slot as dirty for them, because only a primary does that.
             self.take_and_repair(handover.slot, attempt, |_| true);
         }
     }
@@ -159,8 +159,8 @@ impl ClusterState {
     ///
     /// If this node followed the term of `from`, it has every write of that term, which proves the
     /// copies equal. Otherwise the copies are repaired. A repair is needed after a partition, or if
-    /// nothing was written under the term. The followers of `from` follow this node from its first
-    /// write on, so no in-sync member misses a write.
+    /// nothing was written under the term. From its first write on, this node replicates to every
+    /// node that `from` replicated to, so no in-sync member misses a write.
     pub(in crate::cluster) fn accept(
         &self,
         from: NodeId,
@@ -214,8 +214,8 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// Waits until the queued writes have reached the followers of handed-over slots. These writes
-    /// carry the old term, which the followers refuse once they know the next one.
+    /// Waits until the queued writes have reached the other replicas and followers of handed-over
+    /// slots. These writes carry the old term, which those nodes refuse once they know the next one.
     pub(in crate::cluster) async fn drain_followers(
         &self,
         clock: &SharedClock,

@@ -14,7 +14,7 @@
 //! A slot is *dirty* when a replica missed one of its writes. Dirty slots are repaired within a
 //! second. All slots are repaired every `cluster.repair_interval`, and when a member is gone or has
 //! restarted. Such a member may have taken slots over and informed only one of their replicas. The
-//! former primary would then continue under a term that another replica no longer follows.
+//! primary that it displaced would keep its old term, while that replica follows the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -373,13 +373,13 @@ impl ClusterHandle {
     }
 
     /// Sends a replica the differences, through its replication queue. The floors go first, because
-    /// the replica may have missed a flush. Large values are not sent: their keys are added to
-    /// `large`.
+    /// the replica may have missed a flush. Collections that must be sent in parts are skipped:
+    /// their keys are added to `large`.
     ///
     /// Returns `false` if the repair must be repeated, for one of two reasons:
     ///
     /// - this node handed the slot over meanwhile, and the replica would refuse the old term;
-    /// - other commands hold the memory that a large value needs.
+    /// - there is not enough transient memory for a record above `LANE_PAYLOAD_MAX`.
     fn send_to(
         &self,
         link: &Arc<Link>,

@@ -75,8 +75,8 @@ impl Replication {
         self.incomplete.store(is_incomplete, Ordering::Relaxed);
     }
 
-    /// Returns the number of times that a replica reported a missing write of which this node was
-    /// not aware.
+    /// Returns how often a replica answered `Gap` although this node did not know that it had
+    /// missed a write.
     pub(super) fn gaps(&self) -> usize {
         self.gaps.load(Ordering::Relaxed)
     }
