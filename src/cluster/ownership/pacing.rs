@@ -68,7 +68,10 @@ impl Pacing {
     /// Records a round among `peers` other members, of which `late` sent no report in time.
     pub(super) fn record(&mut self, now: Instant, peers: usize, late: usize) {
         let tolerated = LATE_TOLERATED.max(peers / 4);
-        if late > tolerated {
+        if late > tolerated.max(peers / 2) {
+            // This node is overloaded or cut off. In neither case is a quick failover of use.
+            self.stretch = STRETCH_MAX;
+        } else if late > tolerated {
             self.stretch = (self.stretch * 2).min(STRETCH_MAX);
         } else if late == 0 {
             self.stretch = (self.stretch / 2).max(1);
@@ -128,6 +131,16 @@ mod tests {
             pacing.record(now, 199, 1);
         }
         assert!(pacing.delay(now) > Duration::ZERO);
+    }
+
+    #[test]
+    fn the_loss_of_a_zone_only_doubles_the_timeouts() {
+        let stretch_after = |late| {
+            let mut pacing = Pacing::default();
+            pacing.record(Instant::default(), 47, late);
+            pacing.stretch()
+        };
+        assert_eq!([11, 16, 23, 24].map(stretch_after), [1, 2, 2, STRETCH_MAX]);
     }
 
     #[test]

@@ -80,7 +80,8 @@ pub(in crate::cluster) async fn run(
 struct RoundResult {
     /// Whether nothing is left to do.
     is_idle: bool,
-    /// The number of members that were asked for their slot report and sent none.
+    /// The number of members that were asked for their slot report, and sent none within half of
+    /// the timeout.
     late: usize,
 }
 
@@ -101,12 +102,16 @@ impl ClusterHandle {
         let shared = &self.shared;
         let stretch = shared.ownership.timeout_stretch();
         let mut late = 0;
+        let mut slow_from = shared.clock.now();
         let mut round = begin_round(shared, notice);
         let mut awaited: FuturesUnordered<BoxFuture<'static, RoundInput>> = FuturesUnordered::new();
         loop {
             while let Some(act) = round.poll() {
                 match act {
                     Action::Ask { node: of, about, request, timeout } => {
+                        if about == Subject::Report {
+                            slow_from = shared.clock.now() + timeout * stretch / 2;
+                        }
                         let call = self.peers.call(of, request, timeout * stretch);
                         awaited.push(Box::pin(
                             async move { RoundInput::Answer(of, about, call.await) },
@@ -140,7 +145,8 @@ impl ClusterHandle {
             }
             match awaited.next().await {
                 Some(RoundInput::Answer(node, about, answer)) => {
-                    late += usize::from(about == Subject::Report && answer.is_err());
+                    let is_slow = || shared.clock.now() >= slow_from;
+                    late += usize::from(about == Subject::Report && (answer.is_err() || is_slow()));
                     round.handle_answer(node, about, answer);
                 }
                 Some(RoundInput::Pulled(node, done, ended)) => {
