@@ -46,6 +46,7 @@ pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
     let mut sweeps = 0u32;
     let mut shown = None;
     let mut walk = (0, 0);
+    let mut last_view = shared.view();
     while stop.sleep(beat::pause(SWEEP_INTERVAL)).await {
         if shared.clocks.is_set() {
             shared.sweep().await;
@@ -61,8 +62,13 @@ pub(super) async fn run(cache: ClusterHandle, mut stop: Stop) {
             shared.reap_tombstones().await;
             cache.remove_expired_fields(&mut walk).await;
             shared.events.count_withheld_events(&shared.metrics);
-            shared.forget_done_followers();
-            shared.figures.prune(&shared.view());
+            let view = shared.view();
+            // Followers come and go only while slots move or the members change.
+            if !shared.ownership.is_quiet() || !Arc::ptr_eq(&view, &last_view) {
+                shared.forget_done_followers();
+            }
+            shared.figures.prune(&view);
+            last_view = view;
             update_store_gauges(&shared.store, &shared.clock, &shared.metrics, &shared.channels);
         }
     }

@@ -1,9 +1,9 @@
 //! The sums over the slot headers of a shard. They are kept until a header changes, so that an idle
 //! node does not visit 16,384 headers for each of its periodic tasks.
 
-use crate::types::{Db, Slot, SlotSet};
+use crate::types::{Db, SlotSet};
 
-use super::{DbTotals, Shard, SlotHeader, Store};
+use super::{DbTotals, Shard, Store};
 
 /// The key counts of all databases.
 pub(crate) type KeyCounts = [DbTotals; Db::COUNT as usize];
@@ -18,7 +18,6 @@ pub(super) struct HeaderSums {
     served: KeyCounts,
     /// Whether any of those slots has a ledger.
     serves_ledger: bool,
-    has_followers: bool,
 }
 
 impl HeaderSums {
@@ -27,7 +26,6 @@ impl HeaderSums {
         for (_, header) in shard.headers() {
             header.add_keys_to(&mut sums.held);
             sums.tombstones += u64::from(header.tombstones());
-            sums.has_followers |= !header.followers.is_empty();
             if header.copy.is_primary() {
                 header.add_keys_to(&mut sums.served);
                 sums.serves_ledger |= header.has_ledger();
@@ -83,16 +81,6 @@ impl Store {
         }
         slots
     }
-
-    /// Like [`Store::each_header`], but may skip the slots that have no followers.
-    pub(crate) fn each_followed_header(&self, mut visit: impl FnMut(Slot, &mut SlotHeader)) {
-        for index in 0..self.shards() {
-            let mut shard = self.lock_shard(index);
-            if shard.are_sums_stale || shard.sums.has_followers {
-                shard.headers_mut().for_each(|(slot, header)| visit(slot, header));
-            }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -100,7 +88,7 @@ mod tests {
     use super::*;
     use crate::ring::slot_of;
     use crate::store::{Policy, SlotCopy, StoreOptions};
-    use crate::types::{BodyRef, ByteSize, NodeId, RecordRef, Version};
+    use crate::types::{BodyRef, ByteSize, RecordRef, Version};
 
     #[test]
     fn only_a_changed_shard_is_counted_again() {
@@ -115,19 +103,12 @@ mod tests {
             slot_of,
         });
         let stale = || (0..4).filter(|index| store.lock_shard(*index).are_sums_stale).count();
-        let visits = || {
-            let mut visits = 0;
-            store.each_followed_header(|_, _| visits += 1);
-            visits
-        };
         let slot = slot_of(b"key");
         let version = Version { clock: 1, ..Version::ZERO };
         let body = BodyRef::String(b"value");
         store.lock(slot).merge(slot, RecordRef { key: b"\0key", version, expires_at: None, body });
         assert_eq!((stale(), store.served_keys()[0].keys, stale()), (1, 0, 0));
         store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
-        assert_eq!((stale(), store.served_keys()[0].keys, visits()), (1, 1, 0));
-        store.lock(slot).header_mut(slot).add_follower(NodeId(1));
-        assert_eq!((store.served_ledgers().len(), visits()), (0, 4_096));
+        assert_eq!((stale(), store.served_keys()[0].keys, stale()), (1, 1, 0));
     }
 }

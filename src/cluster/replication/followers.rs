@@ -147,7 +147,7 @@ pub(in crate::cluster) fn forget_followers(
     store: &Store,
     should_remove: impl Fn(NodeId, Slot) -> bool,
 ) {
-    store.each_followed_header(|slot, header| {
+    store.each_header(|slot, header| {
         header.followers.retain(|node| !should_remove(*node, slot));
     });
 }

@@ -57,7 +57,8 @@ impl ClusterState {
             Some(RoundNotice::Alarm) => {
                 // Only the first alarm starts a round at once. Otherwise nodes that all raise
                 // alarms would run rounds without a pause.
-                if lock(&self.ownership.schedule).handle_alarm() {
+                let was_quiet = lock(&self.ownership.schedule).handle_alarm();
+                if was_quiet {
                     self.ownership.request_round();
                 }
             }
