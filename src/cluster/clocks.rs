@@ -259,9 +259,10 @@ impl ClusterState {
 }
 
 impl Clocks {
-    /// Returns whether every member, including former members, has answered in this round or the
-    /// wait for that member has timed out. After a full shutdown a cluster starts node by node, and
-    /// the first node may be the one with the wrong clock.
+    /// Returns whether all members that are not gone or paused have answered in this round, and no
+    /// member from before the restart is still awaited. Also returns `true` once the wait for those
+    /// earlier members has timed out. After a full shutdown a cluster starts node by node, and the
+    /// first node may be the one with the wrong clock.
     fn has_all_samples(&self, recovery: &Recovery, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
         let samples = lock(&self.samples);

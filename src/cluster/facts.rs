@@ -64,7 +64,7 @@ pub struct SlotFacts {
     /// The slot.
     pub slot: Slot,
     /// This node's position in the replica set, where 0 is the preferred primary; `None` if it is
-    /// not a member.
+    /// not in the set.
     pub place: Option<usize>,
     /// Whether this node is the primary.
     pub primary: bool,
@@ -150,8 +150,8 @@ impl ClusterState {
         self.own_report().primary
     }
 
-    /// Returns how often a replica answered `Gap` although this node did not know that it had
-    /// missed a write.
+    /// Returns how often a replica answered `Gap` although this node did not know that the replica
+    /// had missed a write.
     pub fn gaps(&self) -> usize {
         self.replication.gaps()
     }
@@ -161,9 +161,9 @@ impl ClusterState {
         self.ownership.has_pending_handovers()
     }
 
-    /// Counts the `slots` that no peer reports as its primary slots. Returns how many of them
-    /// another node may still take over, and how many no node can take over. If there are any such
-    /// slots, requests a reconciler round to refresh the peers' reports.
+    /// Counts the `slots` of which no peer reports being the primary. Returns how many of them
+    /// another node may still take over, and how many no node can take over. If either count is not
+    /// zero, requests a reconciler round to refresh the peers' reports.
     pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
         for peer in self.ownership.reports().peers().values() {

@@ -30,7 +30,7 @@ pub enum Rule {
     FormerReplicaKeeps,
     /// A copy that survived a restart is verified before it counts as in sync.
     RestoredIsVerified,
-    /// A node that takes a slot without a primary catches up with its highest term first.
+    /// Before a node takes a slot that has no primary, it catches up with the slot's highest term.
     HighestTerm,
     /// Commands of one connection on one slot run in order.
     CommandOrder,

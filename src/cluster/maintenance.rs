@@ -210,8 +210,8 @@ impl ClusterState {
 }
 
 impl EventLog {
-    /// Counts and logs the expiry events that this node did not publish, because a former primary
-    /// may have published them.
+    /// Counts and logs the expiry events that this node did not publish, because the node that was
+    /// the primary when the key expired may have published them.
     fn count_withheld_events(&self, metrics: &Metrics) {
         let events = self.take_withheld();
         if events > 0 {

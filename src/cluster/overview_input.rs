@@ -98,7 +98,7 @@ impl CopyCounts {
 struct Holdings {
     view: Arc<View>,
     input: HoldingsInput,
-    /// The members by name, without their figures.
+    /// The members, sorted by name, without their figures.
     members: Vec<Member>,
     slots: SlotsShort,
     /// The members that answer and have sent a slot report.

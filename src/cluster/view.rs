@@ -83,8 +83,9 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 /// Returns the members with which a joining node expects to enter the ring, including itself.
 ///
 /// Usually that is the node alone, so that it has all its slots whichever node finishes first. In a
-/// mass join, each node would then copy much of the cluster's data, only to drop most of it. If a
-/// node becomes active before the others, it syncs its further slots as it would after a death.
+/// mass join, each node would then copy much of the cluster's data, only to drop most of it, so all
+/// joining members are returned. If one of them becomes active before the others, it syncs its
+/// further slots as it would after a death.
 fn joining_together(table: &MemberTable) -> Vec<&MemberInfo> {
     let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
     let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
@@ -94,8 +95,8 @@ fn joining_together(table: &MemberTable) -> Vec<&MemberInfo> {
 /// The cluster level from which nodes agree on custodians.
 const CUSTODY_LEVEL: u16 = 2;
 
-/// Assigns a custodian to each slot whose replicas are all paused or dead. A slot whose replicas
-/// are all dead gets none, because there is no copy to hand over.
+/// Assigns a custodian to each slot whose whole replica set is paused or dead. A slot whose whole
+/// set is dead gets none, because there is no copy to hand over.
 fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =

@@ -43,13 +43,13 @@ impl FrontEnd {
     ///
     /// The client then reloads its slot map before the connection closes; otherwise some clients
     /// wait five seconds for the stopped node. There is no redirect in a cluster with TLS cluster
-    /// ports, because the client may be unable to use the plain port that it would name.
+    /// ports, because the client may be unable to use the plain port that the redirect would name.
     fn moved(&self, call: &CommandCall<'_>) -> Option<String> {
         self.moved_to(slot_of(first_key(call.row, call.args)?), |_| true)
     }
 
-    /// Returns the `MOVED` error for a cluster client with a stale slot map, if the published
-    /// topology also names the slot's current primary.
+    /// Returns the `MOVED` error for a cluster client with an out-of-date slot map, if the
+    /// published topology also names the slot's current primary.
     fn redirect(&self, call: &CommandCall<'_>) -> Option<String> {
         let (slot, primary) = self.cache.redirect_target(call)?;
         self.moved_to(slot, |master| master.id == primary)

@@ -58,7 +58,8 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Returns the number of remaining files that were not loaded completely.
+    /// Returns the number of *unused* files: those that were not loaded completely, or not used,
+    /// and that no operator has removed yet.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
     }

@@ -16,11 +16,12 @@ use crate::types::{MemberState, Phase};
 
 use super::NodeState;
 
-/// The time for which joins are collected, for each member.
+/// The time that each member of the cluster adds to the window in which joins are collected.
 const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
 /// The longest time for which joins are collected.
 const WINDOW_MAX: Duration = Duration::from_secs(3);
-/// The number of consecutive windows while nodes keep becoming active and others are still joining.
+/// The maximum number of consecutive windows. A further one follows only while nodes keep becoming
+/// active and others are still joining.
 const WINDOWS_MAX: usize = 4;
 
 /// Publishes member tables to the cluster layer, and disconnects dead members.
@@ -66,7 +67,8 @@ fn count_in(table: &MemberTable, phase: Phase) -> usize {
     table.members.iter().filter(|it| it.identity.phase == phase && !it.is_gone()).count()
 }
 
-/// Closes the connections with dead members, earlier generations, and releases below the level.
+/// Closes the connections with dead members, with earlier generations of members, and with members
+/// whose release does not support the cluster level.
 fn disconnect_former(inner: &NodeState, table: &MemberTable) {
     for member in &table.members {
         // The hello checks the level, but only for connections opened after it was raised.

@@ -241,8 +241,8 @@ impl Node {
     }
 
     /// Applies the settings that can change at run time: client limits, users and passwords,
-    /// certificates, keyspace notifications, the sync rate and `cluster.minority`. All other
-    /// settings in `config` must be unchanged.
+    /// certificates, keyspace notifications, the sync rate, `peer.compression` and
+    /// `cluster.minority`. All other settings in `config` must be unchanged.
     ///
     /// # Errors
     ///

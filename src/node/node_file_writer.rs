@@ -1,8 +1,8 @@
 //! The only writer of the node file while the node runs.
 //!
-//! The membership task waits for a new generation to reach the disk before it sends a packet with
-//! it. All other fields are updated periodically. Both paths share this writer, which writes only
-//! when the content has changed: an idle node does not write.
+//! The membership task waits for a new generation to reach the disk before it sends a packet under
+//! that generation. All other fields are updated periodically. Both paths share this writer, which
+//! writes only when the content has changed: an idle node does not write.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

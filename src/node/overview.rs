@@ -114,7 +114,7 @@ impl NodeState {
         });
     }
 
-    /// Records the current scene. Builds an overview from it only if that has a subscriber.
+    /// Records the current scene. Builds an overview from it only if the overview has a subscriber.
     fn observe_cluster(&self, majority: &mut MajorityTracker) {
         let mut observer = lock(&self.observer);
         let mut scene = self.scene();

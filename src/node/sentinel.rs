@@ -10,7 +10,7 @@ use crate::types::level::FIRST_LEVEL;
 use super::NodeState;
 use super::ports::{is_reachable, optional_ports};
 
-/// Returns another member with those of its addresses that other hosts can reach, or `None` if its
+/// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if its
 /// current addresses are not known yet.
 fn sentinel_node(member: &MemberInfo) -> Option<SentinelNode> {
     let meta = member.meta.as_ref()?;

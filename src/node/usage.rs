@@ -67,7 +67,7 @@ impl PrefixMetricsCache {
 }
 
 impl NodeSource {
-    /// Returns the reports of the members that answered with their names, sorted by name.
+    /// Returns the name and the report of each member that answered, sorted by name.
     async fn survey(&self, query: UsageQuery) -> (Coverage, Vec<(String, UsageReport)>) {
         // Run on the control thread, which owns the lanes of this handle.
         let gathering = self.0.control.clone().gather_usage(query);

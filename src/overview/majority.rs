@@ -8,7 +8,7 @@
 //! majority. Only a node that has a majority stops counting a silent voter:
 //!
 //! - when that voter is dead and off the ring, so that crashes do not add up over time;
-//! - when another voter shuts down gracefully, and the majority would otherwise be lost.
+//! - when a different voter shuts down gracefully, and the majority would otherwise be lost.
 //!
 //! A node in a minority therefore stays in it until members answer again, or an operator tells the
 //! cluster to forget them.
@@ -131,8 +131,8 @@ fn elapsed(since: WallMillis, scene: &Scene) -> u64 {
     scene.now.0.saturating_sub(since.0)
 }
 
-/// Returns whether all other active members that answer report a minority; `None` if none has
-/// reported yet.
+/// Returns whether all other active members that answer report being in a minority; `None` if none
+/// has reported yet.
 fn peers_lack_majority(scene: &Scene) -> Option<bool> {
     let has_reported = |member: &&Member| {
         !member.is_self

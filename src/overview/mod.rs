@@ -67,7 +67,7 @@ pub enum Level {
     Busy,
     /// An operator should investigate.
     Care,
-    /// Data is not served, or may be stale.
+    /// Data is not served, or may be out of date.
     Bad,
     /// Informational.
     Soft,
@@ -97,8 +97,8 @@ pub struct Present {
     pub nodes: Vec<Row>,
     /// The transfers of slots that are in progress or planned.
     pub moves: Vec<Move>,
-    /// The keys that the answering nodes serve. Copies are not counted. `None` if the node's
-    /// release does not send it.
+    /// The keys that the answering nodes serve. Copies are not counted. `None` if the overview
+    /// comes from a release that does not send this count.
     #[serde(default)]
     pub keys: Option<u64>,
 }
@@ -212,7 +212,7 @@ pub struct Observer {
     disagree_since: Option<u64>,
     /// When this node began to look for its cluster.
     lost_since: Option<u64>,
-    /// When the current recovery began, and how many slots lacked copies then.
+    /// When the current restoring of missing copies began, and how many slots lacked copies then.
     repairing: Option<(u64, u32)>,
     /// When each unresponsive member stopped answering.
     silent: BTreeMap<NodeId, WallMillis>,

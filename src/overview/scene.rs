@@ -70,7 +70,8 @@ impl fmt::Display for Minority {
 /// The problems of a node's snapshot files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
-    /// Former members that must be back before an outdated snapshot is used.
+    /// The number of members from before this node's restart that must be back before its outdated
+    /// snapshot is used.
     pub awaited_members: usize,
     /// Files that were not loaded completely.
     pub unused: usize,

@@ -36,7 +36,8 @@ pub(super) struct Observations {
     pub(super) is_lost: bool,
     /// Whether slots have been without a primary for a while.
     pub(super) unserved: bool,
-    /// When slots were last reset because no copy was left, and how many in the last ten minutes.
+    /// When slots were last reset because no copy was left, and how many were reset in that series
+    /// of losses. A series ends after ten minutes without a loss.
     pub(super) loss: Option<(WallMillis, u64)>,
     /// The estimated time until all copies are restored.
     pub(super) recovery_eta: Option<Duration>,

@@ -36,7 +36,7 @@ use crate::types::{Generation, Instant, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The lane is full; nothing was sent. Reads try the next replica, writes are shed.
+    /// The lane is full; nothing was sent. The coordinator retries the command after a pause.
     #[error("peer is busy")]
     Busy,
     /// No connection could be made within the budget; nothing was sent.
@@ -108,7 +108,7 @@ impl Future for Call {
     }
 }
 
-/// A two-way message stream with one peer, on a dedicated connection. Used by sync and repair.
+/// A two-way message stream with one peer, on a dedicated connection. Used by syncs.
 ///
 /// Both directions are bounded, and a message is at most [`crate::limits::BULK_MESSAGE_MAX`].
 /// Dropping the sender ends the stream cleanly. The receiver yields `None` at a clean end, and an
@@ -132,8 +132,8 @@ pub struct BulkMessage {
     pub bytes: Bytes,
 }
 
-/// The identity of a peer. Its certificate proves the node id if it is derived from the cluster
-/// secret; otherwise the peer's hello is trusted.
+/// The identity of a peer. If its certificate is derived from the cluster secret, the certificate
+/// proves the node id; otherwise the peer's hello is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The peer's node id.
@@ -152,7 +152,7 @@ pub(crate) trait Directory: Send + Sync + 'static {
 }
 
 /// The client side of the transport. Each shard thread has its own, because a lane belongs to the
-/// thread that dials it.
+/// thread that dials it. Threads beyond `peer.lanes` share one with another thread.
 pub trait Peers: Send + Sync + 'static {
     /// Starts a call. It is enqueued before this returns.
     fn call(&self, to: NodeId, request: Bytes, budget: Duration) -> Call;

@@ -40,7 +40,7 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after `TRYAGAIN`, or when the primary is unknown or unreachable.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);
-/// The pause before asking a primary again that has too many waiters.
+/// The pause before the next request to a primary that has too many waiters.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// A blocking command in progress.
@@ -70,7 +70,7 @@ struct RemoteWaitGuard<'b> {
 }
 
 impl ClusterHandle {
-    /// Starts a command that waits for a value of this type.
+    /// Starts a command that waits for a value of type `kind`.
     pub(in crate::cluster) fn start_blocking(
         &self,
         call: &CommandCall<'_>,

@@ -113,7 +113,7 @@ struct Queue {
 #[derive(Debug)]
 struct Turn {
     ticket: Ticket,
-    /// Dropped when the turn ends, which wakes the task that resumes the pops that were queued
+    /// Dropped when the turn ends. That wakes a task, which resumes the pops that were queued
     /// during the turn.
     end: Option<oneshot::Sender<()>>,
 }

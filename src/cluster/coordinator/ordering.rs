@@ -73,7 +73,8 @@ pub(in crate::cluster) enum Effect {
 pub(in crate::cluster) enum SendDecision {
     /// It is the command's turn.
     Go {
-        /// Whether a node answered the preceding command. If not, the timeout is not restarted.
+        /// Whether a node answered the preceding command, or there is none. Otherwise the timeout
+        /// of this command is not restarted.
         served_before: bool,
     },
     /// A later command has run, or may have, so this one must not run.

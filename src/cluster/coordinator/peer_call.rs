@@ -24,8 +24,8 @@ impl ClusterHandle {
 
     /// Records whether a node answered. `answers` is its answer count when the call was made.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
-        // A node that answers other calls is alive. It has not answered this write because it is
-        // waiting for a dead replica's acknowledgement.
+        // A node that answers other calls is alive. It may have left this call unanswered because
+        // it is waiting for a dead replica's acknowledgement.
         if answer.is_ok() || self.shared.replication.answers_of(node) == answers {
             self.shared.note_answer(node, answer);
         }

@@ -279,7 +279,7 @@ impl ProxiedCommand {
     }
 
     /// Updates the routing hints after a refusal. Returns the hinted primary to try immediately,
-    /// unless it is the same node under the same term.
+    /// unless the hint repeats the node and the term of `addressee`.
     fn follow(&self, addressee: Target, hint: Option<PrimaryHint>) -> Option<Target> {
         let hints = self.cache.shared.ownership.hints();
         if let Some(PrimaryHint { node, term, .. }) = hint
@@ -323,7 +323,7 @@ impl ProxiedCommand {
         error_reply(self.proto, &errors::outcome_unknown(why))
     }
 
-    /// Tries a read on the other members of the replica set.
+    /// Tries a read on the members of the replica set other than `addressee`.
     async fn try_replicas(&mut self, addressee: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
         let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);

@@ -67,7 +67,7 @@ impl ClusterHandle {
     /// Returns the peer that will take over a slot from a stopping node.
     ///
     /// That peer is tried first, because a write that reaches the stopping node just before it
-    /// exits would have an unknown outcome. Until the handover, the peer answers that the other
+    /// exits would have an unknown outcome. Until the handover, the peer answers that the stopping
     /// node is still the primary.
     fn successor_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
         if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {

@@ -54,8 +54,8 @@ pub(in crate::cluster) struct EventLog {
     filled: Notify,
     /// For each slot, the wall time at which this node last became its primary.
     taken_at: Box<[AtomicU64]>,
-    /// The number of expiries since [`EventLog::take_withheld`] that were not logged, because a
-    /// former primary may have reported them.
+    /// The number of expiries since [`EventLog::take_withheld`] that were not logged, because the
+    /// node that was the primary when the key expired may have reported them.
     withheld: AtomicU64,
 }
 
@@ -150,8 +150,9 @@ impl EventLog {
         }
     }
 
-    /// Records that a stored key expired at time `at`, unless the slot had another primary then,
-    /// which may have reported the expiry. Call this under the lock of its shard.
+    /// Records that a stored key expired at time `at`, unless this node became the slot's primary
+    /// only at or after that time. The primary at that time may have reported the expiry. Call this
+    /// under the lock of the key's shard.
     pub(in crate::cluster) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
         if !self.are_wanted() {
             return;

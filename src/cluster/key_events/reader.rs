@@ -34,7 +34,7 @@ use super::log::{EventBatch, split_writer};
 const LONG_POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of events delivered between yields. Each may go to many clients.
 const EVENTS_PER_YIELD: usize = 16;
-/// The pause before polling a node again that did not answer.
+/// The pause before the next poll of a node that did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The progress in a node's log after an answer.

@@ -45,7 +45,7 @@ const TOO_MANY_CONFLICTS: &str = "others kept changing what the script had read"
 const TRIES_MAX: usize = 16;
 /// The number of commands after which a script waits for replies instead of being replayed.
 const REPLAYED_COMMANDS_MAX: usize = 32;
-/// How long a script waits for one reply. A later reply is used in the next replay.
+/// How long a script waits for one reply. A reply that takes longer is used in the next replay.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a script may keep waiting for replies before it releases the thread.
 const TIME_SLICE: Duration = Duration::from_millis(100);

@@ -60,7 +60,7 @@ impl Ownership {
         *lock(&self.progress)
     }
 
-    /// Returns the number of slots without a primary that this node took over.
+    /// Returns the number of slots that this node took over while they had no primary.
     pub(in crate::cluster) fn slots_taken_over(&self) -> usize {
         self.taken_over.load(Ordering::Relaxed)
     }

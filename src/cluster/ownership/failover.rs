@@ -41,8 +41,8 @@ impl ClusterHandle {
 }
 
 impl Replication {
-    /// Returns whether the wait is over: this node is the primary or is out of sync, or the old
-    /// primary answers.
+    /// Returns whether the wait is over: this node is the primary or is out of sync, or `primary`
+    /// answers again.
     fn is_failover_decided(&self, store: &Store, slot: Slot, primary: NodeId) -> bool {
         let shard = store.lock(slot);
         let copy = &shard.header(slot).copy;

@@ -2,7 +2,7 @@
 //!
 //! A node is fenced in three cases:
 //!
-//! - it refuted a suspicion of itself;
+//! - it refuted another member's suspicion that it had failed;
 //! - it saw no other member for a while, and now sees some again;
 //! - its periodic timer last ticked more than a second ago, which means that it has stalled.
 //!

@@ -249,7 +249,7 @@ impl Replication {
 }
 
 /// Returns whether a slot that was handed to `requester` is still handed over. This node may have
-/// taken it back, because an earlier request from the same node failed.
+/// taken it back, because an earlier request from `requester` failed.
 pub(in crate::cluster) fn is_handed_over(
     store: &Store,
     handover: &SlotHandover,

@@ -31,8 +31,9 @@ pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<Nod
 /// Returns whether a joining node that is in sync should wait for other joining nodes.
 ///
 /// Nodes that become active together change the placement once. Otherwise each group would move
-/// slots that the next group moves again. The wait counts from the latest arrival, so all joining
-/// nodes end it at about the same time. It adds nothing to a sync that takes longer.
+/// slots that the next group moves again. The wait counts from the arrival of the latest joining
+/// node, so all joining nodes end it at about the same time. It adds nothing to a sync that takes
+/// longer.
 pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
     let joiners = view.fellow_joiners();
     let since = |node: &NodeId| view.table.get(*node).map(|member| member.since);
@@ -46,7 +47,7 @@ pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
         && is_within(since(&view.me), WAIT_MAX)
 }
 
-/// Exempts members from pings if many are silent, and they are alive and have never reported.
+/// If many members are silent, exempts from pings those that are alive and have never reported.
 ///
 /// Such members are most likely still being dialled. Their pings would dial further lanes at each
 /// witness, and could cause false failovers. One that has really failed soon becomes suspect, and

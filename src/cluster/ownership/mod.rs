@@ -91,7 +91,7 @@ pub(super) struct Ownership {
     /// Slots whose handover was requested and not answered yet.
     pending_handovers: PendingHandovers,
     claims: ClaimCounter,
-    /// Whether this node has memory for the slots of stopping nodes.
+    /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
     /// The placement that was current when this node's terms as primary began, or an older one.
     term_placement: Mutex<Arc<Placement>>,
@@ -109,7 +109,7 @@ pub(super) struct Ownership {
     publishing: Mutex<()>,
     /// The number of primary roles lost to higher terms. The next round logs and resets it.
     roles_lost: AtomicUsize,
-    /// Slots without a primary that this node took over.
+    /// The number of slots that this node took over while they had no primary.
     taken_over: AtomicUsize,
     /// Slots that started empty on this node because no copy was left.
     lost: AtomicUsize,

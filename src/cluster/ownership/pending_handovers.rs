@@ -18,7 +18,7 @@ impl PendingHandovers {
         slots
     }
 
-    /// Removes a request that has failed, or whose roles were taken.
+    /// Removes a request after it has failed, or after this node has taken the handed-over roles.
     pub(in crate::cluster) fn end(&self, slots: &Arc<SlotSet>) {
         lock(&self.0).retain(|(_, known)| !Arc::ptr_eq(known, slots));
     }

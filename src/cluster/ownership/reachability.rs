@@ -9,7 +9,7 @@
 //!
 //! - The other members do not answer this node either.
 //! - Only two nodes are left, and dead members are still on the ring. The node then waits until
-//!   membership declares the other one dead.
+//!   membership declares the unresponsive node dead.
 
 use crate::cluster::replication::Replication;
 use crate::cluster::replication::link::Link;

@@ -43,7 +43,8 @@ pub(in crate::cluster) struct SlotReports {
     revision: AtomicU64,
     own: Mutex<Option<SlotReport>>,
     peers: Mutex<BTreeMap<NodeId, PeerReport>>,
-    /// The number of answers that brought a new report, or named a further live member.
+    /// The number of answers that brought a new report, or named a live member that is dead or
+    /// unknown here.
     peer_changes: AtomicU64,
 }
 

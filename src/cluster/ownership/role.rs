@@ -42,9 +42,9 @@ impl ClusterState {
                     && self.view.load().standing(hint.node) != Liveness::Gone
             });
             if header.copy.is_primary() && header.copy.term().is_hollow() && successor.is_none() {
-                // The higher term's primary is gone, so this node takes a term above it. A repair
-                // sends the new term to the nodes that were synced under this node's hollow term
-                // (see `promote`).
+                // The higher term's primary is gone, so this node takes an even higher term. A
+                // repair sends the new term to the nodes that were synced under this node's hollow
+                // term (see `promote`).
                 header.copy.go_above(term, self.options.me);
                 let view = self.view.load();
                 let set = view.replica_set(slot).map(|placed| placed.node);

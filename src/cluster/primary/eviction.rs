@@ -1,4 +1,4 @@
-//! Frees memory in the store: the primary evicts, and the replicas follow.
+//! Frees memory in the store: the primary evicts entries, and its replicas remove the same ones.
 //!
 //! Before a write takes its lock, it evicts entries whose primary is this node. The keys of that
 //! write are *pinned*: they are not evicted for it. Each eviction reaches the replicas through the
@@ -24,7 +24,8 @@ const ENTRY_OVERHEAD: usize = 160;
 const REPLACES_MIN: usize = 16 * 1024;
 /// The number of eviction steps that maintenance takes between yields.
 const MAINTENANCE_STEPS: usize = 128;
-/// The maximum number of such batches in one round, so that other maintenance is not delayed.
+/// The maximum number of such batches in one run of maintenance, so that other maintenance is not
+/// delayed.
 const MAINTENANCE_BATCHES: usize = 256;
 
 /// Notifies clients and replicas of evicted entries.

@@ -143,7 +143,8 @@ impl ClusterState {
                 }
             } else {
                 // Load the view under the lock. If a view was published before the lock was taken,
-                // its repair has compared only earlier writes.
+                // the repair of its new replicas may already have compared the earlier writes, so
+                // this write must be queued for those replicas.
                 let view = self.view.load();
                 if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
                     return obstacle;
@@ -230,7 +231,8 @@ impl ClusterState {
         if elsewhere.is_some() || !header.is_guarded() {
             return elsewhere;
         }
-        // A replica has no queue. It refuses a read, which then waits for the next primary.
+        // A replica has no queue for locks. It refuses a read, which then waits for the next
+        // primary.
         let is_primary = header.copy.is_primary();
         // This command may bypass the slot's queue, because the queue may be waiting for it. That
         // reorders nothing, because its client has no other command in flight.

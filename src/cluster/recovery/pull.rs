@@ -1,5 +1,5 @@
-//! Merges other members' copies of slots without a primary, before this node takes them over. This
-//! is a one-way repair, and the reconciler's round waits for it.
+//! Before this node takes over slots that have no primary, merges the other members' copies of
+//! those slots into its own. This is a one-way repair, and the reconciler's round waits for it.
 //!
 //! Deletions arrive as tombstones, but those expire. If the member's eviction watermark is newer
 //! than this copy's last write, this node drops the entries that the member lacks, as a replica

@@ -13,8 +13,9 @@
 //!
 //! A slot is *dirty* when a replica missed one of its writes. Dirty slots are repaired within a
 //! second. All slots are repaired every `cluster.repair_interval`, and when a member is gone or has
-//! restarted. Such a member may have taken slots over and informed only one of their replicas. The
-//! primary that it displaced would keep its old term, while that replica follows the new one.
+//! restarted. Such a member may have taken slots over and informed only one of their replicas.
+//! Without a repair, the primary that this member displaced would keep its old term, while the
+//! informed replica follows the new term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -26,8 +26,8 @@ use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 /// Loading stops when the store exceeds its soft limit by the budget divided by this number.
 const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
 
-/// The maximum age of a write that has not arrived when a snapshot is taken. It exceeds the time
-/// that a write can stay in a replication queue.
+/// The maximum age of a write that has not arrived at this node when a snapshot is taken. It
+/// exceeds the time that a write can stay in a replication queue.
 const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
 /// The clock reported during loading, so that no other node considers its own copies the newest.
 pub(in crate::cluster) const LOADING: u64 = u64::MAX;
@@ -47,12 +47,14 @@ enum OutdatedState {
 #[derive(Debug)]
 pub(in crate::cluster) struct WarmRestart {
     until: AtomicU64,
-    /// The clock of this node's last run, until every slot has a primary; then 0.
+    /// The clock at which this node's run before the restart ended. It is reset to 0 once every
+    /// slot has a primary.
     last_run: AtomicU64,
     outdated: Mutex<OutdatedState>,
-    /// The members when this node stopped.
+    /// The *former members*: the other members at the time when this node last stopped.
     former: BTreeSet<NodeId>,
-    /// The former members that were not seen yet. Cleared when the wait for them ends.
+    /// The former members that were not seen since the restart. Cleared when the wait for them
+    /// ends.
     unseen: Mutex<BTreeSet<NodeId>>,
     started: Instant,
     /// Whether this node's clock was ahead, so that its copies may lack entries that expired too
@@ -259,8 +261,8 @@ impl ClusterState {
     /// before [`settle_outdated`](Self::settle_outdated).
     pub fn begin_loading_outdated(&self) {
         *lock(&self.recovery.warm_restart.outdated) = OutdatedState::Pending;
-        // The clock was corrected before any entry expired because of it, and the other nodes need
-        // the true time of the snapshot.
+        // If the clock was ahead, it was corrected before any entry expired too early. The other
+        // nodes need the true time of the snapshot.
         self.recovery.warm_restart.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 

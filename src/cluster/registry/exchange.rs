@@ -102,7 +102,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Answers a peer's exchange, once its entries are in effect here.
+    /// Answers a peer's exchange, once the peer's entries are in effect here or half of `budget`
+    /// has passed.
     pub(in crate::cluster) fn serve_registry(
         &self,
         entries: &[RegistryEntry],

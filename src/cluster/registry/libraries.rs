@@ -55,7 +55,7 @@ impl FunctionLibrary {
 pub(in crate::cluster) enum InstallPolicy {
     /// A library of the same name is an error.
     Append,
-    /// Like `Append`, but a library with the same code is no error.
+    /// Like `Append`, but a library with the same name and the same code is no error.
     Repeat,
     /// A library of the same name is replaced.
     Replace,

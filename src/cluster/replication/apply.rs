@@ -92,7 +92,8 @@ impl ClusterState {
             return all(ApplyOutcome::Unwanted);
         }
         // Two nodes took the role under the same term counter. The node tag in the term breaks the
-        // tie, but only on a write: the slot report of one of them may predate its fence.
+        // tie, but only on a write: the slot report of one of the two nodes may predate that node's
+        // fence.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
         let is_write = !matches!(

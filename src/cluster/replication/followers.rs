@@ -1,5 +1,5 @@
 //! Followers: nodes outside a slot's replica set that receive all its writes. They are sync targets
-//! and former replicas.
+//! and *former replicas*: nodes that left the set when the placement changed.
 //!
 //! A former replica may have acknowledged a write that is still in flight to a new replica. So it
 //! keeps its copy and receives every write until the replica set has all data. The primary then
@@ -153,7 +153,8 @@ pub(in crate::cluster) fn forget_followers(
 }
 
 /// Returns whether every other member of the replica set reported the slot as in sync in this
-/// round. While a member is dead, the former replica may have the only copy besides the primary's.
+/// round. While a member of the set is dead, the former replica may have the only copy besides the
+/// primary's.
 fn is_held_by_set(view: &View, peers: &BTreeMap<NodeId, PeerReport>, slot: Slot) -> bool {
     view.replica_set(slot).map(|it| it.node).filter(|node| *node != view.me).all(|node| {
         let peer = peers.get(&node).filter(|peer| peer.fresh && peer.is_reliable());

@@ -60,8 +60,8 @@ impl ClusterState {
             && self.ownership.are_all_in_sync(&view)
     }
 
-    /// Waits until the replicas have all of this node's writes so far. Returns `false` if one has
-    /// missed a write, or does not answer.
+    /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica
+    /// has missed a write, or does not answer.
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
         let queues: Vec<usize> = (0..self.store.shards()).collect();
         for link in self.replication.links.load_full().values() {
@@ -81,8 +81,8 @@ impl ClusterState {
         true
     }
 
-    /// Returns whether a peer missed a write to a slot of this primary that the peer holds or
-    /// should hold.
+    /// Returns whether a peer missed a write to a slot that it holds or should hold. Only slots
+    /// whose primary is this node count.
     fn is_behind(&self, view: &View, link: &Link) -> bool {
         if link.dirty_slots().is_empty() {
             return false;

@@ -75,8 +75,8 @@ impl Replication {
         self.incomplete.store(is_incomplete, Ordering::Relaxed);
     }
 
-    /// Returns how often a replica answered `Gap` although this node did not know that it had
-    /// missed a write.
+    /// Returns how often a replica answered `Gap` although this node did not know that the replica
+    /// had missed a write.
     pub(super) fn gaps(&self) -> usize {
         self.gaps.load(Ordering::Relaxed)
     }

@@ -73,8 +73,8 @@ impl ClusterHandle {
         Some(Callee { name: function.name.clone(), code: library.code.clone() })
     }
 
-    /// Returns a function. Asks the other members if this node lacks it, because it may have been
-    /// loaded while this node was stalled.
+    /// Returns a function. Asks the other members if this node lacks it, because its library may
+    /// have been loaded while this node was stalled.
     pub(super) async fn find_function(&self, name: &[u8]) -> Result<Callee, &'static str> {
         self.wait_for_registry().await?;
         if let Some(callee) = self.known_function(name) {

@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Summaries {
     peers: Mutex<PeerSummaries>,
-    /// The time by which all leases have ended that this node granted before it restarted.
+    /// The time by which all leases that this node granted before its restart have ended.
     forgotten_leases_end: Instant,
 }
 
@@ -85,8 +85,8 @@ impl ClusterHandle {
 
 /// The subscriber's side.
 impl ClusterHandle {
-    /// Answers a request for a lease. A peer that announcements may not reach gets none, because
-    /// subscribers would wait for it.
+    /// Answers a request for a lease. A peer that announcements may not reach gets no lease,
+    /// because new subscribers would wait for that peer to confirm an announcement.
     pub(super) fn serve_summary(
         &self,
         peer: NodeId,
@@ -119,7 +119,7 @@ impl ClusterHandle {
         Some(Box::pin(async move {
             if let Some(announced) = announced {
                 // Earlier announcements may delay this one, but all leases that lack it have ended
-                // by then.
+                // after `SUMMARY_LEASE_GRANTED`.
                 within(SUMMARY_LEASE_GRANTED, announced).await;
             }
             if is_starting {

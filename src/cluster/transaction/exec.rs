@@ -47,7 +47,7 @@ struct Piece {
     positions: Vec<usize>,
     /// The slot of the first key.
     slot: Option<Slot>,
-    /// Whether it has keys of other slots.
+    /// Whether it has, or may read, keys outside `slot`.
     is_spread: bool,
     keys: usize,
     bytes: usize,

@@ -105,17 +105,17 @@ impl ClusterHandle {
     }
 }
 
-/// Returns whether finishing an intent that was stored at this clock should apply its writes to a
-/// key.
+/// Returns whether an intent's writes to one key should be applied when the intent is finished.
+/// `clock` is the clock at which the intent was stored.
 fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bool {
     let db = written.key.0.first().copied().and_then(Db::new).unwrap_or_default();
     if shard.header(slot).floor(db).clock >= clock {
         // The key was flushed after the intent was stored, and must stay deleted.
         return false;
     }
-    // The successor of a primary may still have an expired value or a tombstone that the primary
-    // had removed. A version that is newer than the intent can only come from the other side of a
-    // network partition.
+    // If another node stored the intent as the primary, this node may still have an expired value
+    // or a tombstone which that node had removed. A version that is newer than the intent can only
+    // come from the other side of a network partition.
     let is_due = if written.needs_base {
         is_intact(shard, slot, written)
     } else {

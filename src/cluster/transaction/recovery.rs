@@ -32,7 +32,8 @@ pub(super) struct IntentRecovery(Mutex<State>);
 struct State {
     /// Slots that had orphans in the last survey.
     watched: SlotSet,
-    /// The revision of this node's roles when all slots were last searched for ledgers.
+    /// The revision of this node's slot report at the last survey. If it has changed, the next
+    /// survey searches all slots for ledgers.
     revision: u64,
     /// Transactions that a task is resolving.
     resolving: BTreeSet<TransactionId>,
@@ -55,7 +56,7 @@ struct Orphans {
     home: Slot,
     /// The slots of this node with an intent.
     intents: Vec<Slot>,
-    /// All other participants, if this node has the commit record.
+    /// The written slots other than the home, if this node has the commit record.
     participants: Vec<Slot>,
 }
 

@@ -236,7 +236,8 @@ impl<'c> Messenger<'c> {
         match response {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 shared.ownership.hints().set(slot, hint.node, hint.term);
-                // A node that is known to be unresponsive is not tried again before the failover.
+                // The named node is asked next even if it seems unresponsive, but not if it is
+                // gone.
                 if shared.view().standing(hint.node) != crate::cluster::Liveness::Gone {
                     self.redirects.insert(slot, hint.node);
                 }

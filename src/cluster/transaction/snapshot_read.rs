@@ -21,8 +21,8 @@ const CLOCK_MARGIN: Duration = Duration::from_millis(20);
 /// The allowance for clock inaccuracy if another node has timestamped the ledger, in milliseconds.
 const FOREIGN_MARGIN_MILLIS: u64 = 2_000;
 
-/// Returns the milliseconds since the ledger of a slot changed; `None` if it never did, or long
-/// ago.
+/// Returns the milliseconds since the ledger of a slot changed; `None` if it never did, or so long
+/// ago that its tombstone is gone.
 pub(in crate::cluster) fn ledger_age(
     options: &ClusterOptions,
     shard: &Shard,

@@ -148,7 +148,8 @@ impl ClusterState {
     /// Reports an entry of a primary slot that is being evicted.
     pub(in crate::cluster) fn observe_eviction(&self, gone: &RemovedEntry<'_>, now: WallMillis) {
         let hash = self.store.key_hash(gone.key);
-        // With the version, a key that is evicted again and again is not always chosen or spared.
+        // Mix in the version, so that a key that is evicted repeatedly is neither always sampled
+        // nor always skipped.
         let draw = Draws::new(hash ^ gone.version.clock).draw();
         if let Some(weight) = self.usage.eviction_sampler().offer(draw, now)
             && let Some((db, name)) = gone.key.split_first()

@@ -10,7 +10,7 @@ use crate::usage::{
     Admission, CacheModel, NodeLoad, Outcome, Sample, SampleLog, Sampler, StoredValue, Window,
 };
 
-/// The sampled operations a second, and the capacity for ten seconds of them.
+/// The number of operations sampled per second, and the capacity for ten seconds of samples.
 const OPERATIONS_PER_SECOND: u64 = 1_600;
 const OPERATIONS_KEPT: usize = 16_384;
 /// The same for evictions.

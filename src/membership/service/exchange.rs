@@ -1,5 +1,5 @@
-//! A member's calls and periodic rounds: push-pull (the exchange of the full membership state),
-//! pings and notices.
+//! A member's calls and periodic work: push-pull (the exchange of the full membership state), pings
+//! and notices.
 
 use std::time::Duration;
 

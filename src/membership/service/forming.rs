@@ -15,8 +15,8 @@
 //!
 //! These rules never let a node form a cluster next to one that it has found. A node that a member
 //! has refused waits until it is admitted. It keeps waiting if that member stops answering, but not
-//! if the member becomes a starter itself. A node of an incompatible release counts as such a
-//! member.
+//! if the member becomes a starter itself. A node of an incompatible release counts as a member
+//! that refuses.
 //!
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
 //! because of a network split during the first start, they merge when they meet.
@@ -29,7 +29,7 @@ use crate::limits::STARTERS_MAX;
 use crate::types::{Instant, NodeId};
 
 /// The time for which a node looks for a member before it may form a cluster. It also waits this
-/// long for a node whose answer left unclear whether it is a member.
+/// long after an answer that left unclear whether the responder is a member.
 const FORM_DELAY: Duration = Duration::from_secs(5);
 
 /// The time for which `serve --form` waits for the names of its seeds.
@@ -56,7 +56,7 @@ pub(super) enum SeedState {
 /// The kind of node that answered without admitting this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RefuserKind {
-    /// A member. Its cluster is assumed to exist until that node reports itself as a starter.
+    /// A member. Its cluster is assumed to exist until that member reports itself as a starter.
     Member,
     /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,

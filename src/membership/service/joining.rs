@@ -357,8 +357,8 @@ impl MembershipTask {
         others.filter(move |other| self.metas.get(*other).is_some_and(|meta| meta.peer == at))
     }
 
-    /// Declares the members at `at` dead, ahead of gossip, because another node answers at their
-    /// address.
+    /// Declares the other members with the peer address `at` dead, ahead of gossip, because `node`
+    /// answers at that address.
     pub(super) fn handle_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
         for dead in self.others_at(at, node).collect::<Vec<_>>() {
             tracing::info!(node = %dead, successor = %node, %at, "member declared dead: another node answers at its address");

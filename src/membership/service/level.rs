@@ -32,7 +32,8 @@ pub(super) struct LevelState {
     own_ports: OptionalPorts,
     grace: Duration,
     supports: BTreeMap<NodeId, LevelSupport>,
-    /// The lowest level that a node asked for while this node looked for a cluster.
+    /// The level at which this node would form a new cluster: the lowest that another starter asked
+    /// for, within this node's own range.
     founding: u16,
     /// The time at which this node formed a new cluster, if it did.
     founded_at: Option<Instant>,
@@ -140,7 +141,7 @@ impl LevelState {
     }
 
     /// Records the levels of another starter. A cluster that this node forms must admit that
-    /// starter, and must not prevent its rollback to an older release.
+    /// starter, and must not prevent that starter's rollback to an older release.
     pub(super) fn note_starter(&mut self, theirs: &Levels) {
         let newest = theirs.supports.iter().map(|support| support.levels.newest).min();
         let wanted = if theirs.level == 0 { newest.unwrap_or(FIRST_LEVEL) } else { theirs.level };

@@ -23,7 +23,7 @@
 //!
 //! - `task`, `peer_calls`: the task's state and event loop, and its calls to peers.
 //! - `joining`, `forming`, `admission`: joining a cluster, forming one, and admitting other nodes.
-//! - `exchange`, `push_pull`: the periodic rounds, and the state that they exchange.
+//! - `exchange`, `push_pull`: the periodic calls, and the state that they exchange.
 //! - `facts`, `key_ring`: the cluster-wide settings, and the gossip keys.
 //! - `level`, `upgrade`: the rules of the cluster level, and their use in the task.
 

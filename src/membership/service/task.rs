@@ -68,7 +68,7 @@ pub(super) struct Seed {
     pub(super) asking: bool,
 }
 
-/// The times at which the periodic rounds are next due.
+/// The time at which each kind of periodic work is next due.
 pub(super) struct Rounds {
     pub(super) search: Instant,
     pub(super) push_pull: Instant,
@@ -102,9 +102,9 @@ pub(super) struct LogThrottles {
     pub(super) waiting: LogThrottle,
     /// The reason for waiting that was logged last.
     pub(super) last_waiting_reason: String,
-    /// For refusals of this node.
+    /// For seeds that refuse this node's join.
     pub(super) refused: LogThrottle,
-    /// For this node's refusals of others.
+    /// For joins of other nodes that this node refuses.
     pub(super) refusing: LogThrottle,
     /// For version mismatches.
     pub(super) mismatch: LogThrottle,

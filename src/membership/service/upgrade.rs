@@ -45,7 +45,7 @@ pub(crate) enum UpgradeError {
     Stopping,
 }
 
-/// Members from before a restart that this node has not seen again.
+/// The members from before this node's restart that it has not seen since.
 #[derive(Debug)]
 pub(super) struct FormerMembers {
     pub(super) nodes: BTreeSet<NodeId>,

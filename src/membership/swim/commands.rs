@@ -32,7 +32,7 @@ const LEAVE_REPEATS: u8 = 5;
 const LEAVE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Membership {
-    /// Announces this node to another, which answers with members.
+    /// Announces this node to another, which answers with members that it knows.
     pub fn announce(&mut self, now: Instant, to: Identity) {
         if self.life == Life::Member && to.node != self.swim.identity().node {
             self.drive(now, |swim, outbox| swim.announce(to, outbox));
@@ -42,9 +42,8 @@ impl Membership {
     /// Merges the member records of another node's push-pull.
     ///
     /// Unknown and newer records are adopted. If one side considers a generation dead and the other
-    /// alive, the record is not adopted. The member is told to renew instead
-    /// ([`Event::RenewNotice`]), which means to take a higher generation. If the member is this
-    /// node, it renews directly.
+    /// alive, the record is not adopted. Instead, the member is told to renew, that is, to take a
+    /// higher generation ([`Event::RenewNotice`]). If the member is this node, it renews directly.
     pub fn apply_records(&mut self, now: Instant, records: &[MemberRecord]) {
         if self.life != Life::Member {
             return;

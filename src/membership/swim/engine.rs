@@ -36,9 +36,9 @@ const REMEMBERED: Duration = Duration::from_hours(24);
 /// their own.
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
-/// The number of suspicion timeouts after which a node declares a member dead, if it learned of the
-/// suspicion by gossip. This leaves time for the refutation to arrive, or the verdict of the node
-/// that raised the suspicion.
+/// The number of suspicion timeouts after which this node declares a member dead, if this node
+/// learned of the suspicion by gossip. This leaves time for the refutation to arrive, or the
+/// verdict of the node that raised the suspicion.
 const SECONDHAND_SUSPICION_FACTOR: u32 = 2;
 
 /// The options of a [`Membership`].
@@ -109,8 +109,8 @@ pub enum Event {
         /// The incarnation under which it is suspected.
         incarnation: u16,
     },
-    /// This node and another disagree on whether the member is dead. Tell it over QUIC to renew: to
-    /// take a higher generation.
+    /// This node and another disagree on whether the member is dead. Tell the member over QUIC to
+    /// renew: to take a higher generation.
     RenewNotice {
         /// The member.
         node: NodeId,
@@ -200,7 +200,7 @@ pub struct Membership {
     rejected: RejectedPackets,
     /// The number of packets that were decrypted successfully.
     packets_opened: u64,
-    /// The time at which each suspect was last notified.
+    /// The time at which this node last told each suspect of the suspicion (`Event::Accuse`).
     pub(super) accused: BTreeMap<NodeId, Instant>,
     packets_opened_at_probe: u64,
     pub(super) sized_for: usize,
@@ -394,7 +394,8 @@ impl Membership {
         }
     }
 
-    /// Updates the health score from the result of the last probe and from suspicions of this node.
+    /// Updates the health score from the result of the last probe, and from other members'
+    /// suspicions of this node.
     fn watch_health(&mut self) {
         let (finished, incarnation) =
             self.back.with(|back| (back.take_finished(), back.incarnation()));

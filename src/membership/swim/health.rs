@@ -1,8 +1,8 @@
 //! Local health, as in Lifeguard: a node that is slow or receives nothing probes more slowly.
 //!
-//! The score rises with late timers, with suspicions of this node, and with probes that fail while
-//! no packet arrives at all. It falls with successful probes. The probe period and timeout are
-//! multiplied by `1 + score`, so that an unhealthy node suspects others later.
+//! The score rises with late timers, with other members' suspicions of this node, and with probes
+//! that fail while no packet arrives at all. It falls with successful probes. The probe period and
+//! timeout are multiplied by `1 + score`, so that an unhealthy node suspects others later.
 //!
 //! A probe that fails while other packets arrive is no evidence against this node. Counting it
 //! would slow the detection of many simultaneous deaths, when speed matters most.

@@ -95,9 +95,9 @@ impl Membership {
 
     /// Notifies the sender of the last packet if it is suspected, at most once a second.
     ///
-    /// The suspicions of a partitioned node reach no other node, and foca gossips each one only a
-    /// few times. Without this notification, the node would declare its suspects dead after the
-    /// partition heals.
+    /// The suspicions that a partitioned node raises reach no other node, and foca gossips each one
+    /// only a few times. Without this notification, the node would declare its suspects dead after
+    /// the partition heals.
     pub(super) fn accuse_sender(&mut self, now: Instant) {
         let Some((node, generation)) = self.back.with(Backchannel::take_sender) else { return };
         let suspect = self.table.get(node).filter(|member| {

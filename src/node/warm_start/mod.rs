@@ -1,4 +1,5 @@
-//! The warm restart: a node loads its snapshot file, so that its peers send only the changes since.
+//! The warm restart: a node loads its snapshot file, so that its peers send only the changes since
+//! that snapshot.
 //!
 //! A file that is not loaded completely is set aside (see `disk`) before the node may write a new
 //! one. The cluster layer decides whether an outdated file is used (`cluster::recovery::outdated`).
@@ -201,8 +202,9 @@ impl NodeState {
         result
     }
 
-    /// Removes the file once this node is active: after a crash it would resurrect keys that were
-    /// deleted since. With `snapshot.interval` the operator accepts that, and the file stays.
+    /// Removes the file once this node is active: after a crash, the file would resurrect keys that
+    /// were deleted since it was written. With `snapshot.interval` the operator accepts that, and
+    /// the file stays.
     async fn retire_snapshot(&self) {
         let mut views = self.shared.view_changes();
         while self.shared.view().phase != Phase::Active {

@@ -45,11 +45,11 @@ const PACKET_HEADERS: u16 = 48;
 /// which an unused lane is closed. `silence` detects a broken lane.
 const LANE_IDLE_TIMEOUT_MILLIS: u32 = 11 * 60_000;
 
-/// The QUIC idle timeout of all other connections. Membership detects failures faster; this covers
-/// those that it does not see.
+/// The QUIC idle timeout of all other connections. Membership detects failures faster; this timeout
+/// covers the failures that membership does not see.
 const IDLE_TIMEOUT_MILLIS: u32 = 5_000;
 
-/// The interval at which the dialler of such a connection sends keep-alives.
+/// The interval at which the dialler of a connection other than a lane sends keep-alives.
 const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 
 /// The round-trip time assumed before the first measurement.
@@ -135,8 +135,8 @@ pub(super) fn transport_config(
     Ok(config)
 }
 
-/// Returns the largest UDP payload that MTU discovery may try. A connection starts at the smallest
-/// one, so a ceiling that is too high for the path does no harm.
+/// Returns the largest UDP payload that MTU discovery may try. A connection starts with the
+/// smallest payload that QUIC allows, so a ceiling that is too high for the path does no harm.
 fn payload_ceiling(max_mtu: u16) -> Result<u16, TransportError> {
     match max_mtu {
         0 => Ok(MTU_MAX),
@@ -229,7 +229,7 @@ pub(super) fn bind_server(
 /// The node to expect at an address.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
-    /// This node and no other.
+    /// The node with this id, and no other.
     Node(NodeId),
     /// Any node of the cluster.
     Anyone,

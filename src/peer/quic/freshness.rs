@@ -1,4 +1,5 @@
-//! Detection of messages that became stale while a process was paused.
+//! Detection of *stale* messages: those that waited so long during a stall of either node that they
+//! must not be executed. They are unrelated to the stale copies of a slot.
 //!
 //! Each request and each bulk message carries a timestamp from its sender's clock. Its *delay* is
 //! the receiver's clock minus that timestamp, and so includes the offset between the clocks. The
@@ -14,7 +15,7 @@ use crate::types::Instant;
 /// The interval at which the baseline is renewed.
 const RENEWED_EVERY: Duration = Duration::from_mins(1);
 
-/// The age from which a message counts as delayed.
+/// The age (the delay above the baseline) from which a message counts as delayed.
 const DELAYED_AFTER: Duration = Duration::from_millis(200);
 /// If all messages have been delayed for this long, the baseline is considered wrong.
 const BASELINE_TIMEOUT: Duration = Duration::from_secs(3);

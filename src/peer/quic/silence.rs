@@ -2,7 +2,7 @@
 //!
 //! Lanes send no keep-alives, because their traffic would grow with the cluster. So the QUIC idle
 //! timeout must be long, and cannot detect a broken lane. QUIC would retransmit ever more slowly
-//! until then, and the lane would stay unusable long after the network has recovered.
+//! until that timeout, and the lane would stay unusable long after the network has recovered.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 pub(super) struct SilenceDetector {
     sent: u64,
     received: u64,
-    /// The first observation at which frames had been sent and nothing had been received.
+    /// The time of the first observation that found new frames sent, but no new datagram received.
+    /// A received datagram resets it.
     waiting_since: Option<Instant>,
 }
 

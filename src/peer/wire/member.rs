@@ -36,7 +36,7 @@ pub struct LevelSupport {
     pub generation: Generation,
     /// The supported levels.
     pub levels: Protocols,
-    /// The addresses that the node's metadata lacks.
+    /// The addresses of the node's optional ports, for which `NodeMeta` has no fields.
     pub ports: OptionalPorts,
 }
 
@@ -45,7 +45,7 @@ pub struct LevelSupport {
 pub struct Levels {
     /// The level; 0 if the sender has never been in a cluster.
     pub level: u16,
-    /// The supported levels of the sender and of its members, ascending by node id.
+    /// The supported levels of the sender and of the members that it knows, ascending by node id.
     pub supports: Vec<LevelSupport>,
 }
 

@@ -263,7 +263,8 @@ pub enum Request<'a> {
     Usage(UsageQuery),
 }
 
-/// News in a request for a slot report. The receiver may not ask the sender for a long time.
+/// News in a request for a slot report. The sender includes it because the receiver might not ask
+/// for the sender's report for a long time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoundNotice {
     /// The sender has seen a change or a problem, so the receiver must ask all members again.
@@ -415,7 +416,8 @@ pub enum ApplyOutcome {
     OutOfSync,
     /// The replica has a newer version.
     Superseded {
-        /// Whether the newer version comes from the same node. If so, the replica lacks nothing.
+        /// Whether the newer version has the same origin as the item's version. If so, the replica
+        /// lacks nothing.
         same_origin: bool,
     },
     /// The replica knows a higher term: the sender is not the primary any more.
@@ -455,7 +457,7 @@ pub struct SlotReport {
     /// The clock up to which the node's retained copies are complete. Retained copies are those
     /// that are out of sync because the node restarted.
     ///
-    /// The value is `u64::MAX` while the node is still determining it. Without retained copies, it
+    /// The value is `u64::MAX` while the node is loading its snapshot. Without retained copies, it
     /// is the clock of the node's previous run until every slot has a primary, and then 0.
     pub kept: u64,
     /// The slots with retained copies.
@@ -471,12 +473,13 @@ pub struct SlotHandover {
     pub slot: Slot,
     /// The term that ended.
     pub term: Term,
-    /// The old primary's clock. The next primary issues higher versions.
+    /// The clock of the primary that hands the slot over. The next primary issues higher versions.
     pub clock: u64,
     /// The replica watermarks that the old primary tracked.
     pub watermarks: Vec<(NodeId, u64)>,
-    /// The nodes to which the old primary sent the slot's writes, including itself, each with
-    /// whether it received all of them. The next primary continues sending to them.
+    /// The nodes to which the next primary must send the slot's writes: the old primary, and its
+    /// replicas and followers other than the next primary. Each flag says whether that node has
+    /// received all earlier writes.
     pub followers: Vec<(NodeId, bool)>,
 }
 
@@ -530,7 +533,8 @@ pub enum Response<'a> {
     SlotReport(SlotReport, ReportExtras),
     /// The requester's revision of the slot report is current.
     Unchanged(ReportExtras),
-    /// The slots that were handed over. The responder was not the primary of the others.
+    /// The slots that were handed over. The responder was not the primary of the other requested
+    /// slots, or could not hand them over.
     HandedOver(Vec<SlotHandover>),
     /// A page of keys.
     Keys(KeysPage<'a>),

@@ -17,7 +17,7 @@ pub enum Subject {
 /// The version of an entry. The higher one wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EntryVersion {
-    /// The wall time of the change in milliseconds, raised above all versions that its node knew.
+    /// The wall time of the change in milliseconds, raised above all versions that `origin` knew.
     pub clock: u64,
     /// The node that made the change.
     pub origin: NodeId,

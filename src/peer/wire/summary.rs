@@ -117,7 +117,7 @@ pub struct SummaryVersion {
 /// The parts of a summary that a requester lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SummaryUpdate {
-    /// The version that the requester has with this update.
+    /// The version that the requester has after applying this update.
     pub version: SummaryVersion,
     /// The filter of the last build; `None` if the requester has it.
     pub filter: Option<SummaryFilter>,

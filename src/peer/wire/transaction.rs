@@ -25,7 +25,8 @@ pub struct TransactionId {
 pub struct Round {
     /// The transaction.
     pub id: TransactionId,
-    /// One request for each slot.
+    /// The requests, each with its slot. A slot may have two: a `Lock`, and the request that needs
+    /// the lock.
     pub requests: Vec<(Slot, SlotRequest)>,
 }
 
@@ -185,7 +186,8 @@ pub(crate) struct WrittenKey<'a> {
     /// The stored key.
     #[serde(borrow)]
     pub key: Raw<'a>,
-    /// The version that the transaction read; [`Version::MAX`] if it did not read the key.
+    /// The version that the transaction found; [`Version::MAX`] if it ran without looking the key
+    /// up.
     pub base: Version,
     /// Whether the effects change that version, rather than replace it.
     pub needs_base: bool,

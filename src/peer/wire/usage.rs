@@ -55,7 +55,7 @@ pub struct PrefixTable {
 /// The counts of one prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixRow {
-    /// The prefix, with its ids folded.
+    /// The prefix, in which the parts that are ids are replaced by a placeholder.
     pub prefix: String,
     /// A lower bound of the number of different names with this prefix.
     pub distinct_keys: u8,

@@ -258,7 +258,7 @@ impl Deletion<'_> {
     }
 }
 
-/// Returns a step without keys that ends before `next`, or at the end of the walk.
+/// Returns a step that has no keys, and ends before `next` or, for `None`, at the end of the walk.
 fn step_before(next: Option<Cursor>) -> DeletionStep {
     DeletionStep {
         cursor: next.map_or(0, Cursor::to_number),

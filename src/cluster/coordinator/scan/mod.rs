@@ -61,7 +61,7 @@ struct KeyScan<'a> {
     remaining: SlotSet,
     /// The key hash to resume at, for each partly scanned slot.
     resume_at: BTreeMap<Slot, u64>,
-    /// The remaining slots that the last node asked did not serve.
+    /// The remaining slots whose last request was refused or not answered.
     refused: SlotSet,
     /// The number of rounds that ended with refused slots.
     tries: usize,

@@ -43,7 +43,7 @@ pub(in crate::cluster) struct Plan {
     pub(in crate::cluster) syncs: BTreeMap<NodeId, SlotSet>,
     /// Slots whose handover to request, by current primary.
     pub(in crate::cluster) handovers: BTreeMap<NodeId, SlotSet>,
-    /// Slots without a primary that this node should take.
+    /// Slots that have no primary, and that this node should take.
     pub(in crate::cluster) takes: SlotSet,
     /// Slots without any in-sync copy, for which this node declares its own copy in sync.
     pub(in crate::cluster) promotes: SlotSet,

@@ -7,7 +7,7 @@
 //! A node that sees a change or a problem runs a full round, and puts an *alarm* into its requests.
 //! It repeats that until a round is settled, which needs the answer of every member. A node that
 //! receives an alarm returns to full rounds. So no node keeps an old report for longer than it
-//! would if all rounds were full, unless the report's node cannot reach it.
+//! would if all rounds were full, unless the report's author cannot reach the node that keeps it.
 //!
 //! `schedule` chooses the kind of each round.
 
@@ -170,7 +170,8 @@ impl ClusterHandle {
 ///
 /// - Every member on the ring is alive and active, and has reported in this round.
 /// - Each has this node's placement, and exactly its assigned slots in sync, none of them doubtful.
-/// - None is fenced, has copies from before a restart, or sees further live members.
+/// - None is fenced, has copies from before a restart, or sees a live member that is dead or
+///   unknown here.
 /// - Every slot has exactly one primary.
 fn is_settled(view: &View, own: &SlotReport, peers: &BTreeMap<NodeId, PeerReport>) -> bool {
     let mut served = SlotSet::new();

@@ -7,7 +7,7 @@ use crate::limits::SMALL_CLUSTER;
 use crate::types::{Instant, NodeId};
 
 /// The number of full rounds in a row that must find the cluster settled before quiet rounds begin.
-/// An alarm may arrive during the first, so at least two began after it.
+/// An alarm may arrive during the first, so at least two began after that alarm.
 const SETTLED_ROUNDS: u32 = 3;
 /// The minimum time between two broadcasts of figures in a large cluster. It is shorter than a
 /// span, so that every span is sent.
@@ -46,7 +46,7 @@ pub(super) struct RoundStart<'a> {
 pub(super) enum RoundKind {
     /// A full round whose requests carry an alarm.
     Alarm,
-    /// A full round after which nothing seems to have changed.
+    /// A full round without an alarm: nothing seems to have changed since the last round.
     Full { sends_figures: bool },
     /// A round that only checks the reports of these members.
     Quiet { asked: Vec<NodeId>, sends_figures: bool },
@@ -63,9 +63,9 @@ pub(in crate::cluster::ownership) struct RoundSchedule {
     settled_rounds: u32,
     /// The number of quiet rounds so far. It selects the member whose turn it is.
     turn: usize,
-    /// The number of changes in the figures that were last sent to all members.
+    /// The value of `RoundStart::figures` when this node last sent its figures to all members.
     sent_figures: u64,
-    /// The earliest time at which a large cluster gets them again.
+    /// The earliest time at which the figures are sent again in a large cluster.
     figures_due: Instant,
 }
 

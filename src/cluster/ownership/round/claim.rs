@@ -67,7 +67,7 @@ impl Claim {
         copies
     }
 
-    /// Records the copies of others that may have records which this node lacks.
+    /// Notes which of the other nodes' copies may have records that this node lacks.
     pub(super) fn handle_comparisons(&mut self, comparisons: &[CopyComparison]) {
         for &CopyComparison { copy, is_equal, is_own_term } in comparisons {
             let PeerCopy { node, slot, held } = copy;

@@ -50,9 +50,9 @@ struct Evidence<'a> {
     /// Within that time, that node's snapshot has the tombstones of all deletions, and no slot of
     /// this node was reassigned.
     tolerance: Duration,
-    /// The members when this node stopped.
+    /// The *former members*: the other members at the time when this node last stopped.
     former: &'a BTreeSet<NodeId>,
-    /// The current members.
+    /// The other members that are not gone now.
     present: &'a BTreeSet<NodeId>,
     peers: &'a BTreeMap<NodeId, PeerReport>,
     /// Whether the wait for missing members is over.

@@ -61,8 +61,8 @@ const STEPS_AT_ONCE: u32 = 32;
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SyncRequest {
     slots: SlotSet,
-    /// The slots of which the target already has entries, because it was the primary under a lower
-    /// term, or has returned.
+    /// The slots of which the target already has entries, because it was their primary under a
+    /// lower term, or has returned after a restart or an absence.
     existing: BTreeMap<Slot, ExistingCopy>,
 }
 
@@ -83,8 +83,8 @@ enum ExistingCopy {
     /// A copy that could not be proved equal. If the target has entries that the source lacks, a
     /// later repair transfers them, not the sync.
     Something {
-        /// The clock up to which the target had every write. Entries up to this clock that the
-        /// source lacks were deleted or evicted.
+        /// The clock up to which the target had every write. If the source lacks an entry that is
+        /// not newer than this clock, the entry was deleted or evicted.
         as_of: u64,
     },
 }
@@ -94,8 +94,8 @@ enum ExistingCopy {
 enum SyncScope {
     /// All entries.
     All,
-    /// All entries, followed by a repair. The target's entries up to this clock that the source
-    /// lacks were deleted or evicted meanwhile.
+    /// All entries, followed by a repair. If only the target has an entry, and the entry is not
+    /// newer than this clock, the source has deleted or evicted it.
     AllThenRepair(u64),
     /// The entries written since this clock. The target then asks again.
     Since(u64),
@@ -249,8 +249,8 @@ impl ClusterHandle {
     }
 
     /// Returns a future for the final item of a scanned slot, which is ready once the writes queued
-    /// meanwhile have ended. Returns `None` if one of them was already lost, or if this node has
-    /// lost or retaken the primary role.
+    /// meanwhile have ended. Returns `None` if one of those writes was already lost, or if this
+    /// node has lost or retaken the primary role.
     fn close_slot(
         &self,
         link: Arc<Link>,

@@ -41,8 +41,9 @@ use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
 use super::stream::ReadError;
 
-/// A lane without a call for this long is closed. Quiet rounds call each member less often in a
-/// large cluster, and a failover must not wait for handshakes with all of them.
+/// A lane without a call for this long is closed. The time is long because quiet rounds call each
+/// member only rarely in a large cluster, and a failover must not wait for handshakes with all
+/// members.
 const IDLE: Duration = Duration::from_mins(10);
 
 /// The first backoff after a failed dial. It doubles with each consecutive failure.
@@ -259,8 +260,8 @@ impl Lane {
         self.dialer.dial_lane(address, self.node).await
     }
 
-    /// Dials again once the peer has dialled this node, which shows that it is back. A dial that
-    /// began while the peer was down would take too long: it retransmits at growing intervals,
+    /// Dials again once the peer has dialled this node, which shows that the peer is back. A dial
+    /// that began while the peer was down would take too long: it retransmits at growing intervals,
     /// while writes are already waiting for the peer.
     async fn dial_back(&self, first: u64) -> Result<OutgoingConnection, CallError> {
         tokio::time::sleep(self.context.stretch(BACKOFF_MIN)).await;
