@@ -73,9 +73,13 @@ impl ClusterHandle {
             && !can_skip_rest(call.row, &merged)
             && let Some(part) = parts.next(arg)
         {
+            // The command and the sampling of usage both need the location of the part's key.
+            let store = &self.shared.store;
+            let place = part.args.get(1).map(|name| store.place_in(part.slot, call.db, name));
             let call = CommandCall {
                 row,
                 args: &part.args,
+                place: place.as_ref(),
                 reply_limit: merged.reply_limit(),
                 bundles: Some(&bundles),
                 ..*call

@@ -53,7 +53,8 @@ impl ClusterState {
         let draw = shard.draw();
         let is_only_key = |place: &&KeyPlace| {
             row.keys.first == 1 && row.keys.last == 1
-                || matches!(&*run.args, [_, name] if place.is_of(run.db, name))
+                || run.args.len() == 1 + usize::from(row.keys.step)
+                    && run.args.get(1).is_some_and(|name| place.is_of(run.db, name))
         };
         let may_be_tracked =
             place.filter(is_only_key).is_none_or(|it| self.usage.tracks(fingerprint(it.hash())));
