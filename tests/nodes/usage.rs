@@ -2,6 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
 use serde_json::Value;
 
 use crate::support::resp::{Client, ok};
@@ -21,6 +24,15 @@ fn stdout(node: &Node, args: &[&str]) -> String {
     let output = node.cli(args);
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Sends `GET path` over TCP, and returns the whole response.
+fn public_response(node: &Node, path: &str) -> String {
+    let mut stream = TcpStream::connect(node.address("admin")).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 fn hot_keys(node: &Node) -> Value {
@@ -51,7 +63,7 @@ fn usage_counts_each_key_once_and_hides_rare_names() {
     });
     assert_eq!(usage["nodes"].as_array().unwrap().len(), 3, "{usage}");
     assert_eq!(usage["prefixes"][0]["prefix"], "page:");
-    for (prefix, keys, lasting) in [("page:", 100, 0), ("user:", 600, 600), ("other", 2, 2)] {
+    for (prefix, keys, lasting) in [("page:", 100, 0), ("user:", 600, 600), ("other", 1, 1)] {
         assert_eq!(row(&usage, prefix)["keys"], keys, "{usage}");
         assert_eq!(row(&usage, prefix)["keys_without_expiry"], lasting, "{usage}");
     }
@@ -61,10 +73,11 @@ fn usage_counts_each_key_once_and_hides_rare_names() {
     let deeper = node.json("/v1/usage?depth=2").unwrap();
     assert_eq!(row(&deeper, "user:*:cart")["keys"], 600, "{deeper}");
     for path in ["/v1/usage?depth=4", "/v1/hotkeys", "/v1/overview", "/metrics"] {
-        let (_, text) = node.http(path).unwrap();
+        let text = public_response(node, path);
         assert!(!text.contains("topsecret") && !text.contains("rare:"), "{path}: {text}");
     }
-    assert_eq!(node.http("/v1/hotkeys").unwrap().0, 403);
+    assert!(public_response(node, "/v1/usage").contains(r#""prefix":"other","keys":2,"#));
+    assert!(public_response(node, "/v1/hotkeys").starts_with("HTTP/1.1 403"));
     assert_eq!(node.http("/v1/usage?depth=0").unwrap().0, 400);
     assert!(stdout(node, &["usage", "--format", "plain"]).contains("rare:\t1\t"));
 
