@@ -335,18 +335,6 @@ impl<'a> Walk<'a> {
             // the whole ring in vain.
             &[Rule::Bound, Rule::Neither]
         };
-        let reach = crate::runtime::trial::TRIAL.copy as usize;
-        if let Some(primary) = chosen.first().filter(|_| reach > 0) {
-            let count = self.members.len();
-            let mut nth = 0;
-            while let Some(index) = self.nth_member(nth) {
-                let distance = (usize::from(index) + count - usize::from(*primary)) % count;
-                if distance <= reach && self.fits(index, Rule::BoundAndZones, chosen) {
-                    return Some(index);
-                }
-                nth += 1;
-            }
-        }
         rules.iter().find_map(|rule| self.first(*rule, chosen))
     }
 

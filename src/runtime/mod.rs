@@ -13,5 +13,3 @@ pub(crate) mod input_file;
 pub mod net;
 pub mod rng;
 pub mod tasks;
-#[allow(warnings, clippy::all, clippy::pedantic, clippy::restriction)]
-pub(crate) mod trial;

@@ -105,7 +105,7 @@ impl Net {
                 let socket = os_udp(address, buffer)?;
                 let reported = socket2::SockRef::from(&socket).recv_buffer_size()?;
                 let receive_buffer = reported / REPORTED_PER_GRANTED;
-                let socket = super::trial::QuicRuntime.wrap_udp_socket(socket)?;
+                let socket = quinn::TokioRuntime.wrap_udp_socket(socket)?;
                 Ok(QuicSocket { socket, receive_buffer })
             }
             #[cfg(feature = "simulation")]

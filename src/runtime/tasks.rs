@@ -226,11 +226,7 @@ pub(crate) struct RuntimeThread {
 impl RuntimeThread {
     /// Starts the thread.
     pub(crate) fn start(name: &str) -> std::io::Result<Self> {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        if name.starts_with("shard") {
-            super::trial::nap(&mut builder);
-        }
-        let runtime = builder.enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let origin = super::beat::WheelOrigin::now();
         let executor = Executor::Thread(runtime.handle().clone());
         let (stop, stopped) = tokio::sync::oneshot::channel();

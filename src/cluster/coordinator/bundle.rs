@@ -119,17 +119,9 @@ impl ClusterHandle {
         let index = open.iter().position(|bundle| bundle.to == route.node).unwrap_or_else(|| {
             let number = *next;
             *next = next.wrapping_add(1);
-            let mut request = Vec::with_capacity(if crate::runtime::trial::TRIAL.small > 0 {
-                256
-            } else {
-                INITIAL_CAPACITY
-            });
+            let mut request = Vec::with_capacity(INITIAL_CAPACITY);
             request.extend_from_slice(&[0; HEAD_MAX]);
-            let members = Vec::with_capacity(if crate::runtime::trial::TRIAL.small > 0 {
-                4
-            } else {
-                READ_AHEAD_MAX
-            });
+            let members = Vec::with_capacity(READ_AHEAD_MAX);
             open.push(Bundle { number, to: route.node, request, members });
             open.len() - 1
         });

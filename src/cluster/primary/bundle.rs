@@ -39,10 +39,7 @@ impl ClusterHandle {
     /// Executes the operations of a bundle.
     pub(in crate::cluster) fn execute_bundle(&self, bundle: &[u8]) -> ServerAnswer {
         let store = &self.shared.store;
-        let mut out = Vec::with_capacity(
-            (if crate::runtime::trial::TRIAL.small > 0 { 256 } else { INITIAL_CAPACITY })
-                .max(2 * bundle.len()),
-        );
+        let mut out = Vec::with_capacity(INITIAL_CAPACITY.max(2 * bundle.len()));
         out.resize(HEAD_MAX, 0);
         let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
         let mut runs = parts(bundle).peekable();

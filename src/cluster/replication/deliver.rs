@@ -60,10 +60,6 @@ impl ClusterHandle {
     }
 
     async fn send_pending(&self) {
-        let micros = crate::runtime::trial::TRIAL.rfill;
-        if micros > 0 {
-            crate::runtime::trial::fill(micros, || false).await;
-        }
         let mut gathered = std::mem::take(&mut *lock(&self.pending_queues));
         while let Some((link, index)) = gathered.pop() {
             let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));

@@ -420,12 +420,8 @@ impl Queue {
             self.sent.extend(self.groups.pop_front());
             return true;
         }
-        let capacity = if is_first {
-            REPLICATION_BATCH_MAX
-        } else {
-            crate::runtime::trial::TRIAL.join as usize
-        }
-        .saturating_sub(message.bytes.len());
+        let capacity = if is_first { REPLICATION_BATCH_MAX } else { JOINED_MAX }
+            .saturating_sub(message.bytes.len());
         let mut cut = 0;
         while let Some(group) = self.groups.front()
             && group.alone.is_none()

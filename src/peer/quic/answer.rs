@@ -24,7 +24,6 @@ use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame}
 use crate::peer::{Caller, Serve, ServerAnswer};
 use crate::runtime::clock::{Clock, within};
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::runtime::trial::{TRIAL, fill, when_woken};
 
 use super::Context;
 use super::endpoint::close;
@@ -55,9 +54,9 @@ pub(super) async fn serve_lane(
     let lane = LaneServer::new(context, connection, from, serve);
     let error = tokio::select! {
         biased;
-        error = when_woken(lane.read_requests(recv)) => error,
+        error = lane.read_requests(recv) => error,
         error = lane.write_answers(send) => error,
-        error = when_woken(lane.accept_large_requests()) => error,
+        error = lane.accept_large_requests() => error,
     };
     if let ReadError::Frame(broken) = &error {
         let reason = broken.to_string();
@@ -266,29 +265,9 @@ impl LaneServer {
         loop {
             self.outbox.take(&mut out);
             if out.is_empty() {
-                let wrote = self.context.clock.now();
                 self.outbox.filled.notified().await;
                 // Lets later answers that are ready now join the batch.
-                let is_full = || self.outbox.lock().len() >= TRIAL.bytes as usize;
-                let pending = || self.outbox.pending.load(Ordering::Relaxed);
-                let is_held = || pending() >= TRIAL.calls as usize && !is_full();
-                let since = self.context.clock.now().saturating_since(wrote);
-                if is_held()
-                    && let Some(left) =
-                        crate::runtime::trial::hold(&self.connection, TRIAL.ahold, since)
-                {
-                    let held = async {
-                        while is_held() {
-                            self.outbox.filled.notified().await;
-                        }
-                    };
-                    within(left, held).await;
-                }
-                if TRIAL.afill > 0 {
-                    fill(TRIAL.afill, is_full).await;
-                } else if TRIAL.requeue & 1 == 0 || pending() > 0 {
-                    tokio::task::yield_now().await;
-                }
+                tokio::task::yield_now().await;
                 continue;
             }
             if let Err(error) = send.write_all(&out).await {

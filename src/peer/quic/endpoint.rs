@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quinn::{
     ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout,
-    MtuDiscoveryConfig, RecvStream, SendStream, ServerConfig, TimeSource, TransportConfig,
-    ValidationTokenConfig, VarInt,
+    MtuDiscoveryConfig, RecvStream, SendStream, ServerConfig, TimeSource, TokioRuntime,
+    TransportConfig, ValidationTokenConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use tokio::sync::Semaphore;
@@ -118,11 +118,6 @@ pub(super) fn transport_config(
         .send_window(u64::from(CONNECTION_WINDOW))
         .datagram_receive_buffer_size(None)
         .enable_segmentation_offload(!options.disable_gso);
-    if crate::runtime::trial::TRIAL.ack > 0 {
-        let mut acks = quinn::AckFrequencyConfig::default();
-        acks.ack_eliciting_threshold(crate::runtime::trial::TRIAL.ack.into());
-        config.ack_frequency_config(Some(acks));
-    }
     let mut discovery = MtuDiscoveryConfig::default();
     let ceiling = payload_ceiling(options.max_mtu)?;
     discovery.upper_bound(ceiling);
@@ -220,7 +215,7 @@ pub(super) fn bind_server(
     );
     let socket = options.net.bind_quic(options.listen, UDP_BUFFER).map_err(failed)?;
     let receive_buffer = socket.receive_buffer;
-    let runtime = Arc::new(crate::runtime::trial::QuicRuntime);
+    let runtime = Arc::new(TokioRuntime);
     let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket.socket, runtime)
         .map_err(failed)?;
     Ok(BoundEndpoint { endpoint, receive_buffer })
@@ -269,7 +264,7 @@ impl Dialer {
         );
         let address = outgoing_address(context.listen);
         let socket = context.net.bind_quic(address, UDP_BUFFER)?.socket;
-        let runtime = Arc::new(crate::runtime::trial::QuicRuntime);
+        let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new_with_abstract_socket(config, None, socket, runtime)?;
         Ok(Self { endpoint, context, lane_dials: Semaphore::new(LANE_DIALS_MAX) })
     }

@@ -32,7 +32,6 @@ use crate::limits::{
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
 use crate::peer::{Call, CallError};
 use crate::runtime::clock::sleep_until;
-use crate::runtime::trial::{TRIAL, fill, when_woken};
 use crate::types::{Instant, NodeId};
 
 use super::Context;
@@ -67,6 +66,9 @@ const READ_SPACE_MIN: usize = 16 * 1024;
 
 /// The maximum number of yields while collecting calls for one packet.
 const GATHER_TURNS: usize = 8;
+
+/// The queued bytes at which calls are sent without waiting for more.
+const GATHER_BYTES: usize = 4 * 1024;
 
 /// A lane to one peer. Shared by its callers and its task.
 pub(super) struct Lane {
@@ -184,7 +186,6 @@ impl Lane {
         state.last_call = now;
         let first = state.waiting.is_empty();
         state.push(call);
-        let first = first || TRIAL.hold > 0 && state.waiting_bytes >= TRIAL.bytes as usize;
         drop(state);
         if start {
             self.context.tasks.spawn("peer lane", Arc::clone(self).run());
@@ -224,8 +225,8 @@ impl Lane {
         let mut ended = AbortGuard { lane: &self, armed: true };
         tokio::select! {
             biased;
-            () = when_woken(self.context.closed.opened()) => {}
-            () = when_woken(self.sweep()) => {}
+            () = self.context.closed.opened() => {}
+            () = self.sweep() => {}
             () = self.connect() => ended.armed = false,
         }
     }
@@ -322,10 +323,10 @@ impl Lane {
     async fn work(self: &Arc<Self>, connection: &Connection, send: SendStream, recv: RecvStream) {
         let error = tokio::select! {
             biased;
-            error = when_woken(self.read_answers(recv)) => error,
+            error = self.read_answers(recv) => error,
             error = self.write_calls(connection, send) => error,
-            error = when_woken(self.accept_large_answers(connection)) => error,
-            () = when_woken(self.idle_timeout()) => return,
+            error = self.accept_large_answers(connection) => error,
+            () = self.idle_timeout() => return,
         };
         tracing::debug!(node = %self.node, %error, "lane was lost");
     }
@@ -361,9 +362,6 @@ impl Lane {
         let mut found: Vec<(Waiter, Bytes)> = Vec::with_capacity(answers.len());
         {
             let mut state = self.lock();
-            if TRIAL.hold > 0 && !state.waiting.is_empty() {
-                self.work.notify_one();
-            }
             for (id, answer) in answers.drain(..) {
                 found.extend(state.in_flight.remove(id).map(|waiter| (waiter, answer)));
             }
@@ -381,9 +379,8 @@ impl Lane {
         let mut out = BytesMut::new();
         loop {
             if !self.encode_waiting(connection, &mut out) {
-                let wrote = self.context.clock.now();
                 self.work.notified().await;
-                self.gather(connection, wrote).await;
+                self.gather().await;
             }
             if !out.is_empty() {
                 // A write that waits for flow control sends nothing, so `silence` cannot tell
@@ -400,32 +397,13 @@ impl Lane {
 
     /// Yields while other tasks keep adding calls to the next packet. A packet costs as much as
     /// several commands. An idle thread sends after one yield.
-    async fn gather(&self, connection: &Connection, wrote: Instant) {
-        let is_full = || self.lock().waiting_bytes >= TRIAL.bytes as usize;
-        let is_held = || self.lock().in_flight.len() >= TRIAL.calls as usize && !is_full();
-        let since = self.context.clock.now().saturating_since(wrote);
-        if is_held()
-            && let Some(left) = crate::runtime::trial::hold(connection, TRIAL.hold, since)
-        {
-            let held = async {
-                while is_held() {
-                    self.work.notified().await;
-                }
-            };
-            let _released_or_due = tokio::time::timeout(left, held).await;
-        }
-        if TRIAL.fill > 0 {
-            return fill(TRIAL.fill, is_full).await;
-        }
-        if TRIAL.requeue & 2 > 0 {
-            return crate::runtime::tasks::requeue().await;
-        }
+    async fn gather(&self) {
         let mut calls = 1;
         for _ in 0..GATHER_TURNS {
             tokio::task::yield_now().await;
             let state = self.lock();
             let before = std::mem::replace(&mut calls, state.waiting.len());
-            if calls <= before || state.waiting_bytes >= TRIAL.bytes as usize {
+            if calls <= before || state.waiting_bytes >= GATHER_BYTES {
                 return;
             }
         }
