@@ -216,7 +216,9 @@ impl Shard {
             victim.segment.end = None;
         } else {
             self.eviction.victim = self.take_sparsest();
-            self.shrinkage.count_page(self.eviction.victim.is_some());
+            if self.shrinkage.count_page(self.eviction.victim.is_some()) {
+                self.budget.pool().pack();
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Under steady writes, a quarter of a shard may be dead, because cleaning fuller pages would copy
 //! too much for each write. But a shard that has lost an eighth of its data is compacted once, as
-//! soon as it has stopped shrinking.
+//! soon as it has stopped shrinking. The slabs are packed afterwards.
 
 use super::shard::Shard;
 
@@ -38,9 +38,12 @@ impl Shrinkage {
         self.pages_left > 0
     }
 
-    /// Counts a page that is being cleaned, or ends the compaction if none was found.
-    pub(super) const fn count_page(&mut self, is_found: bool) {
+    /// Counts a page that is being cleaned, or ends the compaction if none was found. Returns
+    /// whether that ends a compaction.
+    pub(super) const fn count_page(&mut self, is_found: bool) -> bool {
+        let was_compacting = self.is_compacting();
         self.pages_left = if is_found { self.pages_left.saturating_sub(1) } else { 0 };
+        was_compacting && !self.is_compacting()
     }
 }
 
@@ -49,7 +52,7 @@ impl Shard {
     /// which [`Shard::tidy`] carries out. Call it every few seconds.
     pub(crate) fn review_size(&mut self) {
         if self.shrinkage.record(self.log.bytes() - self.log.dead()) {
-            self.shrinkage.pages_left = self.log.pages_in_use();
+            self.shrinkage.pages_left = self.log.pages_in_use().max(1);
             self.ghost.clear_if_oversized(self.entry_count);
         }
         self.log.free_empty_open_pages();

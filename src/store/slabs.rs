@@ -131,6 +131,8 @@ struct Slabs {
     blocks: BTreeSet<Block>,
     /// The slab that is being evacuated. Nothing is allocated from it.
     evacuating: Option<u32>,
+    /// The number of slabs that may still be evacuated because the store has shrunk.
+    packs_left: usize,
 }
 
 impl Slabs {
@@ -169,7 +171,7 @@ impl Slabs {
 
     fn deallocate(&mut self, extent: Extent) {
         let Extent { mut bytes, slab: index, mut at } = extent;
-        let Self { all, blocks, evacuating } = self;
+        let Self { all, blocks, evacuating, .. } = self;
         let slab = &mut all[index as usize];
         slab.extents -= 1;
         slab.taken -= bytes.len();
@@ -196,11 +198,22 @@ impl Slabs {
     /// Chooses a slab to evacuate, if there is enough free space to make that worthwhile.
     fn choose(&mut self) {
         let unused = || self.all.iter().position(Slab::is_mostly_unused).map(narrow);
-        let Some(index) = self.surplus_slab().or_else(unused) else { return };
+        let wasteful = self.surplus_slab().or_else(unused);
+        let Some(index) = wasteful.or_else(|| self.next_to_pack()) else { return };
         for (at, block) in &self.all[index as usize].free {
             self.blocks.remove(&(block.len(), index, *at));
         }
         self.evacuating = Some(index);
+    }
+
+    /// Returns the slab with the most resident free bytes, while the slabs are being packed.
+    fn next_to_pack(&mut self) -> Option<u32> {
+        let left = self.packs_left.checked_sub(1)?;
+        let in_use = (0..).zip(&self.all).filter(|(_, slab)| slab.extents > 0);
+        let most = in_use.map(|(index, slab)| (slab.touched - slab.taken, index)).max();
+        let index = most.filter(|(free, _)| *free >= RESIDENT_SLACK).map(|(_, index)| index);
+        self.packs_left = if index.is_some() { left } else { 0 };
+        index
     }
 
     /// Returns one of the emptiest slabs, if all slabs together have too much free space.
@@ -236,7 +249,7 @@ impl Slabs {
 
     /// Removes and returns the slabs that have no extent in use.
     fn take_empty(&mut self) -> Vec<Slab> {
-        let Self { all, blocks, evacuating } = self;
+        let Self { all, blocks, evacuating, .. } = self;
         let mut empty = Vec::new();
         for (index, slab) in (0..).zip(all) {
             if slab.extents == 0 && slab.has_memory() {
@@ -290,6 +303,12 @@ impl SlabPool {
         if extent.slab != STANDALONE && !extent.bytes.is_empty() {
             self.lock().deallocate(extent);
         }
+    }
+
+    /// Has the slabs packed once, with less free space than is otherwise tolerated.
+    pub(super) fn pack(&self) {
+        let mut slabs = self.lock();
+        slabs.packs_left = slabs.all.len();
     }
 
     /// Returns the slab that shards should evacuate, choosing one if that is worthwhile.
@@ -421,6 +440,21 @@ mod tests {
             pool.release();
             prop_assert_eq!((pool.check(), pool.slabs()), (0, 0));
         }
+    }
+
+    #[test]
+    fn packing_removes_free_space_that_is_otherwise_tolerated() {
+        let pool = SlabPool::new(PAGE);
+        let all: Vec<_> = (0..2 * (STORE_SLAB / PAGE)).map(|_| pool.allocate(PAGE)).collect();
+        let mut kept = Vec::new();
+        for (index, page) in all.into_iter().enumerate() {
+            if index % 3 > 0 { kept.push(page) } else { pool.deallocate(page) }
+        }
+        assert_eq!(pool.evacuate(&mut kept), 0);
+        pool.pack();
+        assert_eq!(pool.evacuate(&mut kept), 1);
+        let resident: usize = pool.lock().all.iter().map(|slab| slab.touched).sum();
+        assert_eq!(resident, kept.len() * PAGE);
     }
 
     #[test]
