@@ -226,7 +226,7 @@ impl Leaves<'_> {
         // A leaf whose items all have the same hash cannot be split. Retry only occasionally,
         // because each attempt sorts the leaf.
         let is_due =
-            count <= 4 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
+            count <= 2 * self.shape.leaf_items() || count.is_multiple_of(self.shape.leaf_items());
         let halves = match self.shape.is_hashed() {
             true if is_due => self.halves_by_hash(leaf),
             true => None,

@@ -20,17 +20,7 @@ impl<'a> Sequence<'a> {
     /// Returns the leaf whose range contains a hash.
     fn leaf_of(self, key: u64) -> usize {
         let (keys, _) = self.blocks.block(self.shape.tables + 2).as_chunks::<8>();
-        let is_before = |first: &[u8; 8]| u64::from_le_bytes(*first) <= key;
-        if super::design(4) && keys.len() > 32 {
-            let n = keys.len() as i128;
-            let guess = ((i128::from(key) * n) >> 48).min(n - 1);
-            let off = i128::from(key) - i128::from(u64::from_le_bytes(keys[guess as usize]));
-            let low = (guess + ((off * n) >> 48) - 8).clamp(0, n - 17) as usize;
-            if is_before(&keys[low]) && !is_before(&keys[low + 16]) {
-                return low + keys[low..low + 16].partition_point(is_before) - 1;
-            }
-        }
-        keys.partition_point(is_before).saturating_sub(1)
+        keys.partition_point(|first| u64::from_le_bytes(*first) <= key).saturating_sub(1)
     }
 
     /// Returns the location and the item with this name, or the location at which to insert it.

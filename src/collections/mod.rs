@@ -59,8 +59,3 @@ const LEAF_MAX: usize = BLOCK;
 pub(crate) fn is_empty(blocks: BlocksRef<'_>) -> bool {
     blocks.count() <= 1 && blocks.block(0).len() <= 1
 }
-
-pub(crate) static DESIGN: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
-fn design(bit: u8) -> bool {
-    DESIGN.load(std::sync::atomic::Ordering::Relaxed) & bit != 0
-}

@@ -19,8 +19,6 @@ pub(super) const HEAD: usize = 5;
 const DROPPED_BITS: u32 = 16;
 /// The number of leaf counts that are summed in one chunk.
 const SUM_CHUNK: usize = 64;
-/// The number of leaves that one step of a search compares.
-const PROBES: usize = 3;
 
 /// The encoding and order of a sequence's items, and the blocks that index its leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +46,9 @@ impl SequenceShape {
     /// Returns the maximum number of items in a leaf. A search by name reads a leaf item by item,
     /// so leaves that are searched by name are shorter. Lists are accessed by position, and longer
     /// leaves keep queues dense.
-    pub(super) fn leaf_items(self) -> usize {
+    pub(super) const fn leaf_items(self) -> usize {
         match (self.order, self.layout) {
             (ItemOrder::Positional, Layout::Text) => 128,
-            _ if super::design(1) => 32,
             _ => 64,
         }
     }
@@ -260,39 +257,16 @@ impl<'a> Sequence<'a> {
 
     /// Returns the last leaf whose first item satisfies `is_before`, or the first leaf.
     fn partition_leaves(self, is_before: &impl Fn(&Item<'a>) -> bool) -> usize {
-        let numbers = self.numbers();
-        let leaf = |index: usize| self.numbered(numbers[index]);
-        let begins_before =
-            |leaf: &'a [u8]| self.shape.layout.first(leaf).is_some_and(|item| is_before(&item));
+        let begins_before = |number: &[u8; 4]| {
+            self.shape.layout.first(self.numbered(*number)).is_some_and(|item| is_before(&item))
+        };
         // Streams, and sorted sets with times as scores, are used mostly at their ends.
-        if numbers.len() < 2 || !begins_before(leaf(1)) {
-            return 0;
+        match self.numbers() {
+            [] | [_] => 0,
+            [_, second, ..] if !begins_before(second) => 0,
+            all @ [.., last] if begins_before(last) => all.len() - 1,
+            all => all.partition_point(begins_before).saturating_sub(1),
         }
-        let mut low = 1;
-        let mut high = numbers.len() - 1;
-        if begins_before(leaf(high)) {
-            return high;
-        }
-        if !super::design(2) {
-            return numbers
-                .partition_point(|it| begins_before(self.numbered(*it)))
-                .saturating_sub(1);
-        }
-        while high > low + 1 {
-            // Each leaf is probably a cache miss, so several are fetched at once.
-            let probes: [usize; PROBES] =
-                std::array::from_fn(|nth| low + (high - low) * (nth + 1) / (PROBES + 1));
-            let leaves = probes.map(leaf);
-            std::hint::black_box(leaves.map(|leaf| leaf.first().copied()));
-            for (probe, leaf) in probes.into_iter().zip(leaves) {
-                if !begins_before(leaf) {
-                    high = probe;
-                    break;
-                }
-                low = probe;
-            }
-        }
-        low
     }
 
     /// Normalizes a location at the end of a leaf to the start of the next leaf, if there is one.

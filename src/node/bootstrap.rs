@@ -239,8 +239,6 @@ impl Bootstrap {
 
     fn store(&self) -> Store {
         let seed = self.secret.digest_seed(&self.config.cluster.name);
-        let design = std::env::var("LEAF_DESIGN").ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-        crate::collections::DESIGN.store(design, std::sync::atomic::Ordering::Relaxed);
         let policy = store_policy(self.config.memory.policy);
         let store = Store::new(StoreOptions {
             shards: STORE_SHARDS_MAX,
