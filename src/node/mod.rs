@@ -377,7 +377,7 @@ impl NodeState {
         let progress = self.shared.progress();
         if progress.in_sync < progress.assigned || progress.assigned == 0 {
             let missing = progress.assigned - progress.in_sync;
-            reasons.push(format!("{missing} of {} slots are not in_sync", progress.assigned));
+            reasons.push(format!("{missing} of {} slots are not in sync", progress.assigned));
         }
         if !self.shared.registry().has_caught_up() {
             reasons.push("the cluster's settings and functions have not arrived".to_owned());
