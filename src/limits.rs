@@ -27,11 +27,11 @@ pub(crate) const CALL_PAYLOAD_MAX: usize = 520 * 1024 * 1024;
 /// The largest message of a bulk stream: one batch of records, or one record with a large value.
 pub(crate) const BULK_MESSAGE_MAX: usize = CALL_PAYLOAD_MAX;
 
-/// The age at which a request is stale: its caller has long since timed out.
+/// The age at which a request is dropped as too old: its caller has long since timed out.
 pub(crate) const REQUEST_STALE: Duration = Duration::from_secs(10);
 
-/// The age at which a bulk stream message is stale, counted from when its sender read the content.
-/// Several messages queue up when the receiver is slow.
+/// The age of a message at which its bulk stream is aborted, counted from when the sender read the
+/// content. Several messages queue up when the receiver is slow.
 pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 
 /// Maximum scripts waiting for other scripts or for the script thread. Further ones fail as *busy*.
@@ -298,7 +298,7 @@ pub(crate) const GOSSIP_SENDERS_MAX: usize = 4096;
 /// Maximum nodes whose removal from the ring is remembered.
 pub(crate) const REMOVED_NOTICES_MAX: usize = 4096;
 
-/// The number of members to which a lone node announces itself in one round.
+/// The number of dead members to which a lone node announces itself at a time.
 pub(crate) const ANNOUNCE_FANOUT: usize = 8;
 
 /// Maximum members whose records and metadata a node keeps. Further members are not admitted.
@@ -313,7 +313,8 @@ pub(crate) const SEED_ADDRESSES_MAX: usize = 16;
 /// Maximum commands and peer requests queued for the membership task.
 pub(crate) const MEMBER_COMMANDS_MAX: usize = 1024;
 
-/// Maximum calls of the membership task in flight. Further calls are deferred to the next round.
+/// Maximum calls of the membership task in flight. Further calls are skipped; periodic ones are
+/// tried again when they are next due.
 pub(crate) const MEMBER_CALLS_MAX: usize = 64;
 
 /// Maximum datagrams that the membership task receives before it handles other events.
@@ -363,7 +364,8 @@ pub(crate) const DISK_RESERVE: u64 = 256 * 1024;
 pub(crate) const STORE_SHARDS_MAX: usize = 64;
 
 /// Maximum entries in one part of a slot: the capacity of a hash table with 1,024 buckets. This
-/// bounds the work that a sweep, a scan page or a split does under one lock.
+/// bounds the work that growing or splitting a part, or reading a page of a scan, does under one
+/// lock.
 pub(crate) const STORE_PART_MAX: usize = 896;
 
 /// The size in bytes of the slabs from which pages are allocated. From 32 MiB on, glibc maps every
@@ -382,15 +384,15 @@ pub(crate) const STORE_PAGE_MIN: usize = 2 * 1024;
 /// The largest page, in bytes. An entry's offset in its page has 16 bits.
 pub(crate) const STORE_PAGE_MAX: usize = 64 * 1024;
 
-/// Maximum slots that one reconciler round pulls from each replica whose copy differs, before this
-/// node becomes their primary.
+/// Before a node becomes the primary of a slot, it pulls records from each replica whose copy
+/// differs. This is the maximum number of slots that one round pulls from one replica.
 pub(crate) const PULLS_PER_ROUND_MAX: usize = 256;
 
 /// The minimum time for which a tombstone is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
-/// The longest wait of a node with an outdated snapshot for its former members: time for the hosts
-/// of a cluster to boot. The node serves nothing meanwhile.
+/// The longest time that a node with an outdated snapshot waits for the members that it knew before
+/// its restart: enough for the hosts of a cluster to boot. The node serves nothing meanwhile.
 pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// The number of unused snapshot files at which a node writes no further snapshot. Each can be as
@@ -418,8 +420,9 @@ pub(crate) const STORE_EVICT_STEPS: usize = 16;
 
 // --- transport ----------------------------------------------------------------------------------
 
-/// Maximum large calls in flight on one lane; each holds its whole payload. It is below the number
-/// of streams that a peer accepts ([`TRANSPORT_STREAMS`]).
+/// Maximum large calls (those with a payload above `LANE_PAYLOAD_MAX`) in flight on one lane; each
+/// holds its whole payload. The limit is below the number of streams that a peer accepts
+/// ([`TRANSPORT_STREAMS`]).
 pub(crate) const LARGE_CALLS_MAX: usize = 32;
 
 /// How long a payload on its own stream may make no progress. The total time is unbounded: 512 MiB
@@ -436,7 +439,7 @@ pub(crate) const DEFERRED_REQUESTS_MAX: usize = 4096;
 /// Maximum streams that a peer may have open on one connection, in each direction.
 pub(crate) const TRANSPORT_STREAMS: u32 = 64;
 
-/// Maximum bytes that a lane writes at a time. The rest waits for the next round.
+/// Maximum bytes that a lane writes at a time. The rest waits for the next write.
 pub(crate) const LANE_FLUSH_MAX: usize = 256 * 1024;
 
 /// The buffer capacity in bytes that a lane reserves before it reads.
@@ -483,10 +486,10 @@ pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
 pub(crate) const EVENTS_READ_MAX: usize = 48 * 1024;
 /// Maximum events queued for a program that embeds a node. It misses events if it reads too slowly.
 pub(crate) const KEY_EVENT_QUEUE_MAX: usize = 4096;
-/// Maximum blocked commands at one node.
+/// Maximum commands of a node's own clients that are blocked at that node.
 pub(crate) const BLOCKED_MAX: usize = 65_536;
-/// The limit that applies to blocked commands from another node's clients. Each occupies a call in
-/// its lane.
+/// Maximum commands that are blocked at a node for the clients of any one other node. Each command
+/// occupies a call in its lane.
 pub(crate) const BLOCKED_REMOTE_MAX: usize = 2_048;
 /// Maximum key prefixes that a client may track.
 pub(crate) const PREFIXES_MAX: usize = 1_000;

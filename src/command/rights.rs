@@ -67,7 +67,8 @@ impl KeyPattern {
     }
 
     /// Returns whether this pattern certainly matches every key that `other` matches: both are
-    /// equal, or this one is a literal prefix of `other` followed by `*`.
+    /// equal, or this one has the form `prefix*`, where `prefix` has no wildcards and `other`
+    /// begins with it.
     fn covers(&self, other: &[u8]) -> bool {
         let prefix = self.pattern.strip_suffix('*');
         let prefix = prefix.filter(|prefix| !prefix.contains(['*', '?', '[', '\\']));
@@ -251,7 +252,7 @@ impl Selector {
             first.command == row.id.wire()
                 && args.get(1).is_some_and(|it| it.eq_ignore_ascii_case(first.argument.as_bytes()))
         };
-        // Rules that deny `SCAN` or `DEL` would be useless if their combination were allowed.
+        // `DELMATCH` combines `SCAN` and `DEL`, so it must not bypass a rule that denies either.
         if row.id == Id::DelMatch
             && ![Id::Scan, Id::Del].iter().all(|id| self.commands.has(id.row()))
         {

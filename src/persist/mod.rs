@@ -4,7 +4,7 @@
 //!   implementation in memory for the simulator.
 //! - `files`: asynchronous access to the storage from a running node.
 //! - `node_file`: the node's identity and the state that must survive a restart.
-//! - `snapshot_file`: the data that the node held when it paused.
+//! - `snapshot_file`: the node's data, saved for a warm restart.
 //! - `aside`: renaming of files that could not be used.
 //! - `machine`: the properties of the host that determine default settings.
 

@@ -1,4 +1,4 @@
-//! The snapshot file: the data that a node held when it paused, so that peers need not resend it.
+//! The snapshot file: a node's data, saved so that peers need not resend it after a restart.
 //!
 //! ```text
 //!  ├─ len u32 ─┼─ xxh3 u64 ─┼─ body ─┤ …   ├─ 0 ─┤

@@ -140,7 +140,8 @@ impl Channels {
         self.tracked.end(client);
     }
 
-    /// Sets the tag of a tracking client's writes. It gets no invalidations from their events.
+    /// Sets the tag of a tracking client's writes. The events of those writes send that client no
+    /// invalidations.
     pub fn tag_writes(&self, client: u64, tag: WriterTag) {
         self.tracked.set_tag(client, tag);
     }

@@ -61,8 +61,9 @@ did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
 pub(crate) const TRANSACTION_NEEDS_MEMORY: &str =
     "ERR the transaction needs too much memory; nothing that it wrote was stored";
-/// A watched key changed while a transaction over several slots was running, so a part of the
-/// transaction did not run. Redis has no such error, because it has no transactions across nodes.
+/// At cluster level 1, a watched key changed while a transaction over several slots was running, so
+/// a part of the transaction did not run. Redis has no such error, because it has no transactions
+/// across nodes.
 pub(crate) const WATCHED_CHANGED: &str = "ERR a watched key was changed after the first slots of this \
 transaction had run: this command did not run";
 /// The connection limit is reached.

@@ -43,8 +43,8 @@ impl WheelOrigin {
     }
 }
 
-/// Returns the time that a task with this `period` sleeps until its next run. It exceeds the period
-/// by less than 64 ms.
+/// Returns the time that a task with this `period` sleeps until its next run. The time may be
+/// shorter than the period, and is always below the period plus 64 ms.
 pub(crate) fn pause(period: Duration) -> Duration {
     ORIGIN.get().map_or(period, |origin| pause_after(timer_now().duration_since(origin), period))
 }

@@ -33,7 +33,7 @@ pub trait Clock: Send + Sync + 'static {
 /// A shared clock.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// Returns the time by which the runtime's timers go.
+/// Returns the current time on the clock that the runtime's timers use.
 #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
 pub(super) fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()

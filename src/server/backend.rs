@@ -165,7 +165,7 @@ pub struct Topology {
     pub me: NodeId,
     /// Members, ascending by node id.
     pub nodes: Vec<TopologyNode>,
-    /// Ranges of slots with one replica set, ascending; slots without any are left out.
+    /// Ranges of slots with one replica set, ascending; slots that no node holds are left out.
     pub ranges: Vec<SlotRange>,
     /// Whether the node is ready.
     pub ready: bool,
@@ -270,7 +270,7 @@ pub struct SnapshotFacts {
 pub struct DatabaseFacts {
     /// The database.
     pub db: Db,
-    /// Live keys.
+    /// The number of keys, including expired ones that have not been removed yet.
     pub keys: u64,
     /// Keys that expire.
     pub expires: u64,

@@ -122,7 +122,8 @@ pub struct CommandStats {
     durations: [Durations; KINDS.len()],
 }
 
-/// A snapshot of the counters of the store and the client registry, which cannot be reset.
+/// The values that counters of the store and the client registry had at the last reset. `INFO`
+/// subtracts them, because those counters cannot be reset themselves.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StatsBaseline {
     pub(super) hits: u64,
@@ -151,7 +152,8 @@ pub struct CommandCounts {
     pub calls: u64,
     /// The number of further calls by the scripts of this node's clients.
     pub in_scripts: u64,
-    /// Their total duration, from being read to being answered.
+    /// The total duration of `calls`. Each call counts with an equal share of the time from reading
+    /// its batch to answering it.
     pub total: Duration,
     /// The number of calls in each of [`BUCKETS`] (not cumulative), and above the last bound.
     pub buckets: [u64; BUCKETS.len() + 1],

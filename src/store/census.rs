@@ -34,7 +34,8 @@ pub(crate) struct CensusEntry<'a> {
     pub(crate) weight: u64,
 }
 
-/// Chooses values with a probability that is proportional to their size, if that is above average.
+/// Chooses values with a probability that is proportional to their size. A value below the mean
+/// size counts as having the mean size.
 struct SizeBias {
     mean_bytes: u64,
     /// The size from which a value is always chosen.
@@ -59,8 +60,9 @@ struct Census<'v> {
 }
 
 impl Store {
-    /// Visits a sample of the live values of primary slots. `visit` runs under a shard's lock. It
-    /// returns a size, and all examined values that are larger are then part of the sample.
+    /// Visits a sample of the live values of primary slots. `visit` runs under a shard's lock.
+    /// `visit` returns a size in bytes: from then on, every examined value above that size is
+    /// sampled.
     pub(crate) fn census(&self, now: WallMillis, visit: &mut dyn FnMut(&CensusEntry<'_>) -> u64) {
         let mut slots = Vec::new();
         let mut keys = 0_usize;
@@ -105,8 +107,8 @@ impl Store {
 }
 
 impl Census<'_> {
-    /// Samples one part of a slot's table; `keys` are those of all slots. Returns whether the slot
-    /// has more parts.
+    /// Samples one part of a slot's table. `keys` is the number of keys in all primary slots.
+    /// Returns whether the slot has more parts.
     fn sample_part(
         &mut self,
         shard: &Shard,

@@ -222,9 +222,9 @@ impl Shard {
         }
     }
 
-    /// Changes the policy. If the new policy exempts fewer entries, all entries of the retained
-    /// queue become candidates for eviction again. Eviction checks the exemption of each victim, so
-    /// entries that are still exempt are kept.
+    /// Changes the policy. If the new policy allows eviction, all entries of the retained queue
+    /// become candidates for eviction again. Eviction checks the exemption of each entry that it
+    /// reaches, so entries that are still exempt are kept.
     pub(super) fn set_policy(&mut self, policy: Policy) {
         if mem::replace(&mut self.policy, policy) == policy || policy == Policy::Refuse {
             return;

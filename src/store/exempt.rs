@@ -57,8 +57,8 @@ impl Pins {
 
 impl Shard {
     /// Returns why a value may not be evicted; `None` if it may. Writes call this without `pins`,
-    /// to choose the value's queue. Eviction calls it again for each victim, at primaries and
-    /// replicas.
+    /// to choose the value's queue. Eviction calls it again for each entry that it could drop, at
+    /// primaries and replicas.
     #[inline]
     pub(super) fn exemption(
         &self,

@@ -363,8 +363,8 @@ impl Store {
         self.budget.limit()
     }
 
-    /// Returns the stored key of the largest value and its size in bytes; `None` if all values are
-    /// small.
+    /// Returns the stored key of the largest value and its size in bytes; `None` if no value is
+    /// stored outside the pages.
     pub fn largest(&self) -> Option<(Vec<u8>, u64)> {
         let of_shards = (0..self.shards()).filter_map(|index| {
             let mut shard = self.lock_shard(index);
@@ -434,7 +434,7 @@ pub struct Totals {
     pub peak_bytes: u64,
     /// The breakdown of `used_bytes`.
     pub memory: MemoryKinds,
-    /// Size of the largest value in bytes; 0 if all values are small.
+    /// Size of the largest value in bytes; 0 if no value is stored outside the pages.
     pub largest: u64,
     /// Eviction counters since the store was created.
     pub eviction: EvictionCounts,

@@ -23,7 +23,7 @@ pub struct RemovedEntry<'a> {
 /// What remains in the store after an entry is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remains {
-    /// Nothing: no replica can bring the version back.
+    /// No tombstone. This suffices if no replica can bring the version back.
     Nothing,
     /// A tombstone of the same version, which wins over the value wherever it is merged.
     Tombstone,

@@ -460,7 +460,8 @@ impl Shard {
         }
     }
 
-    /// Returns the size and stored key of the largest value; `None` if all values are small.
+    /// Returns the size and stored key of the largest value; `None` if no value is stored outside
+    /// the pages.
     pub(super) fn largest(&mut self) -> Option<(usize, &[u8])> {
         self.log.largest()
     }

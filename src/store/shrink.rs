@@ -1,4 +1,4 @@
-//! Returns the memory of a shard whose data has shrunk, as after a join or a mass deletion.
+//! Frees the unused memory of a shard whose data has shrunk, as after a join or a mass deletion.
 //!
 //! Under steady writes, a quarter of a shard may be dead, because cleaning fuller pages would copy
 //! too much for each write. But a shard that has lost an eighth of its data is compacted once, as

@@ -305,7 +305,7 @@ impl SlabPool {
         }
     }
 
-    /// Has the slabs packed once, with less free space than is otherwise tolerated.
+    /// Schedules one series of evacuations that tolerates less free space in the slabs than usual.
     pub(super) fn pack(&self) {
         let mut slabs = self.lock();
         slabs.packs_left = slabs.all.len();

@@ -50,7 +50,8 @@ impl Kind {
 /// The size in bytes of a block's length prefix.
 const LENGTH: usize = 4;
 
-/// The size in bytes of a full block. Only a block with one long item is larger.
+/// The size in bytes of a full block. A block is larger only if it holds one long item, or a table
+/// that indexes a large collection.
 pub const BLOCK: usize = 2 * 1024;
 
 /// The size in bytes of a processor cache line.

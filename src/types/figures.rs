@@ -9,9 +9,10 @@ use super::{Db, Trailer, WallMillis};
 
 /// The length of a [`Span`] in seconds.
 pub const SPAN_SECONDS: u64 = 5;
-/// The number of spans after the start of one by which its activity has reached all members.
+/// The activity of a span has reached all members this many spans after that span began.
 const SPANS_UNTIL_REPORTED: u64 = 3;
-/// The steps in which a change of the CPU use is news. An idle node stays within the first.
+/// CPU use is rounded down to a multiple of this before it is compared with an earlier value. For
+/// an idle node it rounds to 0.
 const CPU_NOISE_PERMILLE: u64 = 20;
 
 /// The activity of a node during one interval.
@@ -89,7 +90,7 @@ pub struct FigureId(u16);
 impl FigureId {
     /// Seconds since the node's start.
     pub const UPTIME_SECONDS: Self = Self(1);
-    /// The id of the last placement under which the node had no memory for custody.
+    /// The id of the last placement under which the node lacked the memory to be a custodian.
     pub const CUSTODY_DECLINED: Self = Self(2);
     /// The number of keys without an expiry that the node has evicted. The count restarts after ten
     /// minutes without such an eviction.
@@ -108,12 +109,13 @@ impl FigureId {
     pub const PROXIED_RATE: Self = Self(11);
     /// The operations a second that the node runs on the keys of its primary slots.
     pub const KEY_OPERATIONS: Self = Self(20);
-    /// The operations a second on the busiest of those slots.
+    /// The operations a second on the node's busiest primary slot.
     pub const BUSIEST_SLOT_OPERATIONS: Self = Self(21);
 }
 
 impl Figures {
-    /// Returns an added figure; `None` if the node's release does not send it.
+    /// Returns an added figure; `None` if the node did not send it. Older releases lack some
+    /// figures, and some are omitted while they are 0.
     pub fn get(&self, id: FigureId) -> Option<u64> {
         self.more.0.as_ref()?.get(&id).copied()
     }
@@ -138,7 +140,8 @@ impl Figures {
         timeless(self) != timeless(earlier)
     }
 
-    /// Updates the figures of a node that has had no news for `elapsed`, up to `now`.
+    /// Advances the uptime and an idle last span to `now`, for a node whose figures have not
+    /// otherwise changed for `elapsed`.
     pub(crate) fn advance(&mut self, elapsed: Duration, now: WallMillis) {
         if let Some(uptime) = self.get(FigureId::UPTIME_SECONDS) {
             self.set(FigureId::UPTIME_SECONDS, uptime.saturating_add(elapsed.as_secs()));

@@ -18,7 +18,8 @@ pub struct LevelReport {
     /// Names of the members that are not known to support the next level. Empty unless
     /// [`Self::is_pending`].
     pub waiting_for: Vec<String>,
-    /// When this node raises the level, once all members support a higher one.
+    /// The time at which this node will raise the level; `None` until all members support a higher
+    /// one.
     pub raise_at: Option<WallMillis>,
     /// Names of the living members that do not support the current level.
     pub unsupported_by: Vec<String>,

@@ -11,7 +11,7 @@ use crate::types::{Db, SLOTS, WallMillis};
 
 use super::log::{NAME_MAX, Sample, SampleLog, Window, window_millis};
 
-/// The number of samples from which a key's rate is more than chance.
+/// The fewest samples of a key from which its rate is estimated. Fewer may be due to chance.
 const SAMPLES_MIN: u64 = 4;
 
 /// The operations a second that a node runs as a primary.

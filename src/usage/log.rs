@@ -96,8 +96,8 @@ impl SampleLog {
         }
     }
 
-    /// Returns the cube root of the estimated number of recent events on a key. The root keeps
-    /// millions of events apart within one byte.
+    /// Returns the cube root of the estimated number of recent events on a key. Taking the root
+    /// lets one byte represent counts of up to 16 million.
     pub(crate) fn frequency(&mut self, fingerprint: u32, now: WallMillis) -> u8 {
         let is_old = |(it, _): &(Sample, u16)| now.saturating_since(it.at) > RETENTION_MILLIS;
         while self.samples.front().is_some_and(is_old) {
@@ -144,7 +144,7 @@ impl Window {
         self.millis
     }
 
-    /// Converts a count within the window to thousandths a second.
+    /// Converts a count within the window to a rate per second, multiplied by 1,000.
     pub(super) const fn rate(&self, count: u64) -> u64 {
         count.saturating_mul(1_000_000) / self.millis
     }

@@ -110,7 +110,7 @@ impl PrefixTally {
     }
 
     /// Returns the table for people. An operator also sees prefixes of very few keys, if they
-    /// account for a hundredth of anything.
+    /// account for at least 1% of the keys, bytes, hits, misses or evictions.
     pub(crate) fn into_shown(mut self, audience: Audience) -> PrefixTable {
         let Self { prefixes, other, total, .. } = &mut self;
         prefixes.retain(|_, sums| {
@@ -148,7 +148,7 @@ impl PrefixTally {
     }
 }
 
-/// The significance of a prefix that has all of something.
+/// The significance that stands for a share of 100%.
 const WHOLE: u128 = 1_000_000;
 
 /// Returns the highest share that a prefix has of the keys, bytes, hits, misses or evictions.

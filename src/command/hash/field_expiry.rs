@@ -148,8 +148,9 @@ pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
 
 /// Returns the reply code for each field.
 ///
-/// `decide` receives the current expiry of an existing field. It returns the reply code and the new
-/// expiry, or `None` if the field is deleted. A field that is named again sees that new state.
+/// `decide` receives the current expiry of an existing field. It returns the reply code and the
+/// field's new state: `Some` with its expiry, or `None` if the field is deleted. A field that is
+/// named again sees that new state.
 fn outcomes_of(
     hash: HashRef<'_>,
     fields: Args<'_>,

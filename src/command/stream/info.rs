@@ -273,7 +273,8 @@ pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-/// Stores the metadata of a stream, and lowers the read counts that exceed its number of entries.
+/// Stores the metadata of a stream, and caps each group's read count at the number of entries ever
+/// added.
 fn store_head(call: &mut Call<'_, '_>, key: &[u8], head: StreamHead) -> CommandResult {
     let stream = call.keyspace.stream(key)?;
     let ahead = stream.groups().filter(|(_, group)| group.read > Some(head.added));

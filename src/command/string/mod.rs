@@ -256,7 +256,7 @@ pub(super) fn mset(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-/// Runs `MSETNX`. It is atomic, because the keyspace holds the locks of all its keys.
+/// Runs `MSETNX`. It is atomic, because all keys of the command are locked while it runs.
 pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], pairs) = call.first()?;
     let absent = pairs.iter().step_by(2).all(|key| call.keyspace.peek(key).is_none());

@@ -205,7 +205,7 @@ flags! {
     24 BLOCKING Some("blocking");
     /// Allowed while a node is loading.
     5 LOADING Some("loading");
-    /// Allowed while a node's data may be stale.
+    /// In Redis, allowed on a replica that has lost its master. Here only `COMMAND` reports it.
     6 STALE Some("stale");
     /// Not shown by `MONITOR`.
     21 SKIP_MONITOR Some("skip_monitor");

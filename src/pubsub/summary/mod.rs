@@ -28,7 +28,8 @@ pub(crate) use peers::{PeerSummaries, Renewal, Routing};
 /// This node's summary, and the signals between subscribers and the task that announces them.
 #[derive(Debug, Default)]
 pub(super) struct SharedSummary {
-    /// Locked after the subscriptions, so that a build misses none.
+    /// When both are needed, the subscriptions are locked first and this second, so that a build of
+    /// the summary misses no subscription.
     own: Mutex<OwnSummary>,
     /// Notified when there are entries to announce.
     grown: Notify,

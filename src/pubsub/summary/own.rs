@@ -18,10 +18,11 @@ use crate::types::{Generation, Instant, NodeId};
 /// The minimum time between two builds.
 const BUILD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The additional time for each subscription, because a build reads them all.
+/// The time that each subscription adds to that interval, because a build reads them all.
 const BUILD_INTERVAL_PER_NAME: Duration = Duration::from_micros(200);
 
-/// The subscriptions that raise the budget by one, so that it keeps pace with the interval.
+/// The budget of additions grows by one for this many subscriptions, so that it keeps pace with the
+/// interval between builds.
 const NAMES_PER_ADDITION: usize = 128;
 
 /// A peer's permission to trust this node's summary.
@@ -73,7 +74,8 @@ impl OwnSummary {
         let exact = entry_of(kind, name);
         let family = SummaryEntry::prefix(letters);
         let everything = SummaryEntry::prefix(b"");
-        // The filter cannot tell: a holder's older filter has other false positives.
+        // Check only the additions. A match in the filter may be a false positive, which the older
+        // filter of a lease holder need not share.
         if self.additions.iter().rev().any(|entry| [exact, family, everything].contains(entry)) {
             return false;
         }

@@ -21,7 +21,7 @@ const RECORDED_MAX: usize = 4 * SUMMARY_ADDITIONS_MAX;
 pub(crate) struct Routing {
     /// The peers that may have a subscriber.
     pub(crate) recipients: Vec<NodeId>,
-    /// The number of other peers.
+    /// The number of peers that get no call, because their summaries exclude the channel.
     pub(crate) skipped: u64,
     /// The leases to request. Report each result to [`PeerSummaries::end_renewal`].
     pub(crate) renewals: Vec<Renewal>,
@@ -63,7 +63,8 @@ impl PeerSummaries {
         peers: impl Iterator<Item = NodeId>,
         now: Instant,
     ) -> Routing {
-        // With rarer messages, each lease would end before it is used.
+        // Renew only if messages are less than a lease apart. Otherwise each lease would end before
+        // it is used.
         let is_frequent =
             self.last_message.replace(now).is_some_and(|last| now < last + SUMMARY_LEASE);
         let mut routing = Routing::default();

@@ -16,8 +16,8 @@ const TEXT_MAX: usize = 1024;
 /// in Redis.
 const GROUPING_DEPTH: usize = 10;
 
-/// The maximum age in milliseconds of an entry into which identical denials are merged, as in
-/// Redis.
+/// A denial is merged into an identical entry only if that was updated within this many
+/// milliseconds, as in Redis.
 const GROUPING_MILLIS: u64 = 60_000;
 
 /// The reason for a denial.

@@ -41,7 +41,7 @@ pub(in crate::server) fn start(
     }))
 }
 
-/// Starts a command of a transaction, whose reply does not wait for the other nodes.
+/// Starts a command that a transaction has queued, and replies without waiting for the other nodes.
 pub(super) fn schedule(
     row: &CommandSpec,
     args: &[&[u8]],

@@ -1,9 +1,9 @@
 //! `CLUSTER`: members and slots in the format of Redis Cluster.
 //!
-//! Each node is shown as the master of the slots for which it is the preferred primary. A node that
-//! is gone, leaving or unresponsive is omitted at once. Any node serves any slot, so a slot can
-//! always be assigned to an available node. Hosts are always explicit, because an empty host
-//! crashes some client libraries.
+//! Each node is shown as the master of the slots for which it is the preferred primary. As soon as
+//! a node is gone, leaving or unresponsive, it is shown for no slot. Any node serves any slot, so a
+//! slot can always be assigned to an available node. Hosts are always explicit, because an empty
+//! host crashes some client libraries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

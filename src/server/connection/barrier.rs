@@ -18,13 +18,15 @@ use crate::server::stats::Route;
 
 /// Bytes at the end of a key or an argument that are searched for its id.
 const ID_BYTES_MAX: usize = 24;
-/// Arguments of a write that are compared with the keys in flight. A longer write always waits.
+/// The most arguments of a write that are compared with the keys in flight. A write with more
+/// arguments is assumed to refer to those keys.
 const COMPARED_ARGS_MAX: usize = 64;
 
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    /// Whether a command may use any key, or subscribes: a later write may cause a message for it.
+    /// Whether a command has started that may use any key, or that subscribes. A subscription
+    /// counts because a later write may cause a message for it.
     has_wide: bool,
     /// Whether a read over several slots has started. Such a read runs again if it conflicts with a
     /// transaction, and the second run must not see a later write of the same connection.

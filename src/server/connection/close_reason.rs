@@ -5,7 +5,8 @@
 pub(in crate::server) enum CloseReason {
     /// The client closed it, or it broke.
     ByClient,
-    /// The client sent `QUIT`, or an HTTP request, which Redis treats as an attack.
+    /// A request ended the connection: for example `QUIT`, one wrong password too many, or an HTTP
+    /// request, which Redis treats as an attack.
     Quit,
     /// The node closed it, for example for `CLIENT KILL` or because it is stopping.
     ByNode,

@@ -96,7 +96,7 @@ enum GroupProgress {
     End(CloseReason),
 }
 
-/// The client of a connection, and the port and time of its arrival.
+/// The client of a connection, its port, and the node's stall count when it connected.
 pub(super) struct Origin {
     pub(super) client: Arc<Client>,
     pub(super) port: Port,

@@ -1,8 +1,8 @@
 //! Occasional redirects that make a cluster client refresh its slot map.
 //!
 //! Every node serves every key, so a client would never notice an outdated map, and its commands
-//! would keep being proxied. Only a client that routes by a map is redirected, which is assumed if
-//! most of its recent commands went to the right node.
+//! would keep being proxied. Only a client that routes by a map is redirected. A client is assumed
+//! to do so if most of its recent commands went to the right node.
 
 use std::time::Duration;
 

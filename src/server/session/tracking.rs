@@ -147,8 +147,8 @@ impl Tracking {
         ScriptKeys { provisional: all.iter().filter(is_new).cloned().collect(), all, is_cached }
     }
 
-    /// Corrects the tracked keys according to the commands that the script actually ran, if they
-    /// are known.
+    /// Corrects the tracked keys according to the commands that the script actually ran. Without a
+    /// complete trace of those commands, it treats all declared keys as written.
     pub(in crate::server) fn end_script(&self, keys: &ScriptKeys, trace: Option<&ScriptTrace>) {
         let Some(trace) = trace.filter(|trace| trace.is_whole()) else {
             return self.invalidate(&keys.all.iter().map(|name| &**name).collect::<Vec<_>>());

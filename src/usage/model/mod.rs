@@ -33,8 +33,9 @@ const KEYS_MAX: usize = 8_192;
 const FIRST_SHIFT: u32 = 2;
 /// The operations a second above which fewer keys are tracked.
 const EVENTS_PER_SECOND_MAX: u64 = 15_000;
-/// The shift up to which that happens in any case. A cache of few keys stays there, because fewer
-/// would not represent it.
+/// Above that rate, the share of tracked keys is always halved until one of 2^N keys is tracked. It
+/// is halved further only while many keys are tracked, because too few would not represent the
+/// cache.
 const AFFORDABLE_SHIFT: u32 = 5;
 /// The lowest number of operations between two sweeps.
 const SWEEP_INTERVAL_MIN: usize = 64;
@@ -168,7 +169,8 @@ impl CacheModel {
                 u64::try_from(scaled).unwrap_or(u64::MAX)
             }
         });
-        // A larger cache is not worse. A few tracked keys can suggest so by chance.
+        // A larger cache never has more misses, but with few tracked keys the estimate can say
+        // otherwise by chance.
         for size in (0..ACTUAL).rev() {
             misses[size] = misses[size].max(misses[size + 1]).min(self.reads);
         }
