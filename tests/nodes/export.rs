@@ -161,6 +161,23 @@ fn payloads_travel_from_each_real_server_and_back() {
 }
 
 #[test]
+fn redis_counts_the_elements_that_were_added_to_its_hyperloglog_here() {
+    let Some(real) = RealServer::start(Server::Redis7, &["--hll-sparse-max-bytes", "0"], None)
+    else {
+        return;
+    };
+    let cluster = Cluster::started(1, &[]);
+    let mut ours = cluster.client(0);
+    let mut theirs = real.client();
+    run(&mut theirs, "PFADD visitors a b; PFCOUNT visitors");
+    copy_by_dump(&mut theirs, &mut ours);
+    run(&mut ours, "PFADD visitors c");
+    run(&mut theirs, "FLUSHALL");
+    copy_by_dump(&mut ours, &mut theirs);
+    assert_eq!(theirs.run(&["PFCOUNT", "visitors"]).int(), Some(3));
+}
+
+#[test]
 fn redis_migrates_keys_alone_and_in_cluster_mode() {
     let cluster = Cluster::started(2, &[]);
     let port = cluster.nodes[0].address("client").port();

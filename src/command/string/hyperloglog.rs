@@ -18,6 +18,9 @@ const CORRUPTED: CommandError = CommandError::Refused("INVALIDOBJ Corrupted HLL 
 const MAGIC: &[u8] = b"HYLL";
 /// The size of the header in bytes.
 const HEADER_LEN: usize = 16;
+/// The offset of the header's byte that says whether Redis may use the count cached there.
+const COUNT_FLAGS: usize = HEADER_LEN - 1;
+const COUNT_INVALID: u8 = 0x80;
 /// The bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -152,7 +155,7 @@ impl Registers {
         out.resize(HEADER_LEN, 0);
         // Mark the cardinality that Redis caches in the header as invalid.
         if let Some(byte) = out.last_mut() {
-            *byte = 0x80;
+            *byte = COUNT_INVALID;
         }
         if let Some(runs) = runs {
             if let Some(encoding) = out.get_mut(MAGIC.len()) {
@@ -274,6 +277,13 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
             *byte = new;
         }
         (first, end) = (first.min(at), end.max(next.saturating_add(1)));
+    }
+    // A value that came from Redis may have a valid count in its header, and may go back there.
+    if let Some(flags) =
+        value.get_mut(COUNT_FLAGS).filter(|it| end > 0 && **it & COUNT_INVALID == 0)
+    {
+        *flags |= COUNT_INVALID;
+        first = COUNT_FLAGS;
     }
     // Write all changed registers at once.
     if let Some(part) = value.get(first..end.min(value.len())) {
