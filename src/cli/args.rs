@@ -328,7 +328,7 @@ pub(super) enum Data {
     ])]
     Del {
         /// The keys
-        #[arg(required_unless_present = "pattern")]
+        #[arg(required_unless_present_any = ["pattern", "dry_run"])]
         keys: Vec<String>,
         /// Delete all keys that match this glob pattern instead
         #[arg(long, conflicts_with = "keys")]

@@ -1,4 +1,4 @@
-//! The arguments and the reply of `DELMATCH cursor pattern [DRYRUN]`, which deletes keys by pattern.
+//! The arguments and the reply of `DELMATCH cursor pattern [DRYRUN]`, which deletes by pattern.
 //!
 //! Each call is one step of bounded duration. The cursor is that of `SCAN`.
 
