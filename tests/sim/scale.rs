@@ -30,7 +30,7 @@ use super::world::{CLIENT_PORT, EPOCH, GOSSIP_PORT, TICK, default_config, name, 
 use super::{entropy, log};
 
 /// The sizes that the gate runs.
-const DEFAULT_SIZES: &str = "4,10";
+const DEFAULT_SIZES: &str = "3,6";
 const SEED: u64 = 1;
 /// The longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_mins(3);

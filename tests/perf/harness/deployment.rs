@@ -41,8 +41,13 @@ impl PeerProcess {
         command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--repl-diskless-sync-delay", "0"]).args(arguments);
         let child = command.current_dir(&folder).stdout(Stdio::null()).spawn();
-        let process = Self { child: child.expect("the server starts"), address, _folder: folder };
-        wait_for(&format!("{} listens", peer.name), || Client::try_connect(address).ok());
+        let mut process =
+            Self { child: child.expect("the server starts"), address, _folder: folder };
+        wait_for(&format!("{} listens", peer.name), || {
+            let status = process.child.try_wait().expect("a child can be asked");
+            assert_eq!(status, None, "{} has exited", peer.program.display());
+            Client::try_connect(address).ok()
+        });
         process
     }
 

@@ -6,7 +6,7 @@
 #![expect(clippy::print_stdout, reason = "the results say which servers they lack")]
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
 use crate::support::servers::Server;
@@ -61,8 +61,9 @@ impl Release {
         let text = String::from_utf8_lossy(&output.stdout);
         let version = text.strip_prefix(self.product)?.strip_prefix(" server v=")?;
         let version = version.split(' ').next()?;
-        // The server starts in another folder.
-        let program = if program.is_file() { program.canonicalize().ok()? } else { program.into() };
+        // The server starts in another folder. Links must stay: Debian's `redis-server` is a link
+        // to `redis-check-rdb`, which acts by the name that it is called with.
+        let program = if program.is_file() { absolute(program).ok()? } else { program.into() };
         (version.split('.').next() == Some(self.major))
             .then(|| Peer { name: format!("{} {version}", self.product), program })
     }
