@@ -792,7 +792,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Prefixes,
         fallback: "none",
         doc: "Prefixes of keys that have their own metrics, at most 32.",
-        more: "The metrics `chickadee_prefix_*` estimate keys, bytes, reads and evictions for each \
+        more: "The metrics with the label `prefix` estimate keys, bytes, reads and evictions for each \
                prefix, over all databases. A prefix is not a pattern. A key counts for every \
                prefix that it has. Give all nodes the same list. `chickadee usage` needs no list.",
         put: |c, v| c.metric_prefixes = v.texts(),
