@@ -16,7 +16,7 @@
 //! - `status` and `usage` have the JSON types that scripts rely on.
 //! - `exposition` and `stats` render metrics.
 //! - `overview_stream` feeds the status page, `status.html`.
-//! - `response_cache` limits the cost of large responses.
+//! - `response_cache` limits the cost of large responses, and `survey_pacer` that of usage reports.
 
 mod actions;
 mod exposition;
@@ -27,6 +27,7 @@ mod response_cache;
 mod routes;
 pub mod stats;
 pub mod status;
+mod survey_pacer;
 pub mod usage;
 
 pub(crate) use actions::ActionFuture;

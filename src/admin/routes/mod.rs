@@ -36,6 +36,7 @@ use crate::admin::overview_stream::events;
 use crate::admin::response_cache::ResponseCache;
 use crate::admin::stats::Stats;
 use crate::admin::status::{Convergence, Refusal, Role, SlotFilter, Slots, sd_targets};
+use crate::admin::survey_pacer::SurveyPacer;
 use crate::admin::{AdminSource, AllowedHosts, exposition};
 use crate::config::keys;
 use crate::limits;
@@ -51,7 +52,7 @@ struct RouterState {
     /// A single permit for querying all members, so that concurrent requests do not multiply the
     /// load on the cluster.
     convergence_permit: Semaphore,
-    surveys: usage::SurveyPacer,
+    surveys: SurveyPacer,
     /// Whether the requests come from the admin socket.
     is_socket: bool,
     clock: SystemClock,
@@ -67,7 +68,7 @@ pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Route
         source,
         process: ProcessMetrics::new(),
         convergence_permit: Semaphore::new(1),
-        surveys: usage::SurveyPacer::new(),
+        surveys: SurveyPacer::new(),
         is_socket: allow_actions,
         clock: SystemClock::new(),
         all_metrics: ResponseCache::default(),
