@@ -70,7 +70,7 @@ pub trait AdminSource: Actions {
     /// Returns the replica set of a key.
     fn locate(&self, key: &[u8]) -> Located;
 
-    /// Asks each replica for its copy of a key.
+    /// Asks each member of a key's replica set, including the primary, for its copy of the key.
     fn explain(&self, db: Db, key: Bytes) -> BoxFuture<'_, Explained>;
 
     /// Asks all members whether the cluster has converged. The default implementation is for a

@@ -222,7 +222,7 @@ pub struct RingStatus {
     pub nodes: u32,
     /// Slots of which the node is the preferred primary.
     pub slots_preferred: u32,
-    /// Slots of which the node is a replica.
+    /// Slots whose replica set includes the node, but not as the preferred primary.
     pub slots_replica: u32,
     /// Slots of which the node is currently the primary.
     pub slots_primary: u32,
@@ -349,7 +349,7 @@ pub struct RingNode {
     pub weight: u8,
     /// Slots of which it is the preferred primary.
     pub slots_preferred: u32,
-    /// Slots of which it is a replica.
+    /// Slots whose replica set includes it, but not as the preferred primary.
     pub slots_replica: u32,
     /// Deprecated alias of `slots_preferred`.
     #[deprecated(note = "use `slots_preferred`")]
@@ -412,7 +412,7 @@ pub struct Replica {
     pub acting: bool,
 }
 
-/// `GET /v1/explain?key=`: each replica's current copy of a key.
+/// `GET /v1/explain?key=`: the current copy of a key at each member of its replica set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explained {
     /// The key, as text.
@@ -423,7 +423,7 @@ pub struct Explained {
     pub copies: Vec<Copy>,
 }
 
-/// One replica's answer about a key.
+/// The answer of one member of a key's replica set, which may be the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
     /// The replica's name.
@@ -469,7 +469,7 @@ pub struct Slots {
 pub struct SlotRow {
     /// Its number.
     pub slot: u16,
-    /// The node's role, or `None` if it has left the replica set but still has its copy.
+    /// The node's role, or `None` if it is no longer in the replica set but still has its copy.
     pub role: Option<Role>,
     /// Whether the node is the preferred primary.
     pub preferred: bool,
@@ -526,8 +526,8 @@ pub struct Peer {
     pub queue_bytes: u64,
     /// The number of slots in which it has missed writes that are not repaired yet.
     pub dirty_slots: u32,
-    /// The arrival time of its last slot report, which is requested every second or two. In a
-    /// settled cluster of N nodes it may be N seconds old.
+    /// The arrival time of its last slot report. A report is requested every second or two, but in
+    /// a settled cluster of N nodes possibly only every N seconds.
     pub last_seen: Option<Stamp>,
     /// The amount by which its wall clock is ahead of this node's, if known.
     pub clock_offset_seconds: Option<f64>,

@@ -34,7 +34,7 @@ pub struct Usage {
     /// The nodes and the time.
     #[serde(flatten)]
     pub coverage: Coverage,
-    /// The prefixes by descending bytes, followed by [`OTHER`] unless that is empty.
+    /// The prefixes by descending bytes, followed by the row [`OTHER`] unless it is empty.
     pub prefixes: Vec<PrefixUsage>,
     /// The hit ratio at other memory limits; `None` while there are too few reads.
     pub hit_ratio_curve: Option<HitRatioCurve>,
@@ -164,10 +164,10 @@ pub struct PrefixMetrics {
     pub bytes: f64,
     /// The keys that have no expiry.
     pub keys_without_expiry: f64,
-    /// The reads since the start that found their key.
+    /// The reads that found their key, since the node started.
     pub hits: f64,
-    /// The reads since the start that did not.
+    /// The reads that did not find their key, since the node started.
     pub misses: f64,
-    /// The evictions since the start.
+    /// The evictions since the node started.
     pub evictions: f64,
 }

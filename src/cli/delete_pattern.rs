@@ -83,7 +83,7 @@ pub(super) async fn delete_pattern(
 }
 
 impl PatternDeletion<'_> {
-    /// Runs passes until one is undisturbed.
+    /// Runs passes until one ends in which no node stopped and no outcome was unknown.
     async fn run(&mut self, admin_client: &AdminClient) -> Result<(), Failure> {
         for _ in 0..PASSES_MAX {
             let members = RingMembers::fetch(admin_client).await?;
@@ -124,7 +124,7 @@ impl PatternDeletion<'_> {
         }
     }
 
-    /// Runs one step, and retries it while a slot has no primary.
+    /// Runs one step. Retries it after `TRYAGAIN` or an unknown outcome, as during a failover.
     async fn step(&mut self, cursor: u64) -> Result<DeletionStep, Failure> {
         let cursor = cursor.to_string();
         let mut request: Vec<&[u8]> =

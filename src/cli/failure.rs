@@ -18,7 +18,8 @@ pub(super) enum Failure {
     TimedOut(String),
     /// The reader of stdout has closed it. This is not reported as an error.
     OutputClosed,
-    /// A second signal, with this number, ended the program immediately.
+    /// The signal with this number ended the verb early. For `serve` and `import` it is the second
+    /// signal, because the first one begins an orderly stop.
     Signal(u8),
 }
 

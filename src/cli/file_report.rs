@@ -34,7 +34,9 @@ pub(super) enum FileVerdict {
     Good,
     /// This user may not read a file that the settings name.
     Denied(String),
-    /// The answer is unknown, because the service does not get the file as this process sees it.
+    /// It is unknown whether the node would start. The permissions of a file stop this process, but
+    /// may not stop a node that runs as a service: that node has its own user, and gets private
+    /// copies of its credentials.
     Unchecked(String),
     /// The node would not start.
     Bad(String),
@@ -96,8 +98,8 @@ fn verdict(error: &Error, loaded: &Loaded) -> FileVerdict {
     }
 }
 
-/// Formats the error of a start. An error about the contents of the secret does not include the
-/// path, so `secret_file` supplies it.
+/// Formats an error that prevents a node from starting. An error about the contents of the secret
+/// does not include the path, so `secret_file` supplies it.
 pub(super) fn describe(error: &Error, secret_file: Option<&Path>) -> String {
     match (error, secret_file) {
         (Error::Secret(SecretError::TooShort(_) | SecretError::TooLong), Some(path)) => {

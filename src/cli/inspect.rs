@@ -20,7 +20,7 @@ use crate::types::{Instant, MemberState};
 /// How often `--watch` refreshes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long members that left are shown.
+/// How long a member is still shown after it has left.
 const DEPARTED_SHOWN: Duration = Duration::from_mins(10);
 
 /// Runs `status`. Exits with 1 if the node is not ready.

@@ -18,7 +18,8 @@ pub(super) fn read<T: DeserializeOwned>(
     json: &Value,
     gaps: &mut BTreeSet<String>,
 ) -> Result<T, Error> {
-    // Fields for which the struct declares a default are not gaps.
+    // Try the strict deserializer first. If it succeeds, there are no gaps, even if it has used the
+    // defaults that the struct declares for missing fields.
     T::deserialize(json).or_else(|_| {
         let found = RefCell::default();
         let read = T::deserialize(Lenient { value: Some(json), name: "", gaps: &found })?;

@@ -129,7 +129,8 @@ async fn orphaned(throwaway: Option<&Path>) -> &Path {
 /// The marker file in a folder that `dev` created. Only folders with this file are removed.
 pub(super) const THROWAWAY_MARK: &str = ".chickadee-dev";
 
-/// Removes the folder of a throwaway cluster, if it is one. Other nodes may be removing it too.
+/// Removes `folder` if it has the marker file of a throwaway cluster. Other nodes may be removing
+/// it too.
 pub(super) fn remove_throwaway(folder: &Path) {
     if folder.join(THROWAWAY_MARK).exists() {
         let _another_node_was_faster = fs::remove_dir_all(folder);

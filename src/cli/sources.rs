@@ -21,7 +21,8 @@ const FILE_MAX: usize = 1 << 20;
 /// The variable that names the folder of credentials from the service manager.
 pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
-/// The folder from which the systemd units load the credentials, under the same names.
+/// The folder from which the systemd units load the credentials. Each file has the name of its
+/// credential.
 const UNIT_FILES: &str = "/etc/chickadee";
 
 /// Returns the facts about this machine, with the user's folders and the process's credentials.

@@ -27,7 +27,8 @@ pub struct Setting {
     pub fallback: &'static str,
     /// When a change takes effect.
     pub change: Change,
-    /// A short flag of `serve`, in addition to the one derived from the key.
+    /// A shorter name for its flag of `serve`, such as `join` for `--join`. The flag that is
+    /// derived from the key works too.
     pub flag: Option<&'static str>,
     /// The name of the service manager's credential file that is used if the setting is not given.
     pub credential: Option<&'static str>,

@@ -1,4 +1,4 @@
-//! The catalog of metrics. No other module spells a metric's name.
+//! The catalog of metrics. Every metric's name is declared here and nowhere else.
 //!
 //! Each part of a node holds a struct of handles, so recording a value takes one line. Each node
 //! has its own recorder, so that several nodes can run in one process.

@@ -128,16 +128,16 @@ pub enum Item<'a> {
         /// The number of entries up to `last`, if known.
         read: Option<u64>,
     },
-    /// A consumer of the latest group. The consumer with an empty name holds the entries that
-    /// `XNACK` has released.
+    /// A consumer of the most recently yielded `Group`. The consumer with an empty name holds the
+    /// entries that `XNACK` has released.
     Consumer {
         /// The name.
         name: &'a [u8],
         /// The time of its last command.
         seen_at: WallMillis,
     },
-    /// An entry that the latest consumer has not acknowledged. The entry may have been deleted from
-    /// the stream.
+    /// An entry that the most recently yielded `Consumer` has not acknowledged. The entry may have
+    /// been deleted from the stream.
     Pending {
         /// The id of the entry.
         id: StreamId,

@@ -113,7 +113,7 @@ impl Loader {
 }
 
 impl Registrations {
-    /// Returns a function's description and its callback.
+    /// Returns the `FunctionInfo` and the callback of the function with this name.
     pub(super) fn find(&self, name: &[u8]) -> Option<(FunctionInfo, Value)> {
         decode(&self.0.get(&name.to_ascii_lowercase().into()))
     }
@@ -128,7 +128,8 @@ impl Registrations {
         all
     }
 
-    /// Returns the bytes of all names and descriptions. Functions may share one long description.
+    /// Returns the bytes of all names and descriptions. A description that several functions share
+    /// counts once for each, because `all` copies it for each.
     pub(super) fn text_bytes(&self) -> usize {
         let mut bytes = 0;
         let mut key = Value::Nil;

@@ -14,7 +14,7 @@ const SETTING_MAX: usize = 0x7fff_ffff;
 pub(super) enum Setting {
     /// Whether an excessively sparse array is encoded as an object.
     SparseConvert = 1,
-    /// The maximum ratio of an array's length to its number of values; 0 for none.
+    /// The maximum ratio of an array's length to its number of values; 0 for no limit.
     SparseRatio,
     /// The length up to which an array is exempt from the ratio.
     SparseSafe,

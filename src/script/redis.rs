@@ -50,8 +50,8 @@ pub(super) fn add(library: &Library) {
     library.add("os", &[("clock", clock)]);
 }
 
-/// Registers the part of the table that the top-level code of a function library sees, except for
-/// the functions in that table.
+/// Registers the `redis` table that the top-level code of a function library sees. The table has
+/// only constants; the caller adds its functions.
 pub(super) fn add_for_loading(library: &Library) -> Rc<Table> {
     let table = library.add("redis", &[]);
     complete(library, &table);

@@ -3,7 +3,8 @@
 //!
 //! A node's certificate proves cluster membership by the name `peer.<cluster>.chickadee`.
 //! Additional host names make it valid for the client ports too. The keys are ECDSA P-256, which
-//! every TLS client supports. Any other authority may sign such a certificate as well.
+//! every TLS client supports. An operator may also get a node's certificate from another authority,
+//! if the certificate has that name.
 
 use std::fmt;
 use std::time::Duration;

@@ -61,8 +61,8 @@ impl TimeProvider for NodeTime {
     }
 }
 
-/// Returns a provider with ring's TLS 1.3 suites, cheapest first. In measurements, bulk transfer
-/// costs 1.45 times as much CPU with `ChaCha20` as with AES-128.
+/// Returns a provider with ring's TLS 1.3 suites. AES-128 comes first, because it is the cheapest.
+/// In measurements, bulk transfer costs 1.45 times as much CPU with `ChaCha20` as with AES-128.
 fn suites() -> Arc<CryptoProvider> {
     use provider::cipher_suite::{
         TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,

@@ -1,8 +1,8 @@
 //! Trust between nodes, and TLS for clients.
 //!
 //! The cluster's certificate authority and all other keys are derived from one secret. An
-//! operator's own certificates may replace the derived ones, and are the only ones shown to
-//! clients.
+//! operator's own certificates may replace the derived ones. Clients are never shown a derived
+//! certificate.
 //!
 //! ```text
 //! secret file ─► Secret ─HKDF─┬─► CA key           (bound to the cluster's name)

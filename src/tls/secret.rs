@@ -1,9 +1,9 @@
 //! The cluster secret, from which every other key is derived. It is wiped on drop.
 //!
-//! `keygen` writes 32 random bytes as 64 hex digits and a newline. A file that contains only hex
-//! digits is decoded. Any other file is used as raw bytes, without surrounding white space, so the
-//! output of other tools (base64, raw bytes) works too. Either way at least 32 bytes are required,
-//! because HKDF cannot add entropy.
+//! `keygen` writes 32 random bytes as 64 hex digits and a newline. A file that contains only pairs
+//! of hex digits is decoded. Any other file is used as raw bytes, without surrounding white space,
+//! so the output of other tools (base64, raw bytes) works too. Either way at least 32 bytes are
+//! required, because HKDF cannot add entropy.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -113,7 +113,7 @@ impl Secret {
         Self::parse(file.bytes())
     }
 
-    /// Parses the contents of a secret file or environment variable.
+    /// Parses the contents of a secret file.
     pub(crate) fn parse(contents: &[u8]) -> Result<Self, SecretError> {
         if contents.len() > FILE_MAX {
             return Err(SecretError::TooLong);

@@ -9,9 +9,9 @@
 //!   `/v1/explain?key=[&db=]` · `/v1/peers` · `/v1/slots[?from=&to=&role=]` · `/v1/stats` ·
 //!   `/v1/sd` · `/v1/cluster` · `/v1/converged` · `/v1/usage[?depth=]`
 //! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` ·
-//!   `/v1/cluster?name=&value=` · `/v1/keys/add` (body: a secret file) · `/v1/keys/use?id=` ·
-//!   `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` · `/v1/settings` ·
-//!   `/v1/hotkeys[?count=]`: on the socket only
+//!   `/v1/cluster?name=&value=` · `/v1/cluster/upgrade` · `/v1/keys/add` (body: a secret file) ·
+//!   `/v1/keys/use?id=` · `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` ·
+//!   `/v1/settings` · `/v1/hotkeys[?count=]`: on the socket only
 //!
 //! An error response has a status code and the body `{"error": …}`. Keys in a query are
 //! percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.

@@ -87,7 +87,7 @@ pub(super) enum Folder {
 pub(super) struct SetAsideFiles {
     /// The files that were not loaded completely.
     pub(super) unused: Vec<PathBuf>,
-    /// The last file that was older than the cluster's state.
+    /// The latest snapshot that was set aside because the cluster had a newer state.
     pub(super) superseded: Option<PathBuf>,
 }
 

@@ -121,8 +121,8 @@ async fn read<T: DeserializeOwned>(
         .map_err(|error| admin_client.unreadable(&error))
 }
 
-/// Parses metrics into a map by name, without the name's first word. The series of each metric are
-/// summed.
+/// Parses metrics into a map by name, without the prefix `chickadee_` or `process_`. The series of
+/// each metric are summed.
 fn figures(text: &str) -> BTreeMap<String, f64> {
     let mut figures = BTreeMap::new();
     for sample in samples(text) {

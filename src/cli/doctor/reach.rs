@@ -54,7 +54,8 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// Returns whether the local node's own settings name a port. It may advertise another one.
+/// Returns whether the local node's own settings name `port`. The node's status is not enough to
+/// tell, because the node may advertise a different port.
 fn listens(node: &NodeFacts, port: &Port) -> bool {
     let listed = node.settings.as_ref().and_then(|settings| settings.get(port.key));
     listed.is_some_and(|listed| listed.split(',').any(|one| one.parse() == Ok(port.address)))

@@ -16,7 +16,7 @@ const PAGE_ITEMS_MAX: u64 = 8192;
 #[derive(Debug)]
 pub(super) struct PageSize(u64);
 
-/// A large key.
+/// A key whose value is read in pieces, because it exceeds the size limit of a reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LargeKey<'a> {
     pub name: &'a [u8],
@@ -73,8 +73,9 @@ fn size_of_reply(reply: &Reply) -> u64 {
 }
 
 impl Source {
-    /// Reads one page of a large value. Fails with `Changed` if the value is gone or has become
-    /// small, because a scan returns all items of a small collection, whatever its cursor.
+    /// Reads one page of a large value. Fails with `Changed` if the value is gone or has shrunk to
+    /// at most `REPLY_LIMIT_MIN` bytes, because a scan returns all items of a small collection,
+    /// whatever its cursor.
     pub(super) async fn page(&mut self, key: &[u8], read: Command<'_>) -> Result<Reply, ReadError> {
         match self.atomically([&[b"MEMORY", b"USAGE", key], read]).await? {
             [Reply::Integer(bytes), page] if bytes.unsigned_abs() > REPLY_LIMIT_MIN as u64 => {

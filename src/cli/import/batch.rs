@@ -41,7 +41,7 @@ impl fmt::Display for SourceKey {
     }
 }
 
-/// Returns the cluster's database with the source's number.
+/// Returns the cluster's database that has the same number as a database of the source.
 pub(super) fn database(number: u64) -> Option<Db> {
     u8::try_from(number).ok().and_then(Db::new)
 }

@@ -89,7 +89,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Sets the time at which keys and fields count as expired.
+    /// Sets the current time. Keys and fields whose expiry is not later count as expired.
     pub(super) fn set_now(&mut self, now: WallMillis) {
         self.now = now;
     }

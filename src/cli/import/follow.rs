@@ -33,13 +33,14 @@ const TICK: Duration = Duration::from_secs(1);
 /// The most commands that are handled before the clock is checked again.
 const COMMANDS_PER_ROUND: usize = 8192;
 
-/// The most measurements of the lag that are kept.
+/// The most samples of the source's offset that are kept for measuring the lag.
 const SAMPLES_MAX: usize = 3600;
 
 /// The reply to `PTTL` for a key without an expiry.
 const NO_EXPIRY: Reply = Reply::Integer(-1);
 
-/// The state of following one master.
+/// The state of applying the writes of one master of the source. It is unrelated to the follower of
+/// a slot.
 pub(super) struct Follower<'a> {
     job: Job<'a>,
     master: &'a Master,
@@ -52,7 +53,8 @@ pub(super) struct Follower<'a> {
     /// The commands that are not sent yet, and what is known of each.
     batch: Batch,
     queued: Vec<QueuedCommand>,
-    /// The keys that a queued command would recreate if they have already expired in the cluster.
+    /// The keys that the queued commands modify without overwriting them. If such a key has already
+    /// expired in the cluster, its command may create it again, without an expiry.
     modified: BTreeSet<SourceKey>,
     /// The modified keys that had no expiry in the cluster after their command. The source must
     /// confirm that they have no expiry there either.
@@ -62,7 +64,7 @@ pub(super) struct Follower<'a> {
     is_lag_known: bool,
     /// Sampled offsets of the source that the import has not reached yet, oldest first.
     samples: VecDeque<Sample>,
-    /// Whether the cluster is more than a tick behind the source.
+    /// Whether the cluster may be more than a tick behind the source.
     is_behind: bool,
     /// The offset at which to end, once the import is stopped.
     end: Option<u64>,

@@ -143,8 +143,8 @@ impl Link {
         }
     }
 
-    /// Tells the source how far its writes have been applied. The source sends no writes before the
-    /// first acknowledgement.
+    /// Tells the source how far its writes have been applied. After a snapshot that ends with a
+    /// mark, the source sends no writes until it gets the first acknowledgement.
     pub(super) async fn acknowledge(&mut self) -> io::Result<()> {
         self.connection.send(&[b"REPLCONF", b"ACK", self.offset.to_string().as_bytes()]).await
     }

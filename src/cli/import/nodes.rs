@@ -51,7 +51,7 @@ struct Node {
     stats: Option<Stats>,
 }
 
-/// The evictions of one process of a node.
+/// A node's count of evictions, and the id of the process that counted them.
 struct Stats {
     run_id: String,
     evicted: u64,
@@ -161,8 +161,8 @@ impl Nodes {
         self.ring.check_copies(admin, NODE_SILENCE_MAX, "Import").await
     }
 
-    /// Reports the evictions of the nodes that ran at the start. Returns the names of those that
-    /// are still the same process.
+    /// Reports the evictions at each node that was running when the import began. Returns the names
+    /// of the nodes that are known not to have restarted since.
     async fn report_evictions(&self, report: &Report) -> Vec<String> {
         let read = async |node: &Node| Stats::read(&mut connect(&node.endpoint).await.ok()?).await;
         let later = join_all(self.reachable.iter().map(read)).await;
@@ -189,7 +189,8 @@ impl Nodes {
         steady
     }
 
-    /// Reports all evictions of the members that did not run at the start.
+    /// Reports all evictions at each member that runs now but was not running when the import
+    /// began.
     async fn report_newcomers(&self, members: &Value, report: &Report) {
         let is_new = |member: &Field<'_>| {
             let name = member.cell("name");
@@ -225,7 +226,7 @@ fn address(field: Field<'_>) -> Option<SocketAddr> {
     field.text()?.parse().ok()
 }
 
-/// Connects to another member. The error is its name.
+/// Connects to a member with the credentials of `own`. The error is the member's name.
 async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
     let name = member.at("name").to_string();
     let Some(client) = address(member.at("client")) else { return Err(name) };
@@ -240,8 +241,8 @@ async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
     Ok(Node { name, endpoint, cluster_address: address(member.at("cluster")), stats })
 }
 
-/// Connects to a node, and verifies that the server is a Chickadee node. During a migration, the
-/// same address on another machine is often the source itself.
+/// Connects to a node, and verifies that the server is a Chickadee node. During a migration, a
+/// node's address may lead to the source instead when it is used from another machine.
 async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
     let opened = within(NODE_SILENCE_MAX, Connection::open(endpoint)).await;
     let mut connection = opened.unwrap_or_else(|| Err(io::Error::other("no answer")))?;

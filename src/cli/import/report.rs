@@ -48,7 +48,7 @@ pub(super) enum Count {
     Evicted,
 }
 
-/// The record of one import. The copies of all masters share it, on one thread.
+/// The record of one import. The futures that import from the masters all share it, on one thread.
 pub(super) struct Report {
     keys: [Cell<u64>; TYPES.len()],
     counts: [Cell<u64>; 5],
@@ -123,7 +123,8 @@ impl Report {
         self.name(&self.failures, &format!("not copied: {subject}: {cause}"), cause);
     }
 
-    /// Reports and counts a loss that does not affect the data that a read of the key returns.
+    /// Reports and counts a warning, such as for metadata that is not copied. Unlike `fail`, it
+    /// does not make the import fail.
     pub(super) fn warn(&self, subject: &dyn Display, cause: &str) {
         self.name(&self.warnings, &format!("warning: {subject}: {cause}"), cause);
     }

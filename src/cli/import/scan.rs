@@ -37,7 +37,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 const EVENTS_SETTING: &str = "notify-keyspace-events";
 
-/// The copy of one server by `SCAN`.
+/// The import from one server by `SCAN`.
 pub(super) struct Scanner<'a> {
     job: Job<'a>,
     endpoint: &'a Endpoint,

@@ -90,8 +90,8 @@ impl<'a> Source<'a> {
         source_failure(self.endpoint, why)
     }
 
-    /// Sends commands that leave database 0 selected. Reconnects once, since a server may close an
-    /// idle connection.
+    /// Sends a pipeline, which must leave database 0 selected, and returns its replies. Reconnects
+    /// once, since a server may close an idle connection.
     async fn exchange(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>, Failure> {
         let was_open = self.connection.is_some();
         let mut result = self.exchange_once(pipeline).await;
@@ -169,7 +169,8 @@ impl<'a> Source<'a> {
         Ok(masters)
     }
 
-    /// Returns the number of bytes that the server has sent to its replicas.
+    /// Returns the server's replication offset: the number of bytes of its replication stream so
+    /// far.
     pub(super) async fn offset(&mut self) -> Result<u64, Failure> {
         let reply = self.call(&[b"INFO", b"replication"]).await?;
         info_field(&reply, OFFSET_FIELD).ok_or_else(|| {

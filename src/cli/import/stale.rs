@@ -1,10 +1,11 @@
 //! Tracks the keys whose whole value is fetched from the source, instead of replaying the source's
 //! commands on them.
 //!
-//! A key becomes *stale* when a command on it cannot be replayed in the cluster. It is then fetched
-//! together with the source's replication offset. That value already includes the commands up to
-//! the offset, so those are skipped. A skipped command may have changed other keys too, which
-//! become stale in turn.
+//! In an import, a key is *stale* once a command on it cannot be replayed in the cluster (this is
+//! unrelated to a stale copy of a slot). It is then fetched together with the source's replication
+//! offset. The fetched value already includes the effects of the commands up to that offset, so
+//! those commands are skipped. A skipped command may have changed other keys too, which become
+//! stale in turn.
 
 use std::collections::BTreeMap;
 

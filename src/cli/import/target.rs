@@ -178,7 +178,7 @@ impl Lane {
     }
 }
 
-/// The cluster, as the copy of one source sees it.
+/// The connections through which the import from one file or master writes to the cluster.
 pub(super) struct Target<'a> {
     nodes: &'a Nodes,
     report: &'a Report,
@@ -186,8 +186,8 @@ pub(super) struct Target<'a> {
     lanes: Vec<Lane>,
     /// Whether a piece of the current large value has failed.
     is_value_broken: bool,
-    /// Whether stored values count as copied keys. They count only until the import starts to
-    /// follow the source's writes.
+    /// Whether stored values count as copied keys. Values that are stored because of the source's
+    /// later writes do not count.
     counts_keys: bool,
 }
 

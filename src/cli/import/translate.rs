@@ -127,7 +127,7 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
     let Ok(row) = parse::resolve(&args) else { return Action::Unknown };
     let own = parse::keys(row, &args).map(|name| SourceKey { db, name: name.to_vec() });
     let keys: Vec<SourceKey> = own.chain(foreign).collect();
-    // `SORT` with a pattern depends on keys that it does not name, and which may be stale.
+    // `SORT` with a pattern depends on keys that it does not name. Those keys may be stale.
     if keys.is_empty() || parse::reads_other_keys(row, &args) {
         return Action::Unknown;
     }

@@ -25,7 +25,8 @@ pub(super) fn write(number: f64) -> String {
     write_with(number, DIGITS)
 }
 
-/// Formats a number as `printf` does with `%.{digits}g`.
+/// Formats a number as `printf` does with `%.{digits}g`, except that an integer of a magnitude
+/// below `PLAIN_INTEGER_MAX` always keeps all its digits.
 pub(crate) fn write_with(number: f64, digits: usize) -> String {
     #[expect(clippy::float_cmp, reason = "an exact test for an integer")]
     #[expect(clippy::cast_possible_truncation, reason = "a saturated value fails the comparison")]

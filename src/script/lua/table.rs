@@ -321,7 +321,8 @@ impl TableData {
         Value::Nil
     }
 
-    /// Drops the removed entries if there are [`ENTRIES_MIN`] entries and half are removed.
+    /// Drops the removed entries if there are at least [`ENTRIES_MIN`] entries, and at least half
+    /// of them are removed.
     fn compact(&mut self) {
         if self.entries.len() < ENTRIES_MIN || self.removed < self.entries.len() / 2 {
             return;
@@ -349,8 +350,9 @@ impl TableData {
         }
     }
 
-    /// Removes the hash entry of an array position, and returns its value. The key leaves the index
-    /// too, or a traversal that removes it from the array would resume after the old entry.
+    /// Removes the hash entry of an array position, and returns its value. The key is removed from
+    /// `index` too. Otherwise, a traversal that later removes the key from the array would resume
+    /// after the old hash entry.
     #[inline]
     fn take_for_array(&mut self, at: usize) -> Value {
         if self.index.is_empty() {

@@ -50,7 +50,7 @@ pub(crate) type NativeFn = fn(&mut Vm<'_>, Arguments<'_>) -> Outcome;
 
 /// A function that is implemented in Rust.
 pub(crate) struct Native {
-    /// The name used in error messages.
+    /// The name in `Debug` output. Error messages use the name at the call site instead.
     pub name: &'static str,
     /// The implementation.
     pub run: NativeFn,

@@ -453,7 +453,7 @@ impl<'h> Vm<'h> {
     }
 
     /// Returns a source location as `name:line: `. Level 1 is the caller of the running function,
-    /// and level 2 is its caller.
+    /// and level 2 is the caller of that caller.
     pub(crate) fn location(&self, level: usize) -> String {
         let frames = &self.calls.frames;
         let above = if self.is_direct { level } else { level.saturating_sub(1) };

@@ -175,7 +175,8 @@ impl Parser<'_> {
         {
             local.is_captured = true;
         }
-        // Each enclosing function captures the variable and passes it on to the next.
+        // Each function inside the one that declares the variable, down to the current function,
+        // captures the variable and passes it on to the next.
         let mut number = number;
         let mut is_local = true;
         let mut is_full = None;
