@@ -23,7 +23,7 @@ impl SurveyPacer {
         Self { permit: Semaphore::const_new(1), next_start: Mutex::new(Instant::ORIGIN) }
     }
 
-    /// Runs a survey, and delays the next one by twice the time that it took.
+    /// Runs a survey, and delays the next one by twice the time that it took, at most `PAUSE_MAX`.
     pub(super) async fn run<T>(&self, clock: &SystemClock, survey: impl Future<Output = T>) -> T {
         let _one_at_a_time = self.permit.acquire().await;
         let pause = lock(&self.next_start).saturating_since(clock.now());

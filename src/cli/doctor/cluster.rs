@@ -98,7 +98,7 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     if there < usize::from(copies) {
         findings.push(Finding::warn(
             CHECK,
-            format!("{there} on the ring, {copies} copies are wanted: there are fewer"),
+            format!("too few nodes for {copies} copies: {there} on the ring"),
             "add nodes",
         ));
     } else if short > 0 {

@@ -47,7 +47,7 @@ pub(super) fn ports(facts: &Facts) -> Vec<Finding> {
             Some(node) => {
                 format!("{held} held by {}, {free} free", node.status.node.name)
             }
-            None => format!("{free} of the settings are free"),
+            None => format!("all {free} configured ports are free"),
         };
         findings.push(Finding::ok(CHECK, found));
     }

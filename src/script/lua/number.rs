@@ -25,13 +25,13 @@ pub(super) fn write(number: f64) -> String {
     write_with(number, DIGITS)
 }
 
-/// Formats a number as `printf` does with `%.{digits}g`, except that an integer of a magnitude
-/// below `PLAIN_INTEGER_MAX` always keeps all its digits.
+/// Formats a number as `printf` does with `%.{digits}g`.
 pub(crate) fn write_with(number: f64, digits: usize) -> String {
     #[expect(clippy::float_cmp, reason = "an exact test for an integer")]
     #[expect(clippy::cast_possible_truncation, reason = "a saturated value fails the comparison")]
     #[expect(clippy::cast_precision_loss, reason = "integers below 2^53 are exact")]
-    if number.abs() < PLAIN_INTEGER_MAX
+    if digits >= DIGITS
+        && number.abs() < PLAIN_INTEGER_MAX
         && number == number as i64 as f64
         && !is_negative_zero(number)
     {
@@ -136,4 +136,16 @@ fn without_zeros(text: &str) -> String {
     }
     let digits = digits.trim_end_matches('0').trim_end_matches('.');
     format!("{digits}{exponent}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_low_precision_applies_to_integers_too() {
+        assert_eq!(write_with(12_345.0, 3), "1.23e+04");
+        assert_eq!(write_with(123.0, 3), "123");
+        assert_eq!(write(12_345.0), "12345");
+    }
 }
