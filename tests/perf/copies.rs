@@ -23,7 +23,7 @@ use support::Node;
 fn compare_with_peers(options: &Options) -> Result<(), String> {
     let sides = Deployment::side_by_side(&options.program, &peers::find()?, 2);
     fill(&sides, SET);
-    let comparison = Comparison::begin("two copies", &sides, options.rounds());
+    let comparison = Comparison::begin("two copies", &sides, options);
     for template in [SET, GET] {
         for load in Load::ALL {
             comparison.measure(template, load);
@@ -54,7 +54,7 @@ fn compare_proxied_with_local(options: &Options) {
     }
     let table = Table::begin(&["pipeline", "a proxied `GET`, of a local one"]);
     for load in Load::ALL {
-        let get = |tag: &String| load.cost(pair, &format!("GET {{{tag}}}#"));
+        let get = |tag: &String| load.sized_for(options).cost(pair, &format!("GET {{{tag}}}#"));
         let costs = alternate(&tags, options.rounds(), get);
         table.row(&[load.pipeline.to_string(), ratio(&costs[1], &costs[0])]);
     }

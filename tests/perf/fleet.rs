@@ -86,7 +86,7 @@ fn measure_idle(cluster: &Deployment, nodes: u32, options: &Options) -> [Figure;
 fn measure_commands(cluster: &Deployment, options: &Options) -> [Figure; 3] {
     fill(std::slice::from_ref(cluster), SET);
     let cost = |template, load: Load| {
-        let load = load.divided_by(if options.is_short { 4 } else { 1 });
+        let load = load.sized_for(options);
         median((0..options.rounds()).map(|_| load.cost(cluster, template)))
     };
     [

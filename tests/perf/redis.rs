@@ -56,7 +56,7 @@ const LARGE: Collections = Collections {
 
 fn compare_strings(sides: &[Deployment], options: &Options) {
     fill(sides, SET);
-    let comparison = Comparison::begin("one node", sides, options.rounds());
+    let comparison = Comparison::begin("one node", sides, options);
     for template in [GET, SET] {
         for load in Load::ALL {
             comparison.measure(template, load);
@@ -69,10 +69,9 @@ fn compare_collections(sides: &[Deployment], options: &Options, collections: &Co
     for template in collections.fills {
         fill(sides, template);
     }
-    let load = Load::PIPELINED.divided_by(if options.is_short { 3 } else { 1 });
-    let comparison = Comparison::begin(collections.title, sides, options.rounds());
+    let comparison = Comparison::begin(collections.title, sides, options);
     for template in collections.commands {
-        comparison.measure(template, load);
+        comparison.measure(template, Load::PIPELINED);
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::deployment::Deployment;
 use super::load::Load;
+use super::options::Options;
 use super::table::Table;
 use super::{alternate, median};
 
@@ -11,21 +12,22 @@ use super::{alternate, median};
 pub(crate) struct Comparison<'a> {
     /// Chickadee, then the peers.
     sides: &'a [Deployment],
-    rounds: usize,
+    options: &'a Options,
     table: Table,
 }
 
 impl<'a> Comparison<'a> {
     /// Prints the head of the table.
-    pub(crate) fn begin(title: &str, sides: &'a [Deployment], rounds: usize) -> Self {
+    pub(crate) fn begin(title: &str, sides: &'a [Deployment], options: &'a Options) -> Self {
         let mut columns = vec![title.to_owned(), "pipeline".to_owned(), "µs".to_owned()];
         columns.extend(sides[1..].iter().map(|peer| format!("of {}", peer.name)));
-        Self { sides, rounds, table: Table::begin(&columns) }
+        Self { sides, options, table: Table::begin(&columns) }
     }
 
     /// Measures a command on all sides, and prints its row.
     pub(crate) fn measure(&self, template: &str, load: Load) {
-        let costs = alternate(self.sides, self.rounds, |side| load.cost(side, template));
+        let load = load.sized_for(self.options);
+        let costs = alternate(self.sides, self.options.rounds(), |side| load.cost(side, template));
         let own = &costs[0];
         let mut cells = vec![
             format!("`{}`", template.split(' ').next().unwrap_or_default()),

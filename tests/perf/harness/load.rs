@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::deployment::Deployment;
+use super::options::Options;
 use super::sleep;
 use crate::support::resp::Client;
 
@@ -39,9 +40,9 @@ impl Load {
     pub(crate) const ALL: [Self; 3] =
         [Self::UNPIPELINED, Self::PIPELINED, Self { pipeline: 64, commands: 300_000 }];
 
-    /// Returns a load with a fraction of the commands.
-    pub(crate) const fn divided_by(self, divisor: u32) -> Self {
-        Self { commands: self.commands / divisor, ..self }
+    /// Returns this load, with a quarter of the commands in a short run.
+    pub(crate) const fn sized_for(self, options: &Options) -> Self {
+        Self { commands: if options.is_short { self.commands / 4 } else { self.commands }, ..self }
     }
 
     /// Runs the load, and returns the CPU time of all servers per command, in microseconds.
@@ -103,7 +104,7 @@ impl Request {
 pub(crate) fn fill(sides: &[Deployment], template: &str) {
     let request = Request::new(template);
     let requests: Vec<String> = (0..KEYS).map(|number| request.encode(number)).collect();
-    for side in sides {
+    let fill_side = |side: &Deployment| {
         let mut client = Client::connect(side.address);
         for pipeline in requests.chunks(FILL_PIPELINE) {
             client.send_raw(pipeline.concat().as_bytes()).expect("the server reads");
@@ -112,5 +113,10 @@ pub(crate) fn fill(sides: &[Deployment], template: &str) {
                 assert!(!reply.is_error(), "{template} at {}: {reply:?}", side.name);
             }
         }
-    }
+    };
+    std::thread::scope(|scope| {
+        for side in sides {
+            scope.spawn(move || fill_side(side));
+        }
+    });
 }
