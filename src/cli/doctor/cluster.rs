@@ -388,7 +388,7 @@ mod tests {
         let dead = with(|node| node.members[1].state = MemberState::Dead);
         assert_eq!(members(&dead)[0].found, "n2 is dead");
         let few = with(|node| node.ring.replicas = 3);
-        assert!(members(&few)[0].found.contains("3 copies are wanted"), "{:?}", members(&few));
+        assert!(members(&few)[0].found.contains("for 3 copies"), "{:?}", members(&few));
         let short = with(|node| node.status.ring.slots_under_replicated = 7);
         assert_eq!((members(&short)[0].level, members(&short).len()), (Warn, 1));
     }
