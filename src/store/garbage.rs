@@ -1,8 +1,9 @@
 //! Data detached by a flush or by dropping a slot, freed in bounded steps.
 //!
 //! The entries of a detached table are still in the pages, where they count as live until a step
-//! marks them dead. Until then, nothing walks the pages. If the shard has no other entries, its
-//! pages are freed without being read.
+//! marks them dead. Until all are marked, nothing may walk the shard's pages: the expiry sweep,
+//! cleaning and tombstone removal wait, and eviction frees garbage first. If the shard has no other
+//! entries, its pages are freed without being read.
 
 use std::mem;
 

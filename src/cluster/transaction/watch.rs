@@ -63,8 +63,11 @@ impl ClusterHandle {
         })
     }
 
-    /// Updates the states of watched keys that did not exist and still do not. Returns whether a
-    /// failed comparison is worth repeating: some state is new, and none of these keys has changed.
+    /// Updates the states of watched keys that did not exist and still do not. A deletion or flush
+    /// can change the version of a missing key.
+    ///
+    /// Returns whether a failed comparison is worth repeating: at least one such version has
+    /// changed, and all these keys have stayed missing.
     pub(super) async fn renew_missing(&self, watched: &mut [WatchedKey], port: Port) -> bool {
         let mut is_renewed = false;
         for WatchedKey { db, key, seen } in watched.iter_mut().filter(|it| !it.seen.is_live) {

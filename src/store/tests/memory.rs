@@ -412,7 +412,7 @@ fn a_store_that_once_evicted_shrinks_after_a_mass_deletion() {
         delete(number);
     }
     settle(&store);
-    assert_eq!(store.used(), 0, "no page, table or ghost is left");
+    assert_eq!(store.used(), 0, "no page, table or ghost queue is left");
 }
 
 #[test]
@@ -525,7 +525,7 @@ fn a_flush_frees_in_steps_and_keeps_later_writes() {
 }
 
 /// Records from other nodes are merged without a reservation. Eviction must then make progress
-/// although the budget has no capacity even for the ghost.
+/// although the budget has no room even for the ghost queue, which remembers evicted keys.
 #[test]
 fn a_store_over_its_limit_shrinks_back() {
     let store = store(1, 256 << 10, Policy::Evict);

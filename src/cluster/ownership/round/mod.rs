@@ -172,7 +172,7 @@ impl Round {
         self.actions.is_empty() && matches!(self.step, Step::Over)
     }
 
-    /// Returns whether nothing was left to do.
+    /// Returns whether the round found no work, and no reason to run another round soon.
     pub(in crate::cluster) const fn is_idle(&self) -> bool {
         self.is_idle
     }
