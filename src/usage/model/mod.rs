@@ -248,11 +248,15 @@ impl CacheModel {
         }
     }
 
-    /// Halves the counts once for each half-life that has passed.
+    /// Halves the counts once for each half-life that has passed. Also doubles the share of tracked
+    /// keys if the cache has shrunk so much that few are left.
     fn age(&mut self, now: WallMillis) {
         let half_lives = now.0.abs_diff(self.aged_at.0) / HALF_LIFE_MILLIS;
         if half_lives > 0 {
             self.aged_at = now;
+            if self.shift() > AFFORDABLE_SHIFT && self.keys.len() < KEYS_MAX / 16 {
+                self.halvings -= 1;
+            }
             let shift = u32::try_from(half_lives).unwrap_or(u32::MAX);
             let counts = [&mut self.reads, &mut self.misses, &mut self.tracked_reads];
             for count in counts.into_iter().chain(&mut self.simulated_misses) {

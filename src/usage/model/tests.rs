@@ -79,3 +79,12 @@ fn a_high_rate_lowers_the_share_of_tracked_keys() {
     (0..200_000).for_each(|_| model.read(0, None, WallMillis(0)));
     assert_eq!(model.threshold(), u32::MAX >> AFFORDABLE_SHIFT);
 }
+
+#[test]
+fn the_share_of_tracked_keys_recovers_when_few_keys_are_left() {
+    let mut model = CacheModel { halvings: 12, ..CacheModel::default() };
+    for minute in 1..20 {
+        model.curve(WallMillis(minute * HALF_LIFE_MILLIS));
+    }
+    assert_eq!(model.shift(), AFFORDABLE_SHIFT);
+}
