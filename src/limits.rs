@@ -104,6 +104,9 @@ pub(crate) const LIST_MAX: usize = 2048;
 /// avoid calling each other.
 pub(crate) const SMALL_CLUSTER: usize = 8;
 
+/// The longest time for which a node collects the admissions of new members.
+pub(crate) const JOIN_WINDOW_MAX: Duration = Duration::from_secs(3);
+
 /// Maximum syncs that a node receives at once, and that it sends at once. Others wait their turn.
 pub(crate) const SYNCS_MAX: usize = 8;
 

@@ -54,6 +54,11 @@ impl MemberFigures {
         self.own_changes.load(Ordering::Relaxed)
     }
 
+    /// Returns the memory that a member last reported to use, or 0 if it has not reported.
+    pub(super) fn used_bytes(&self, node: NodeId) -> u64 {
+        lock(&self.by_node).get(&node).map_or(0, |reported| reported.figures.used_bytes)
+    }
+
     /// Returns one of a member's optional figures, by its id.
     pub(super) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
         lock(&self.by_node).get(&node)?.figures.get(id)

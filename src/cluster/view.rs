@@ -49,6 +49,8 @@ pub struct View {
     /// The members of `placement`, in its order.
     placed: Vec<Placed>,
     live_fingerprint: u64,
+    /// Whether `target` leaves out all other joining members, even in a mass join.
+    joins_alone: bool,
 }
 
 fn live_members_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
@@ -83,13 +85,17 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 /// Returns the members with which a joining node expects to enter the ring, including itself.
 ///
 /// Usually that is the node alone, so that it has all its slots whichever node finishes first. In a
-/// mass join, each node would then copy much of the cluster's data, only to drop most of it, so all
-/// joining members are returned. If one of them becomes active before the others, it syncs its
-/// further slots as it would after a death.
-fn joining_together(table: &MemberTable) -> Vec<&MemberInfo> {
+/// mass join, each node would then follow most of the slots, only to drop them again, so all joining
+/// members are returned unless `alone` is set. If one of them becomes active before the others, it
+/// syncs its further slots as it would after a death.
+fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
     let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
     let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
-    if joiners.len() > SMALL_CLUSTER { joiners } else { table.get(table.me).into_iter().collect() }
+    if joiners.len() > SMALL_CLUSTER && !alone {
+        joiners
+    } else {
+        table.get(table.me).into_iter().collect()
+    }
 }
 
 /// The cluster level from which nodes agree on custodians.
@@ -126,6 +132,26 @@ impl View {
         links: &BTreeMap<NodeId, Arc<Link>>,
         last: Option<&Self>,
     ) -> Self {
+        Self::build_for_join(table, links, last, last.is_some_and(|last| last.joins_alone))
+    }
+
+    /// Returns this view with a `target` that leaves out the other joining members. Views that are
+    /// built from it do so too.
+    pub(super) fn without_other_joiners(&self, links: &BTreeMap<NodeId, Arc<Link>>) -> Self {
+        Self::build_for_join(Arc::clone(&self.table), links, Some(self), true)
+    }
+
+    /// Returns whether `target` has other joining members.
+    pub(super) fn counts_on_other_joiners(&self) -> bool {
+        self.target.members().len() > self.placement.members().len() + 1
+    }
+
+    fn build_for_join(
+        table: Arc<MemberTable>,
+        links: &BTreeMap<NodeId, Arc<Link>>,
+        last: Option<&Self>,
+        joins_alone: bool,
+    ) -> Self {
         let me = table.me;
         let phase = table.get(me).map_or(Phase::Joining, |own| own.identity.phase);
         let on_ring =
@@ -150,7 +176,7 @@ impl View {
         let placement = place(&ring, last.map(|view| &view.placement));
         let target = if phase == Phase::Joining && table.formed {
             let mut with_me = ring;
-            with_me.extend(joining_together(&table).into_iter().map(ring_member));
+            with_me.extend(joining_together(&table, joins_alone).into_iter().map(ring_member));
             place(&with_me, last.map(|view| &view.target))
         } else {
             Arc::clone(&placement)
@@ -178,6 +204,7 @@ impl View {
             target,
             placed,
             live_fingerprint: heard_fingerprint,
+            joins_alone,
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::limits::SMALL_CLUSTER;
+use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::runtime::clock::within;
 use crate::types::{MemberState, Phase};
@@ -18,8 +18,6 @@ use super::NodeState;
 
 /// The time that each member of the cluster adds to the window in which joins are collected.
 const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
-/// The longest time for which joins are collected.
-const WINDOW_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of consecutive windows. A further one follows only while nodes keep becoming
 /// active and others are still joining.
 const WINDOWS_MAX: usize = 4;
@@ -57,7 +55,9 @@ async fn collect_joins(tables: &mut watch::Receiver<Arc<MemberTable>>, last: &Me
         }
         let next = tables.borrow();
         let before = std::mem::replace(&mut active, count_in(&next, Phase::Active));
-        if active == before || count_in(&next, Phase::Joining) == 0 {
+        // Until a new member is passed on, its subscribers get no messages from this node.
+        let has_new_member = next.members.iter().any(|it| last.get(it.identity.node).is_none());
+        if has_new_member || active == before || count_in(&next, Phase::Joining) == 0 {
             return;
         }
     }
@@ -84,7 +84,7 @@ fn disconnect_former(inner: &NodeState, table: &MemberTable) {
 /// Returns the time for which a cluster of this size collects joins.
 fn join_window(members: usize) -> Option<Duration> {
     let window = WINDOW_PER_MEMBER.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX));
-    (members > SMALL_CLUSTER).then_some(window.min(WINDOW_MAX))
+    (members > SMALL_CLUSTER).then_some(window.min(JOIN_WINDOW_MAX))
 }
 
 /// Returns whether no member has changed other than by being admitted, or by ending its join.
@@ -133,6 +133,6 @@ mod tests {
             assert!(!differs_only_by_joins(&last, &next), "change {index}");
         }
         assert_eq!(join_window(SMALL_CLUSTER), None);
-        assert_eq!(join_window(1_000), Some(WINDOW_MAX));
+        assert_eq!(join_window(1_000), Some(JOIN_WINDOW_MAX));
     }
 }

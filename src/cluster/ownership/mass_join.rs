@@ -1,8 +1,9 @@
 //! Rules that keep the work small when many nodes start at once.
 //!
-//! Each rule only delays a step or omits a request, as a slow network could. None affects safety.
+//! No rule changes who may acknowledge a write or take a role, so none can lose data.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::cluster::ClusterState;
 use crate::cluster::view::{Liveness, View};
@@ -16,6 +17,27 @@ use super::round::effect::SilentMember;
 const WAIT_PER_JOINER: u64 = 150;
 /// The time after its start at which a node stops waiting for the others, in milliseconds.
 const WAIT_MAX: u64 = 30_000;
+/// The data in a cluster up to which syncs are so short that all joining nodes finish together.
+const LITTLE_DATA: u64 = 16 << 20;
+
+impl ClusterState {
+    /// Makes this joining node sync all slots that it would hold without the other joining nodes, if
+    /// the cluster has more than [`LITTLE_DATA`]. Returns whether that changed the view.
+    ///
+    /// Long syncs end at different times. The first node to become active would otherwise lack most
+    /// of its slots for a long time, and their writes would reach too few copies.
+    pub(super) fn widen_target(&self, view: &View) -> bool {
+        let used = view.placement.members().iter().map(|it| self.figures.used_bytes(it.node));
+        if !view.counts_on_other_joiners() || used.fold(0, u64::saturating_add) <= LITTLE_DATA {
+            return false;
+        }
+        let _one_at_a_time = self.ownership.lock_view();
+        self.view.store(Arc::new(self.view().without_other_joiners(&self.replication.links())));
+        self.ownership.views.send_modify(|count| *count += 1);
+        self.ownership.request_round();
+        true
+    }
+}
 
 /// Returns the members that this round does not ask for a report. A round that skips members claims
 /// no slot, so no member is skipped if a slot has no primary, or if this node has copies from
@@ -65,18 +87,18 @@ pub(super) fn skip_strangers(
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::tests::table_of;
+    use crate::cluster::tests::{node, table};
     use crate::membership::service::MemberTable;
-    use crate::types::{MemberState, Phase};
+
+    use crate::types::{Figures, MemberState, Phase};
 
     /// Returns the view of a joining node in a cluster with one active member.
     fn view(joiners: u128, change: impl FnOnce(&mut MemberTable)) -> View {
         let phase = |node| if node == 1 { Phase::Active } else { Phase::Joining };
         let members: Vec<_> = (0..=joiners).map(|node| (node, phase(node))).collect();
-        let mut table = table_of(NodeId(0), &members);
+        let mut table = Arc::unwrap_or_clone(table(&members));
         change(&mut table);
         View::build(Arc::new(table), &BTreeMap::new(), None)
     }
@@ -99,6 +121,22 @@ mod tests {
         let share = |joiners| view(joiners, |_| {}).target.slots_of(NodeId(0)).len();
         assert_eq!(share(8), 16_384, "any of a few joiners may be the first to finish");
         assert!((500..1_600).contains(&share(31)), "{}", share(31));
+    }
+
+    #[test]
+    fn with_much_data_a_joiner_counts_on_no_other() {
+        let members = view(31, |_| {}).table;
+        let shared = node(Arc::clone(&members));
+        let widens_at = |used_bytes| {
+            let figures = Figures { used_bytes, ..Figures::default() };
+            shared.figures.record(NodeId(1), figures, shared.clock.now());
+            shared.widen_target(&shared.view())
+        };
+        assert!(!widens_at(LITTLE_DATA));
+        assert!(widens_at(LITTLE_DATA + 1));
+        shared.publish(members);
+        assert!(!widens_at(LITTLE_DATA + 1), "later views keep the wide target");
+        assert_eq!(shared.view().target.slots_of(NodeId(0)).len(), 16_384);
     }
 
     #[test]

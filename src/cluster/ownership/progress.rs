@@ -45,6 +45,9 @@ impl ClusterState {
 
     /// Ends the warm restart once all copies are in sync. Returns whether this node becomes active.
     pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> bool {
+        if self.widen_target(view) {
+            return false;
+        }
         let done = match view.phase {
             Phase::Joining => {
                 progress.assigned > 0 && progress.is_in_sync() || is_first_joiner(view)

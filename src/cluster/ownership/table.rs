@@ -27,6 +27,7 @@ impl ClusterState {
             keep_former_replicas(&self.store, &last, &view);
             self.ownership.custody_declined.reset();
         }
+        self.summaries.note_view(&last, &view, self.clock.now());
         self.view.store(Arc::clone(&view));
         self.metrics.view.level.set(view.table.level.current);
         self.metrics.view.supported_level.set(view.table.level.supported);

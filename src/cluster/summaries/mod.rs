@@ -10,13 +10,13 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::{ClusterHandle, View};
-use crate::limits::{SUMMARY_LEASE, SUMMARY_LEASE_GRANTED};
+use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER, SUMMARY_LEASE, SUMMARY_LEASE_GRANTED};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::summary::{SummaryEntry, SummaryVersion};
 use crate::pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
 use crate::runtime::clock::{sleep_until, within};
 use crate::runtime::tasks::{self, BoxFuture, Stop, lock};
-use crate::types::{Instant, NodeId};
+use crate::types::{Instant, NodeId, Phase};
 
 /// The cluster level from which nodes exchange summaries.
 const SUMMARY_LEVEL: u16 = 2;
@@ -28,14 +28,24 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Summaries {
     peers: Mutex<PeerSummaries>,
-    /// The time by which all leases that this node granted before its restart have ended.
-    forgotten_leases_end: Instant,
+    /// The time until which publishers may skip this node after its start: they hold leases from
+    /// its previous run, or do not know it yet.
+    skipped_until: Mutex<Instant>,
 }
 
 impl Summaries {
     /// Creates the state of a node that starts at `now`.
     pub(super) fn new(now: Instant) -> Self {
-        Self { peers: Mutex::default(), forgotten_leases_end: now + SUMMARY_LEASE_GRANTED }
+        Self { peers: Mutex::default(), skipped_until: Mutex::new(now + SUMMARY_LEASE_GRANTED) }
+    }
+
+    /// Notes a change of the view. The members of a large cluster collect admissions, so they
+    /// publish to a new node only some time after it has joined.
+    pub(super) fn note_view(&self, last: &View, view: &View, now: Instant) {
+        let has_joined = !last.table.formed && view.table.formed && view.phase == Phase::Joining;
+        if has_joined && view.table.members.len() > SMALL_CLUSTER {
+            *lock(&self.skipped_until) = now + JOIN_WINDOW_MAX + SUMMARY_LEASE_GRANTED;
+        }
     }
 
     /// Adds the entries that a peer has announced, and returns the answer.
@@ -106,11 +116,12 @@ impl ClusterHandle {
     }
 
     /// Returns a future that waits until no peer skips this node for any of its current
-    /// subscriptions; `None` if none does. It takes at most the length of a lease.
+    /// subscriptions; `None` if none does. Except just after this node has joined, it
+    /// takes at most the length of a lease.
     pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
         let shared = &self.shared;
-        let forgotten_end = shared.summaries.forgotten_leases_end;
-        let is_starting = shared.clock.now() < forgotten_end && self.may_have_had_peers();
+        let skipped_until = *lock(&shared.summaries.skipped_until);
+        let is_starting = shared.clock.now() < skipped_until && self.may_have_had_peers();
         let announced = shared.channels.pending_announcement();
         if !is_starting && announced.is_none() {
             return None;
@@ -123,7 +134,7 @@ impl ClusterHandle {
                 within(SUMMARY_LEASE_GRANTED, announced).await;
             }
             if is_starting {
-                sleep_until(&*clock, forgotten_end).await;
+                sleep_until(&*clock, skipped_until).await;
             }
         }))
     }
