@@ -85,9 +85,9 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 /// Returns the members with which a joining node expects to enter the ring, including itself.
 ///
 /// Usually that is the node alone, so that it has all its slots whichever node finishes first. In a
-/// mass join, each node would then follow most of the slots, only to drop them again, so all joining
-/// members are returned unless `alone` is set. If one of them becomes active before the others, it
-/// syncs its further slots as it would after a death.
+/// mass join, each node would then follow most of the slots, only to drop them again, so all
+/// joining members are returned unless `alone` is set. If one of them becomes active before the
+/// others, it syncs its further slots as it would after a death.
 fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
     let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
     let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();

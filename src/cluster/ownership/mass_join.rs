@@ -21,8 +21,8 @@ const WAIT_MAX: u64 = 30_000;
 const LITTLE_DATA: u64 = 16 << 20;
 
 impl ClusterState {
-    /// Makes this joining node sync all slots that it would hold without the other joining nodes, if
-    /// the cluster has more than [`LITTLE_DATA`]. Returns whether that changed the view.
+    /// Makes this joining node sync all slots that it would hold without the other joining nodes,
+    /// if the cluster has more than [`LITTLE_DATA`]. Returns whether that changed the view.
     ///
     /// Long syncs end at different times. The first node to become active would otherwise lack most
     /// of its slots for a long time, and their writes would reach too few copies.
