@@ -99,6 +99,7 @@ fn measure_commands(cluster: &Deployment, options: &Options) -> [Figure; 3] {
     ]
 }
 
+#[expect(clippy::print_stderr, reason = "the table is complete only after the last size")]
 fn measure(nodes: u32, options: &Options) -> Vec<Figure> {
     let start = now();
     let count = usize::try_from(nodes).expect("a small number");
@@ -107,6 +108,8 @@ fn measure(nodes: u32, options: &Options) -> Vec<Figure> {
     let mut figures = vec![Figure { label: "time to form the cluster, s", value: settling }];
     figures.extend(measure_idle(&cluster, nodes, options));
     figures.extend(measure_commands(&cluster, options));
+    let values: Vec<String> = figures.iter().map(|figure| rounded(figure.value)).collect();
+    eprintln!("{nodes} nodes: {}", values.join(", "));
     figures
 }
 

@@ -25,7 +25,7 @@ use harness::table::Table;
 use harness::{alternate, median, peers};
 use support::{PATIENCE, now};
 
-const DEFAULT_RATE: u32 = 10_000;
+const DEFAULT_RATE: u32 = 5_000;
 /// The highest rate. The commands of a round are encoded in advance.
 const RATE_MAX: u32 = 1_000_000;
 const CONNECTIONS: usize = 16;
