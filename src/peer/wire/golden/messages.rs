@@ -109,7 +109,9 @@ fn summary_entries() -> Vec<SummaryEntry> {
 /// Returns an update whose filter pins the bit positions of the entries.
 fn summary_update() -> SummaryUpdate {
     let mut filter = SummaryFilter::with_capacity(2);
-    summary_entries().into_iter().for_each(|entry| filter.insert(entry));
+    for entry in summary_entries() {
+        filter.insert(entry);
+    }
     SummaryUpdate { version: SUMMARY_VERSION, filter: Some(filter), additions: summary_entries() }
 }
 
