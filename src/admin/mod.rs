@@ -99,8 +99,9 @@ pub trait AdminSource: Actions {
     /// series that `exposition` adds.
     fn metrics(&self) -> String;
 
-    /// Asks all members for their usage by prefix, with `depth` named parts in a prefix. Prefixes
-    /// that could reveal the name of a key are shown only if `shows_rare` is set.
+    /// Asks all members for their usage by prefix, with up to `depth` named parts (words, as
+    /// opposed to ids) in a prefix. Prefixes that could reveal the name of a key are shown only if
+    /// `shows_rare` is set.
     fn usage(&self, _depth: u8, _shows_rare: bool) -> BoxFuture<'_, Usage> {
         Box::pin(async { Usage::default() })
     }

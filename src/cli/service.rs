@@ -92,8 +92,8 @@ struct Notifier<'a> {
     manager: &'a ServiceManager,
     /// For how many ticks a stop may request extensions.
     stop_ticks: u32,
-    /// Ticks since the stop began. A change of status counts as progress, and discards the ticks
-    /// beyond the stop timeout.
+    /// Ticks since the stop began. A change of status counts as progress: it sets a count that has
+    /// passed the stop timeout back to that timeout, so the extra ticks start again.
     ticks: u32,
     has_waited: bool,
     is_stuck: bool,

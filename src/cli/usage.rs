@@ -10,7 +10,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, Page, note, short, write};
 use crate::types::ByteSize;
 
-/// The lists of `hotkeys`: the field, the title in a table, and the field of a row's name.
+/// The lists of `hotkeys`. Each has its JSON field, its title in the table format, and the JSON
+/// field that holds the name in each of its rows.
 const LISTS: [(&str, &str, &str); 3] = [
     ("keys", "Keys by operations", "key"),
     ("keys_by_bytes", "Keys by bytes", "key"),

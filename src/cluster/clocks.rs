@@ -1,8 +1,9 @@
 //! Keeps the node's wall clock in agreement with the cluster.
 //!
 //! Expiry times and write timestamps are wall-clock times. A node therefore keeps its own clock,
-//! which does not move when the system clock jumps (a *step*). In each reconciler round, every
-//! member reports both its node clock and its system clock. The node then adjusts its own clock:
+//! which does not move when the system clock jumps (a *step*). In each round (exchange of slot
+//! reports), every member reports both its node clock and its system clock. The node then adjusts
+//! its own clock:
 //!
 //! - A node that is not serving yet, or does not know yet whether its copies are in sync, adopts
 //!   the time of the serving nodes.
@@ -93,7 +94,8 @@ impl Clocks {
         self.set.is_open()
     }
 
-    /// Returns whether the clock is set, and no known system clock is far from it.
+    /// Returns whether the node clock is reliable (`is_set`), and no known system clock is far from
+    /// it.
     pub(super) fn agree(&self) -> bool {
         let samples = lock(&self.samples);
         let offsets = samples.values().filter_map(|sample| sample.clocks).map(|it| it.system);
@@ -214,7 +216,8 @@ impl ClusterState {
         self.clocks.set.opened().await;
     }
 
-    /// Adjusts this node's clock after a full round, or after a quiet one if the clocks agree.
+    /// Adjusts this node's clock. Called after a full round, which asks all members. After a quiet
+    /// round, which asks only a few, it is called only if `Clocks::agree` holds.
     pub(super) fn set_clock(&self, view: &View) {
         let clocks = &self.clocks;
         let others: Vec<NodeId> = view.peers().collect();

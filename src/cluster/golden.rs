@@ -1,5 +1,6 @@
-//! Pins the values of every type as a node stores, replicates and dumps them, and the numbers that
-//! nodes must agree on (see `crate::golden`).
+//! Tests that compare encodings with recorded bytes, so that they cannot change unnoticed: the
+//! values of every type as a node stores, replicates and dumps them, and the numbers that nodes
+//! must agree on (see `crate::golden`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +70,8 @@ fn small_samples() -> Vec<Sample> {
     ]
 }
 
-/// Values that span more than one leaf block, and therefore have table blocks.
+/// Values whose items fill more than one block, and that therefore also have blocks that index
+/// them.
 fn large_samples() -> Vec<Sample> {
     let many = |command: &str, item: fn(usize) -> String| {
         format!("{command} {}", (0..24).map(item).collect::<Vec<_>>().join(" "))

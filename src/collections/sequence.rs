@@ -1,5 +1,8 @@
 //! Reads the items of a collection by position, in either direction.
 //!
+//! A large collection keeps its items in blocks called *leaves*, and other blocks, the *tables*,
+//! index the leaves. A small collection has its only leaf in block 0.
+//!
 //! A *position* is the index of an item in the collection. A *location* is its leaf and offset.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -62,7 +65,8 @@ impl SequenceShape {
     }
 }
 
-/// The first table block of the main sequence, whose items are counted in block 0.
+/// The first table block of the main sequence, whose items are counted in block 0. A large sorted
+/// set also has a second sequence, with the same members ordered by hash.
 pub(super) const MAIN: usize = 1;
 
 /// A read-only sequence of items.

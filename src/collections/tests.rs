@@ -1,5 +1,6 @@
-//! Tests of the collections against models, from a few items to many leaves. Every change must have
-//! the same effect on a copy that only receives the splices.
+//! Tests of the collections against models, from a few items to many leaves (the blocks that hold
+//! the items of a large collection). Every change must have the same effect on a copy that only
+//! receives the splices.
 
 use std::collections::BTreeMap;
 

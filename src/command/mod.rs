@@ -24,8 +24,8 @@
 //!    changes, not the command.
 //! 3. Give the row the next number after the highest one in `table/mod.rs`, and add it to the test
 //!    `the_numbers_of_commands_that_travel_stay`. The number's range determines the cluster level
-//!    that the command needs. No command may be added to a level once `tests/releases/fixtures` has
-//!    a release that supports that level. `table/lookup.rs` bounds the numbers, the rows and the
+//!    that the command needs. Do not add a command to a level once `tests/releases/fixtures` has a
+//!    release that supports that level. `table/lookup.rs` bounds the numbers, the rows and the
 //!    length of a name.
 //! 4. If the command writes, choose its keyspace notification in
 //!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.

@@ -75,7 +75,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// Returns the meaning of this row's label values, or `None` if it has no fixed values.
+    /// Returns the meaning of this row's label values, or `None` if the catalog does not describe
+    /// them.
     pub fn description(&self) -> Option<&'static str> {
         let families = [
             (GossipMetrics::ROWS, GossipMetrics::DESCRIPTIONS),

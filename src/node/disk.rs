@@ -58,8 +58,8 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Returns the number of *unused* files: those that were not loaded completely, or not used,
-    /// and that no operator has removed yet.
+    /// Returns the number of *unused* files: snapshots that were set aside because the node loaded
+    /// them only in part or not at all, and that no operator has removed yet.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
     }

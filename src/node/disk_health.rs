@@ -1,7 +1,8 @@
 //! Monitors whether the disk would let the node stop and start again.
 //!
-//! A stop writes the snapshot, and a start writes the node file. By default no snapshot is written
-//! before the stop, so failed writes alone would warn too late: the free space is measured too.
+//! A stop writes the snapshot, and a start writes the node file. By default a snapshot is written
+//! only at the stop, so a failed write would be too late a warning. The free space is therefore
+//! measured too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

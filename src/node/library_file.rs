@@ -4,7 +4,8 @@
 //! marker (8) │ the cluster's name and the registry's entries, in postcard │ XXH3 of all that (8)
 //! ```
 //!
-//! It is written after each change, and only once a library has been loaded.
+//! It is written after each change to the libraries. It does not exist until the first library is
+//! installed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,8 @@ use crate::runtime::tasks::lock;
 #[derive(Debug)]
 pub(super) struct MinorityGuard {
     state: Mutex<GuardState>,
-    /// A copy of the decision that commands read without a lock.
+    /// Whether the node refuses commands. It is derived from `state`, and kept here so that
+    /// commands can read it without a lock.
     is_refusing: AtomicBool,
 }
 

@@ -60,7 +60,7 @@ pub(super) enum SnapshotError {
     /// The node is set to write none.
     #[error("snapshot.enabled is false")]
     Disabled,
-    /// The existing file still has the node's data.
+    /// The existing file is not loaded yet, so overwriting it would lose the node's data.
     #[error("the existing file was not loaded yet")]
     NotLoaded,
     /// An operator must remove files first.

@@ -33,7 +33,7 @@ pub enum Kind {
     Paused,
     /// A member or the cluster has all its data again.
     Whole,
-    /// Slots were taken over, or are being copied again.
+    /// Slots were taken over, or their data is being copied to a member.
     Took,
 }
 

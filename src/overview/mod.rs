@@ -7,7 +7,7 @@
 //!                              └ verdict   three sentences from the first rule that matches
 //! ```
 //!
-//! The observer records every scene, but an overview is built only if it has a reader.
+//! The observer records every scene, but an overview is built only while someone reads overviews.
 //!
 //! Every node builds its own overview from the slot reports of all members. So any node can be
 //! asked, even about nodes that are gone. The overview is computed only from *scenes*: snapshots of
@@ -222,7 +222,8 @@ pub struct Observer {
     unserved_since: Option<u64>,
     /// Each member's last reported count of slots that were reset because no copy was left.
     lost: BTreeMap<NodeId, u64>,
-    /// When slots were last lost, and how many since the series of losses began.
+    /// When slots were last lost, and the total lost in a series of losses that were each less than
+    /// `SHOWN_MILLIS` apart.
     loss: Option<(WallMillis, u64)>,
 }
 

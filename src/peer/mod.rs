@@ -124,8 +124,8 @@ pub struct BulkStream {
 /// An outgoing message of a bulk stream.
 #[derive(Clone, Debug)]
 pub struct BulkMessage {
-    /// The time at which the sender read the content. A node that has stalled since then still
-    /// sends the message, so the peer aborts the stream if a message is
+    /// The time at which the sender read the content. A sender that has stalled since then still
+    /// sends the outdated message, so the receiver aborts the stream if a message is
     /// [`crate::limits::BULK_STALE`] old.
     pub read_at: Instant,
     /// The content, at most [`crate::limits::BULK_MESSAGE_MAX`] bytes.

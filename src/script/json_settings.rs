@@ -1,8 +1,8 @@
 //! The settings of a `cjson` instance, and the functions that read and change them.
 //!
-//! The functions of an instance share a table of numbers as their upvalue. A missing number has its
-//! default. The settings of the global instance last until the script ends, so that one client's
-//! script never affects another's.
+//! The functions of an instance share a table of numbers as their upvalue. A setting that is
+//! missing from the table has its default. The settings of the global instance last only until the
+//! script ends, so that one client's script never affects another's.
 
 use crate::script::lua::{Arguments, Error, Outcome, Table, Value, Vm};
 

@@ -9,7 +9,7 @@
 //!                                        about keys:           Backend::start
 //! ```
 //!
-//! One [`Server`] is shared by all threads. It holds the settings, the registry of clients and the
+//! One [`Server`] is shared by all threads. It holds the settings, the list of clients and the
 //! counters. Each thread serves its connections with its own [`Backend`], so a command never
 //! changes threads. A reply in flight does not delay later requests, but replies are sent in
 //! request order.
@@ -27,8 +27,8 @@
 //! - `buffers`, `pause`, `monitor`, `slow_log`, `stats` and `topology_cache` hold state that all
 //!   connections share.
 //!
-//! `listener` imports `connection`, which imports `commands`, which imports the other modules. No
-//! import goes the other way.
+//! `listener` imports `connection`, which imports `commands`, which imports the other modules.
+//! Imports in the opposite direction are not allowed.
 
 mod auth;
 pub mod backend;
@@ -198,7 +198,8 @@ impl Server {
     }
 
     /// Replaces the limits, the users and the certificate. A client stays logged in as long as its
-    /// user exists, and gets that user's new rights. Open connections keep their certificate.
+    /// user exists, and gets that user's new rights. Open TLS connections are not affected by the
+    /// new server certificate.
     pub fn reload(&self, config: &ClientConfig, Admission { users, tls }: Admission) {
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));
@@ -246,7 +247,7 @@ impl Server {
         usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(waiting)
     }
 
-    /// Returns the registry of connected clients.
+    /// Returns the list of connected clients.
     pub fn clients(&self) -> &Clients {
         &self.clients
     }

@@ -1,16 +1,18 @@
-//! Large collections, stored outside the pages. Each block is a separate extent, so that a change
-//! moves at most one block.
+//! Large collections, stored outside the pages that hold a shard's entries. Each block is a
+//! separate extent (an allocation from the `SlabPool`), so that a change moves at most one block.
 
 use crate::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
 
 use super::entry::charged_for;
 use super::slabs::{Extent, SlabPool, extent_len};
 
-/// The bound on the number of missing blocks that a splice may skip.
+/// A splice may address a block past the last one, and the blocks in between are created empty. The
+/// splice is ignored if that would take this many empty blocks or more.
 const GAP_MAX: usize = 8;
 /// The length up to which a growing block gets twice the capacity that it needs.
 const DOUBLED_MAX: usize = BLOCK / 8;
-/// The longest entry in a table of a collection, in bytes.
+/// The longest element of a collection's tables, in bytes. The *tables* are the blocks that index
+/// the *leaves*, the blocks with the items.
 const TABLE_ENTRY_MAX: usize = 8;
 
 /// A collection with its key.
@@ -18,7 +20,7 @@ const TABLE_ENTRY_MAX: usize = 8;
 pub(super) struct Collection {
     key: Box<[u8]>,
     blocks: Vec<Block>,
-    /// Bytes charged for it.
+    /// Bytes charged to the memory budget for the collection.
     charged: usize,
     /// Bytes of the blocks.
     bytes: usize,

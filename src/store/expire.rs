@@ -1,9 +1,9 @@
 //! Finds and removes expired values and old tombstones, in bounded steps.
 //!
 //! Reads never serve an expired value, so this only reclaims memory. There is no index of expiry
-//! times. Instead, each scan of a page computes when 1/32 of the page's expiring bytes will have
-//! expired, and schedules the next scan for that time. This costs about 2 µs of CPU per expiry when
-//! lifetimes are spread over an hour (measured on a prototype).
+//! times. Instead, each scan of a page (a fixed-size buffer of entries) computes when 1/32 of the
+//! page's expiring bytes will have expired, and schedules the next scan for that time. This costs
+//! about 2 µs of CPU per expiry when lifetimes are spread over an hour (measured on a prototype).
 //!
 //! If clients subscribe to expiry events, a page is scanned as soon as any of its entries expires
 //! ([`Shard::sweep_promptly`]).
@@ -32,7 +32,7 @@ pub(super) struct Sweep {
     scan: Option<PageScan>,
     /// Whether a page is scanned as soon as any of its entries expires.
     is_prompt: bool,
-    /// Tombstones that were removed.
+    /// The number of tombstones that were removed.
     reaped: u64,
 }
 
@@ -78,13 +78,15 @@ impl PageScan {
         self.bytes += bytes as usize;
     }
 
-    /// Returns the milliseconds until the first entry may have expired; `None` if none expires.
+    /// Returns the milliseconds until the first entry may have expired; `None` if no entry has an
+    /// expiry.
     fn first(&self) -> Option<u64> {
         let first = self.remaining.iter().position(|count| *count > 0)?;
         Some(first.checked_sub(1).map_or(1, end_of))
     }
 
-    /// Returns the milliseconds until enough bytes have expired for a scan; `None` if none expires.
+    /// Returns the milliseconds until enough bytes have expired for a scan; `None` if no entry has
+    /// an expiry.
     fn next(&self) -> Option<u64> {
         let mut bytes = 0;
         let enough = self.bytes / EXPIRY_LAG_DIVISOR;

@@ -1,10 +1,11 @@
 //! The order of eviction across shards: the queues of all shards act as one.
 //!
-//! Each queue has one clock for the whole store, which counts the bytes appended to it. A page
-//! records the clock's current value as its *ticket*, so older pages have lower tickets. For each
-//! queue, every shard publishes its oldest ticket and its *weight*, the bytes of its entries, so
-//! the next page to evict is found without a lock: S3-FIFO picks the queue by the sums of the
-//! weights, and the lowest ticket picks the shard.
+//! A shard keeps its entries in fixed-size *pages*, which form FIFO queues. Each queue has one
+//! clock for the whole store, which counts the bytes appended to that queue. A page records the
+//! clock's current value as its *ticket*, so older pages have lower tickets. For each queue, every
+//! shard publishes its oldest ticket and its *weight*, the bytes of its entries, so the next page
+//! to evict is found without a lock: S3-FIFO picks the queue by the sums of the weights, and the
+//! lowest ticket picks the shard.
 //!
 //! A shard's published summary may be about a page out of date. The summary only guides the choice,
 //! which the shard checks under its lock. So all atomics are relaxed.
@@ -18,8 +19,8 @@ use super::queue::Queue;
 
 /// The small queue holds 1/N of the evictable bytes of primary slots.
 const SMALL_DIVISOR: u64 = 10;
-/// The small queue shrinks to 1/N of the evictable bytes while eviction finds no unused entry in
-/// the main queue.
+/// The small queue shrinks to 1/N of the evictable bytes while the debt exceeds `DEBT_PAGES`, which
+/// means that eviction finds hardly any unused entry in the main queue.
 const SMALL_DIVISOR_IN_DEBT: u64 = 100;
 /// Bytes of used entries that eviction may keep and move for each byte that it evicts. Any excess
 /// accumulates as *debt*.
@@ -29,8 +30,9 @@ const DEBT_PAGES: u64 = 32;
 /// The upper bound of `debt_per_use`: the bytes of debt for which eviction disregards one use of an
 /// entry.
 const DEBT_PER_USE_MAX: u64 = 32 << 20;
-/// Entries of primary slots are spared while entries of replica slots take this many times as many
-/// bytes. Otherwise the writes of other primaries could displace all of them.
+/// Entries of primary slots are evicted only as a last resort while entries of replica slots take
+/// more than this many times as many bytes. Otherwise the writes of other primaries could displace
+/// all entries of primary slots.
 const REPLICA_RATIO_MAX: u64 = 8;
 /// The ticket of an empty queue.
 const NO_TICKET: u64 = u64::MAX;
@@ -54,9 +56,10 @@ pub(super) enum Scope {
 pub(super) enum Task {
     /// Continues the work in progress.
     Resume,
-    /// Compacts the live entries of the shard's sparsest page.
+    /// Moves the live entries out of the shard's sparsest page, so that the page can be freed.
     Clean,
-    /// Empties the oldest segment of a queue.
+    /// Empties the oldest *segment* of a queue: a run of entries in one page that were appended at
+    /// about the same time.
     Evict(Queue),
 }
 
@@ -65,7 +68,8 @@ pub(super) enum Task {
 pub(super) struct Tally {
     /// The weight of the evicted entries.
     pub(super) evicted: usize,
-    /// The weight of the entries with a temporary exemption.
+    /// The weight of the entries that are temporarily exempt from eviction (*pinned*), such as the
+    /// keys of the operation that needs the memory.
     pub(super) skipped: usize,
     /// The weight of the entries that stay because they were used.
     pub(super) spared: usize,
@@ -191,7 +195,8 @@ impl Debt {
 pub(super) struct Order {
     clocks: [AtomicU64; Queue::COUNT],
     shards: Box<[PublishedSummary]>,
-    /// One bit for each shard that is emptying a page or has garbage to free.
+    /// One bit for each shard that is emptying a page or has removed data whose memory is not freed
+    /// yet.
     started: AtomicU64,
     /// The weight of spared entries. A high value shifts eviction to the small queue.
     spared: Debt,
@@ -298,8 +303,9 @@ impl Order {
         survey
     }
 
-    /// Chooses the next task and its shard; `None` if nothing is left to free. `skipped` is the
-    /// weight of the pinned entries that the caller has encountered since its last eviction.
+    /// Chooses the next task and its shard; `None` if no shard has anything to clean, or to evict
+    /// within `scope`. `skipped` is the weight of the pinned entries that the caller has
+    /// encountered since its last eviction.
     pub(super) fn choose(&self, scope: Scope, skipped: u64) -> Option<(usize, Task)> {
         /// The number of passes over a queue after which the use count of every unpinned entry is
         /// zero.

@@ -1,11 +1,13 @@
-//! The queues of pages, which determine the eviction order and where entries are appended.
+//! The queues of pages, which determine the eviction order and where entries are appended. A *page*
+//! is a fixed-size buffer of a shard's entries.
 
 /// A FIFO queue of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Queue {
     /// Recently added entries of slots whose primary is this node: S3-FIFO's small queue.
     Small,
-    /// Used or returning entries of slots whose primary is this node: S3-FIFO's main queue.
+    /// Entries of slots whose primary is this node that were used after they were added, or whose
+    /// key was written again soon after its eviction: S3-FIFO's main queue.
     Main,
     /// Entries of slots whose primary is another node, which decides their eviction.
     Replica,
@@ -32,8 +34,8 @@ impl Queue {
 pub(super) enum Target {
     /// The end of a queue.
     End(Queue),
-    /// The page into which cleaning compacts the live entries of a queue's sparse pages. It takes
-    /// the queue position of the first of those pages.
+    /// The page that receives the live entries of a queue's sparse pages, so that those can be
+    /// freed (*cleaning*). It takes the queue position of the first of the sparse pages.
     Compacted(Queue),
 }
 

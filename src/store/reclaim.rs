@@ -1,8 +1,9 @@
 //! Frees memory across all shards, in the order that [`super::order`] determines.
 //!
 //! The caller holds no shard lock. A step locks one shard, passes over a few entries and unlocks.
-//! So nothing is evicted while a command runs, and the keys of the command that needs the memory
-//! are pinned while it waits.
+//! So nothing is evicted from a shard while a command runs in it. The keys of the command that
+//! needs the memory are *pinned* (exempt from this eviction) while it waits. Eviction begins at the
+//! *soft limit*, somewhat below the memory budget.
 
 use std::sync::TryLockError;
 
@@ -28,7 +29,7 @@ struct Pass<'a> {
     scope: Scope,
     pins: &'a Pins,
     sink: &'a mut dyn EvictionSink,
-    /// The weight of the pinned entries encountered since the last eviction.
+    /// The bytes of the pinned entries encountered since the last eviction.
     skipped: u64,
 }
 
@@ -42,7 +43,8 @@ impl<'a> Pass<'a> {
         Self { store, scope, pins, sink, skipped: 0 }
     }
 
-    /// Takes steps until `is_done`. Returns `false` if nothing was left to free before that.
+    /// Takes steps until `is_done`. Returns `true` then, or `false` if the pass runs out of things
+    /// to free while `is_done` is still false.
     fn run(mut self, mut is_done: impl FnMut() -> bool) -> bool {
         while !is_done() {
             let Some((shard, task)) = self.next() else { return false };
@@ -52,7 +54,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Locks the shard for the next step. Started work comes first, but a thread starts on another
-    /// shard rather than wait for a lock: otherwise all threads would queue at one victim.
+    /// shard rather than wait for a lock: otherwise all threads would queue at the one shard whose
+    /// page is being emptied.
     fn next(&self) -> Option<(ShardGuard<'a>, Task)> {
         let store = self.store;
         let order = self.store.budget.order();
@@ -117,7 +120,8 @@ impl Store {
         if !self.could_fit_beside(need, pins) || !self.free_page_numbers(pins, sink) {
             return false;
         }
-        // The claim makes other writers evict for themselves instead of taking these bytes.
+        // Claiming the bytes in the budget makes other writers evict for themselves instead of
+        // taking these bytes.
         let _claim = self.budget.claim(need);
         Pass::new(self, Scope::Primary, pins, sink).run(|| self.budget.fits_soft(need))
             || [Scope::Replicas, Scope::LastResort]
@@ -125,7 +129,8 @@ impl Store {
                 .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
     }
 
-    /// Evicts from the shard of `pins` while that shard has as many pages as a handle can address.
+    /// Evicts from the shard of `pins` while that shard has the maximum number of pages, which is
+    /// limited by the size of an entry's address (its handle).
     fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
         let Some(slot) = pins.slot() else { return true };
         let mut pass = Pass::new(self, Scope::LastResort, pins, sink);

@@ -1,8 +1,10 @@
 //! Frees the unused memory of a shard whose data has shrunk, as after a join or a mass deletion.
 //!
-//! Under steady writes, a quarter of a shard may be dead, because cleaning fuller pages would copy
-//! too much for each write. But a shard that has lost an eighth of its data is compacted once, as
-//! soon as it has stopped shrinking. The slabs are packed afterwards.
+//! Removed entries leave *dead* bytes in a shard's pages. *Cleaning* a page moves its live entries
+//! elsewhere, so that the page can be freed. Under steady writes, a quarter of a shard may be dead,
+//! because cleaning fuller pages would copy too much for each write. But a shard that has lost an
+//! eighth of its data is compacted once, as soon as it has stopped shrinking. The slabs, the large
+//! allocations that hold the pages, are packed afterwards.
 
 use super::shard::Shard;
 
@@ -38,8 +40,8 @@ impl Shrinkage {
         self.pages_left > 0
     }
 
-    /// Counts a page that is being cleaned, or ends the compaction if none was found. Returns
-    /// whether that ends a compaction.
+    /// Counts a page that is being cleaned, or ends the compaction if no page to clean was found.
+    /// Returns whether this call ended a compaction, in either way.
     pub(super) const fn count_page(&mut self, is_found: bool) -> bool {
         let was_compacting = self.is_compacting();
         self.pages_left = if is_found { self.pages_left.saturating_sub(1) } else { 0 };
@@ -48,8 +50,9 @@ impl Shrinkage {
 }
 
 impl Shard {
-    /// Frees the open pages without entries. If the data has shrunk, it also starts a compaction,
-    /// which [`Shard::tidy`] carries out. Call it every few seconds.
+    /// Frees the open pages (those to which entries are appended) that have no live entries. If the
+    /// data has shrunk, it also starts a compaction, which [`Shard::tidy`] carries out. Call it
+    /// every few seconds.
     pub(crate) fn review_size(&mut self) {
         if self.shrinkage.record(self.log.bytes() - self.log.dead()) {
             self.shrinkage.pages_left = self.log.pages_in_use().max(1);

@@ -42,8 +42,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(EncodingError::Utf32),
         [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
         [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
-        // Such a file may also be valid UTF-8. Read that way, its last line would be a zero byte,
-        // which would become a password.
+        // UTF-16 without a byte-order mark may also be valid UTF-8. Read that way, its last line
+        // would be a zero byte, which would become a password.
         _ if is_wide(bytes) => Err(EncodingError::Utf16),
         _ => match str::from_utf8(bytes) {
             Ok(text) => Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned()),

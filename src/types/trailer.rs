@@ -1,4 +1,4 @@
-//! Optional data after the last field of a released message.
+//! Optional data after the last field of a message whose format an earlier release has fixed.
 //!
 //! postcard is positional, and a decoder ignores the bytes after the fields that it knows. So a
 //! message can grow at its very end: an older release skips the addition, and a newer one finds it
@@ -13,7 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The byte that introduces a trailer.
 const MARKER: u8 = 0xe1;
 
-/// The last field of a message. `None` takes no bytes, so the message equals the released one.
+/// The last field of a message. `None` takes no bytes, so the message is then encoded as in the
+/// release without the trailer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trailer<T>(pub Option<T>);
 

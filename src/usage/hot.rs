@@ -17,9 +17,9 @@ const SAMPLES_MIN: u64 = 4;
 /// The operations a second that a node runs as a primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeLoad {
-    /// Those on all slots.
+    /// The operations on all slots.
     pub(crate) operations: u64,
-    /// Those on the busiest slot.
+    /// The operations on the busiest slot.
     pub(crate) busiest_slot: u64,
 }
 

@@ -352,6 +352,7 @@ async fn the_page_needs_nothing_from_elsewhere() {
     // The SVG namespace looks like a URL, but is never fetched.
     let page = page.replace("http://www.w3.org/2000/svg", "");
     assert!(!page.contains("http://") && !page.contains("https://"));
-    // Inserted markup could run code, and the policy would block inline styles.
+    // Inserted markup could run code, and the page's content security policy would block inline
+    // styles.
     assert!(!page.contains("innerHTML") && !page.contains(" style="));
 }

@@ -82,8 +82,8 @@ fn route_mtu(to: SocketAddr) -> io::Result<u32> {
     Ok(if to.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) }?)
 }
 
-/// Lists the snapshots that were set aside. Finds none in an unreadable folder; `folder` reports
-/// that case.
+/// Lists the snapshots that were set aside. Finds none in an unreadable folder; the function
+/// `folder` reports that case.
 fn set_aside(folder: &Path) -> SetAsideFiles {
     let existing = |name: &str| Some(folder.join(name)).filter(|path| path.exists());
     SetAsideFiles {

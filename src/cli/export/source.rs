@@ -127,7 +127,7 @@ impl Source {
         replies.collect::<Result<Vec<_>, _>>()?.try_into().map_err(|_| ReadError::Changed)
     }
 
-    /// Returns whether a command is to be sent again, after a pause.
+    /// Returns whether a command is to be sent again. If so, it pauses before it returns.
     async fn may_retry(&self, error: Option<&ReadError>, deadline: Instant) -> bool {
         let retries =
             matches!(error, Some(ReadError::Unavailable(_))) && self.clock.now() < deadline;

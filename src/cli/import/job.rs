@@ -28,7 +28,8 @@ pub(super) struct Job<'a> {
     pub(super) nodes: &'a Nodes,
     pub(super) report: &'a Report,
     pub(super) clock: &'a dyn Clock,
-    /// Opens at the first signal, or when the import from any master has failed.
+    /// Opens when the process receives its first signal to stop, such as Ctrl-C, or when the import
+    /// from any master has failed.
     pub(super) stop: &'a Latch,
 }
 

@@ -15,7 +15,7 @@ use crate::cli::import::batch::SourceKey;
 enum State {
     /// The key must be fetched.
     Due,
-    /// The cluster has the key as it was at this offset.
+    /// The cluster has the value that the source had at this replication offset.
     FetchedAt(u64),
 }
 

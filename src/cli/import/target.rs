@@ -66,7 +66,8 @@ impl Outcome {
     }
 }
 
-/// A connection to one node, which is reopened when it breaks.
+/// A client connection to one node, which is reopened when it breaks. It is unrelated to the lanes
+/// between peers.
 #[derive(Default)]
 struct Lane {
     connection: Option<Connection>,
@@ -126,7 +127,8 @@ impl Lane {
             requests.extend_from_slice(write.encoded);
             count += write.commands;
         }
-        // A node is also silent while it receives a large value.
+        // Even a healthy node sends nothing while it receives a large value, so allow for that
+        // time.
         let transfer = Duration::from_secs((requests.len() / BYTES_PER_SECOND_MIN) as u64);
         connection.set_silence_max((NODE_SILENCE_MAX + transfer).min(SILENCE_MAX));
         let mut replies = Vec::with_capacity(count);
@@ -253,7 +255,8 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Stores a piece. If it fails, the key is deleted, and its other pieces are skipped.
+    /// Stores one piece of a value that is too large for one write. If that fails, the key is
+    /// deleted, and its other pieces are skipped.
     async fn store_piece(&mut self, piece: Write<'_>, is_repeatable: bool) -> Result<(), Failure> {
         if self.is_value_broken {
             return Ok(());

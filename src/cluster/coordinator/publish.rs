@@ -79,7 +79,8 @@ impl ClusterHandle {
         }))
     }
 
-    /// Sends a command to the peers that it concerns. Returns the calls to the responsive ones.
+    /// Sends a command to the peers that it concerns. Returns only the calls to the responsive
+    /// peers: the others get the command too, but their answers are not awaited.
     fn ask_peers(&self, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
         let shared = &self.shared;
         let view = self.view();

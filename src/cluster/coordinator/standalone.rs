@@ -10,7 +10,8 @@ use crate::command::CommandSpec;
 use crate::types::Db;
 
 impl ClusterHandle {
-    /// Starts a command with `start`, outside any command order, and waits for its reply.
+    /// Starts a command with `start`, without ordering it relative to other commands, and waits for
+    /// its reply.
     pub(in crate::cluster) async fn run_standalone(
         &self,
         row: &'static CommandSpec,

@@ -157,10 +157,11 @@ impl ClusterState {
 
     /// Takes the primary role of the slots that `from` handed over, and returns their number.
     ///
-    /// If this node followed the term of `from`, it has every write of that term, which proves the
-    /// copies equal. Otherwise the copies are repaired. A repair is needed after a partition, or if
-    /// nothing was written under the term. From its first write on, this node replicates to every
-    /// node that `from` replicated to, so no in-sync member misses a write.
+    /// If this node's copy already has the term under which `from` was the primary, it has every
+    /// write of that term, which proves the copies equal. Otherwise the copies are repaired. A
+    /// repair is needed after a partition, or if nothing was written under the term. From its first
+    /// write on, this node replicates to every node that `from` replicated to, so no in-sync member
+    /// misses a write.
     pub(in crate::cluster) fn accept(
         &self,
         from: NodeId,
@@ -200,8 +201,8 @@ impl ClusterState {
                 }
             }
             if in_sync {
-                // In this node's placement, the set may have members that `from` did not replicate
-                // to.
+                // In this node's placement, the replica set may have members that `from` did not
+                // replicate to.
                 let is_follower = |node| handover.followers.iter().any(|(known, _)| *known == node);
                 let lacks = |node| node != from && !is_follower(node);
                 self.take_and_repair(handover.slot, attempt, lacks);
@@ -215,7 +216,8 @@ impl ClusterState {
 
 impl Replication {
     /// Waits until the queued writes have reached the other replicas and followers of handed-over
-    /// slots. These writes carry the old term, which those nodes refuse once they know the next one.
+    /// slots. These writes carry the old term, so those nodes refuse them once they know the next
+    /// term.
     pub(in crate::cluster) async fn drain_followers(
         &self,
         clock: &SharedClock,
@@ -281,7 +283,7 @@ fn followers(
 }
 
 /// Returns whether `requester` is entitled to the role in this node's view: it precedes this node
-/// in the replica set. A paused node gives its roles to any member of the set.
+/// in the replica set. If this node is paused, every member of the replica set is entitled.
 fn comes_before(view: &View, requester: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
     match set.find(|placed| placed.node == requester || placed.node == view.me) {

@@ -78,7 +78,8 @@ pub(in crate::cluster) async fn run(
 
 /// The result of a round, which determines when the next round starts.
 struct RoundResult {
-    /// Whether nothing is left to do.
+    /// Whether the round found no work that needs another round soon. Always true for a quiet
+    /// round.
     is_idle: bool,
     /// The number of members that were asked for their slot report, and sent none within half of
     /// the timeout.
@@ -92,7 +93,7 @@ enum RoundInput {
 }
 
 impl ClusterHandle {
-    /// Runs one full round, whose requests for slot reports carry `notice`.
+    /// Runs one full round, which asks all members. Its requests for slot reports carry `notice`.
     async fn round(
         &self,
         members: &dyn MemberPort,

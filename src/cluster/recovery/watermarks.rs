@@ -32,8 +32,9 @@ pub(in crate::cluster) fn raise(header: &mut SlotHeader, replica: NodeId, clock:
     }
 }
 
-/// Merges the previous primary's watermarks. For each replica the lower one is kept, unless this
-/// node has no watermarks at all.
+/// Merges the previous primary's watermarks. For each replica the lower one is kept, and a missing
+/// one counts as 0. But if this node has no watermarks at all, it adopts the inherited ones
+/// unchanged.
 pub(in crate::cluster) fn inherit(header: &mut SlotHeader, inherited: &[(NodeId, u64)]) {
     if header.watermarks.is_empty() {
         header.watermarks.extend_from_slice(inherited);

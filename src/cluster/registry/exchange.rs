@@ -41,7 +41,8 @@ impl ClusterHandle {
     }
 
     /// Makes changes here, and sends them to all live members. The future waits until they are in
-    /// effect at each member that answers, and returns whether any node has its libraries on disk.
+    /// effect at each member that answers, and returns whether at least one node has written the
+    /// function libraries to disk.
     pub(crate) fn change_registry(
         &self,
         changes: Changes,
@@ -129,7 +130,8 @@ impl ClusterHandle {
             loop {
                 views.mark_unchanged();
                 self.exchange_where_needed(&mut agreements).await;
-                // While rounds are quiet, all members answer, so few of them miss a change.
+                // Rounds are *quiet* while the cluster is stable and all members answer. Few
+                // members miss a change then, so the exchange can run less often.
                 let is_quiet = self.shared.ownership.is_quiet();
                 let interval = if is_quiet { RECONCILE_INTERVAL } else { REGISTRY_INTERVAL };
                 within(beat::pause(interval), views.changed()).await;

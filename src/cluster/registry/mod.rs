@@ -1,12 +1,13 @@
 //! The registry: small state of which every node has a full copy. It holds the values of
 //! `CONFIG SET` and the function libraries, outside the store, so no eviction or flush affects it.
 //!
-//! The last writer wins for each subject (`table`). The node that makes a change sends it to all
-//! live members before it replies. A member that missed it catches up by `exchange`.
+//! The last writer wins for each *subject*, which is one setting or one library (see `table`). The
+//! node that makes a change sends it to all live members before it replies. A member that missed it
+//! catches up by `exchange`.
 //!
-//! The registry itself has no effects. The `node` module watches the registry's [`Revisions`],
-//! applies the settings, writes the libraries to disk, and reports back when each is done. A change
-//! is confirmed only after that.
+//! The registry only stores the values, and does not act on them. The `node` module watches the
+//! registry's [`Revisions`], applies the settings, writes the libraries to disk, and reports back
+//! when each is done. A change is confirmed only after that.
 
 mod exchange;
 mod libraries;

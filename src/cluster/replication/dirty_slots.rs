@@ -1,9 +1,9 @@
 //! The slots in which a peer may have missed writes. The missed writes are not stored for later
-//! delivery (hinted handoff). One bit per slot records that the slot needs a repair.
+//! delivery: there is no hinted handoff. One bit per slot records that the slot needs a repair.
 //!
-//! A slot is *dirty* from the moment an operation for the peer is dropped until it is repaired.
-//! During the repair, the bit moves to a second set, so that another dropped operation can mark the
-//! slot as dirty again. The slot does not count as clean until the repair has ended.
+//! A slot is *dirty* from the moment a replicated write for the peer is dropped until it is
+//! repaired. During the repair, the bit moves to a second set, so that another dropped write can
+//! mark the slot as dirty again. The slot does not count as clean until the repair has ended.
 
 use crate::cluster::fault_injection::Rule;
 use crate::types::{Slot, SlotSet};
@@ -28,8 +28,8 @@ impl DirtySlots {
         }
     }
 
-    /// Marks a slot as dirty because the peer lacked a base version. The full value is being
-    /// resent.
+    /// Marks a slot as dirty because the peer lacked the version of a value to which a replicated
+    /// change applies. The full value is being resent.
     pub(in crate::cluster) fn set_resending(&mut self, slot: Slot) {
         let lacks_more = self.contains(slot) && !self.in_flight.contains(slot);
         self.set(slot);

@@ -27,8 +27,8 @@ use super::{NODE_STOPPING, SCRIPTS_BUSY};
 
 /// The time that the top-level code of a library may take, as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
-/// The work limit of a library's top-level code. It applies where the clock does not advance, as in
-/// a simulation.
+/// The work limit of a library's top-level code. It stops the code where `LOAD_TIMEOUT` cannot
+/// because the clock does not advance, as in a simulation.
 const LOAD_WORK_MAX: usize = 500_000_000;
 
 /// The limits of a library's top-level code.

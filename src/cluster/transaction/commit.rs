@@ -1,4 +1,6 @@
-//! The commit of an attempt: prepare, commit, finish and forget.
+//! The commit of an *attempt*, which is one try at running a transaction. *Prepare* stores an
+//! intent in each written slot but the home. *Commit* stores the home's intent and the commit
+//! record. *Finish* applies the intents, and *forget* removes the commit record.
 //!
 //! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the outcome is
 //! whatever the home slot reports, or unknown. So the stored result never depends on a timeout.
@@ -119,8 +121,9 @@ impl Attempt<'_, '_> {
         while has_record && shared.clock.now() < deadline {
             match self.messenger.resolve(self.id, home).await {
                 Some(true) => return Ok(()),
-                // Either the transaction has not committed, or recovery has finished and forgotten
-                // it. In both cases no intent is left that has to be applied.
+                // Either the transaction has not committed, or the primaries have already applied
+                // its intents by themselves and removed its commit record. In both cases no intent
+                // is left that has to be applied.
                 Some(false) => {
                     self.abort();
                     break;
@@ -135,7 +138,8 @@ impl Attempt<'_, '_> {
     }
 
     /// Applies the intents of a committed transaction. Intents that are not applied in time are
-    /// left to recovery; they keep other commands from seeing the old values meanwhile.
+    /// left for their primaries to resolve with the home; the intents keep other commands from
+    /// seeing the old values meanwhile.
     async fn finish(
         &mut self,
         home: Slot,

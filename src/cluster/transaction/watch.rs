@@ -23,7 +23,8 @@ pub struct WatchedKey {
 }
 
 impl ClusterHandle {
-    /// Reads the current state of keys for `WATCH`. The error is the whole reply.
+    /// Reads the current state of keys for `WATCH`. The error is the encoded reply to send to the
+    /// client.
     pub fn watch(
         &self,
         port: Port,
@@ -66,8 +67,8 @@ impl ClusterHandle {
     /// Updates the states of watched keys that did not exist and still do not. A deletion or flush
     /// can change the version of a missing key.
     ///
-    /// Returns whether a failed comparison is worth repeating: at least one such version has
-    /// changed, and all these keys have stayed missing.
+    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: at least one
+    /// such version has changed, and all these keys have stayed missing.
     pub(super) async fn renew_missing(&self, watched: &mut [WatchedKey], port: Port) -> bool {
         let mut is_renewed = false;
         for WatchedKey { db, key, seen } in watched.iter_mut().filter(|it| !it.seen.is_live) {
@@ -82,7 +83,8 @@ impl ClusterHandle {
     }
 }
 
-/// Returns the start of a slot's operation: the comparison of its watched keys.
+/// Returns the first arguments of the operation that runs a transaction in one slot. They make the
+/// primary check that the watched keys are unchanged. The caller appends the commands.
 pub(in crate::cluster) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
     let mut args = transaction::begin();
     for WatchedKey { db, key, seen } in watched {

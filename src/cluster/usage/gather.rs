@@ -35,7 +35,7 @@ impl ClusterState {
         self.usage.configure(executor, listed);
     }
 
-    /// Adds this node's load to the figures for its peers, unless it is idle.
+    /// Adds this node's load to the statistics that it sends to its peers, unless the node is idle.
     pub(crate) fn add_load(&self, figures: &mut Figures) {
         let load = self.usage.load(self.clock.wall());
         if load.operations > 0 {
@@ -45,7 +45,8 @@ impl ClusterState {
     }
 
     /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
-    /// totals since the start. Takes a census if there are such prefixes.
+    /// totals since the start. If there are such prefixes, it samples the store to estimate their
+    /// keys and bytes.
     pub(crate) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
         let mut listed = self.usage.listed();
         if !listed.is_empty() {

@@ -86,7 +86,8 @@ pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> CommandResult {
         return Err(CommandError::Refused("BUSYGROUP Consumer Group name already exists"));
     }
     call.keyspace.change_stream(key, |stream| {
-        // Write the stream's metadata, so that a newly created stream is not empty.
+        // Write the stream's metadata, so that a newly created stream is stored even though it has
+        // no entries.
         stream.set_head(stream.view().head());
         match found {
             Some(group) => stream.set_group(name, Group { last: id, read, ..group }),

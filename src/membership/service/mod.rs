@@ -131,13 +131,15 @@ pub(crate) struct MembersOptions {
     pub seeds: Vec<String>,
     /// The last known members and their peer addresses, which count as seeds.
     pub last_known: Vec<(NodeId, SocketAddr)>,
-    /// Whether to form a cluster once all seeds were asked and none is a member.
+    /// Whether to form a cluster once all seeds were asked and none of them is in a cluster.
     pub form: bool,
     /// The message codec.
     pub codec: MemberCodec,
-    /// Persists a new generation of this node. No datagram is sent under it until that is done.
+    /// Persists a new generation of this node. No datagram with that generation is sent until it is
+    /// persisted.
     pub on_generation: PersistFn<Generation>,
-    /// Persists a new key ring. This node confirms the ring once the write has ended.
+    /// Persists a new key ring. This node confirms to its peers that it has the key ring only once
+    /// the write has ended.
     pub on_keys: PersistFn<KeyRingRecord>,
 }
 

@@ -64,8 +64,9 @@ pub(super) async fn serve_lane(
         tracing::warn!(node = %from.node, reason, "peer broke the protocol");
         connection.close(close::PROTOCOL, reason.as_bytes());
     } else if matches!(error, ReadError::Stale) {
-        // The age of later requests cannot be measured either. A new connection gets a new
-        // baseline.
+        // A request's age is estimated against the connection's *baseline*, its smallest recent
+        // delay. Later requests could appear too old against it as well. A new connection gets a
+        // new baseline.
         tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
         connection.close(close::DONE, b"stale");
     } else {
@@ -270,7 +271,7 @@ impl LaneServer {
                 self.outbox.filled.notified().await;
                 let delay = || queueing_delay(&self.connection);
                 pacer.hold(delay, &self.outbox.filled, || self.outbox.expects_more()).await;
-                // Lets later answers that are ready now join the batch.
+                // Lets deferred answers that are ready now join the batch.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -336,8 +337,8 @@ impl DeferredAnswer {
     }
 }
 
-/// Sends an answer on a dedicated stream. If that fails, the connection is lost or the caller times
-/// out.
+/// Sends an answer on a dedicated stream. A failure is not reported to the caller, which sees a
+/// lost connection or a timeout.
 fn send_large(connection: Connection, id: u64, answer: Bytes, guard: PendingGuard) {
     tasks::spawn("large answer", async move {
         if let Ok(mut send) = connection.open_uni().await {

@@ -8,8 +8,8 @@
 //! 3 for a tombstone. The kind of a collection is 16 times its type number, plus 1 with an expiry.
 //! Its value is a sequence of length-prefixed blocks.
 //!
-//! A later release adds a type under a free number up to 15, in the same layout. Its value may be
-//! any bytes. A reader that does not know the type can then skip the record.
+//! If a later release adds a type, it must use a free number up to 15, and the same layout. Its
+//! value may be any bytes. A reader that does not know the type can then skip the record.
 
 use bytes::BufMut;
 use thiserror::Error;
@@ -31,7 +31,7 @@ pub enum DecodeError {
     /// The bytes end inside a field.
     #[error("message ends early")]
     Truncated,
-    /// A kind that this version does not know.
+    /// A kind that this release does not know.
     #[error("unknown kind {0}")]
     Kind(u8),
     /// A field holds a value outside its range.

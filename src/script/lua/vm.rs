@@ -26,7 +26,7 @@ const CHECK_INTERVAL: usize = 1_000;
 pub(super) const BYTES_PER_WORK_UNIT: usize = 64;
 /// Values that can be copied in the time of one instruction.
 const VALUES_PER_WORK_UNIT: usize = 8;
-/// The minimum number of tracked objects at which those already freed are removed from the list.
+/// `Vm::tracked` is cleared of freed objects only when it has at least this many elements.
 const SWEEP_MIN: usize = 1_024;
 
 /// The outcome of a native function. Its results are passed to [`Vm::push_result`].

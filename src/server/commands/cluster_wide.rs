@@ -59,8 +59,8 @@ pub(super) fn schedule(
     Ok(())
 }
 
-/// Checks the arguments of `BGSAVE`. A request always waits for a running snapshot, so `SCHEDULE`
-/// changes nothing.
+/// Checks the arguments of `BGSAVE`. If a snapshot is being written, a request is always queued for
+/// the next one, so `SCHEDULE` changes nothing.
 fn has_valid_options(args: &[&[u8]]) -> bool {
     args.len() <= 2 && args.iter().skip(1).all(|option| option.eq_ignore_ascii_case(b"schedule"))
 }

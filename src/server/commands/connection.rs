@@ -275,8 +275,8 @@ fn valid_name(name: &[u8]) -> Option<Vec<u8>> {
     (printable && name.len() <= limits::CLIENT_NAME_MAX).then(|| name.to_vec())
 }
 
-/// Returns the reply to `WAIT`. It never blocks, because writes are acknowledged before they are
-/// answered.
+/// Returns the reply to `WAIT`. It never blocks, because a client gets the reply to a write only
+/// after the replicas have acknowledged it.
 fn wait(count: &[u8], timeout: &[u8], context: &CommandContext<'_>) -> Result<usize, ErrorReply> {
     parse_integer(count)?;
     check_timeout(timeout)?;
@@ -514,7 +514,7 @@ struct KillFilter<'a> {
     to: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
     kind: Option<ClientType>,
-    /// The age from which a client matches.
+    /// The minimum age of a matching connection.
     age: Option<Duration>,
     skip_me: bool,
 }

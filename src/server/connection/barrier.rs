@@ -4,9 +4,9 @@
 //! that use keys which they do not name, and commands that may run a second time.
 //!
 //! It also orders *references*. Applications write a value and then add its id to a queue or an
-//! index, in one pipeline. The two keys have different primaries, so another client could find the
-//! id before the value exists. A write to a list, set, sorted set or stream therefore waits for the
-//! writes in flight if one of its arguments ends in the same id as one of their keys.
+//! index, in one pipeline. The two keys may have different primaries, so another client could find
+//! the id before the value exists. A write to a list, set, sorted set or stream therefore waits for
+//! the writes in flight if one of its arguments ends in the same id as a key of those writes.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -92,8 +92,8 @@ fn hashed_id(name: &[u8]) -> u64 {
     xxh3_64(runs.find(|run| !run.is_empty()).unwrap_or(end))
 }
 
-/// Returns whether a transaction command waits for all earlier commands, and later ones wait for
-/// it.
+/// Returns whether a command is a transaction command that waits for all earlier commands, and for
+/// which later ones wait.
 const fn is_barrier(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
 }

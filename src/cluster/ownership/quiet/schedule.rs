@@ -1,5 +1,10 @@
 //! Decides whether the next round is full or quiet, and which members it asks. Does no I/O and
 //! reads no clock.
+//!
+//! A *full* round asks every member for its slot report, and makes a plan. A *quiet* round normally
+//! asks two members, and decides nothing. A node that sees a change or a problem puts an *alarm*
+//! into its requests, which returns their receivers to full rounds. Requests may also carry the
+//! node's *figures*: statistics of its state and recent activity.
 
 use std::time::Duration;
 
@@ -9,8 +14,8 @@ use crate::types::{Instant, NodeId};
 /// The number of full rounds in a row that must find the cluster settled before quiet rounds begin.
 /// An alarm may arrive during the first, so at least two began after that alarm.
 const SETTLED_ROUNDS: u32 = 3;
-/// The minimum time between two broadcasts of figures in a large cluster. It is shorter than a
-/// span, so that every span is sent.
+/// The minimum time between two broadcasts of figures in a large cluster. It is shorter than a span
+/// (the five seconds of activity that figures summarize), so that every span is sent.
 const FIGURES_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Counters of which at least one changes whenever the input of a plan does.
@@ -102,8 +107,8 @@ impl RoundSchedule {
         RoundKind::Quiet { asked, sends_figures }
     }
 
-    /// Records the end of a round. `is_settled` says whether all asked members answered, and
-    /// nothing is left to do.
+    /// Records the end of a round. `is_settled` says whether all asked members answered, and the
+    /// round found no work to do.
     pub(super) fn end(&mut self, is_settled: bool) {
         self.settled = self.current.filter(|_| is_settled);
         let rounds = if self.settled.is_some() { self.settled_rounds + 1 } else { 0 };

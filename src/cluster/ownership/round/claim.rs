@@ -2,7 +2,8 @@
 //!
 //! One in-sync copy may have acknowledged a write that was still in flight to another. And after a
 //! partition, no node can tell which copy has the acknowledged writes. So the claimant merges all
-//! other copies into its own, keeping the newer record of each key.
+//! other copies into its own, keeping the newer record of each key. Fetching another node's records
+//! for that merge is a *pull*.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ pub(super) struct Claim {
     promotes: SlotSet,
     /// The other nodes' copies that remain to be merged, with their digests.
     copies: BTreeMap<NodeId, Vec<(Slot, u64)>>,
-    /// The slots of which no other node has an equal copy.
+    /// The slots of which no other node has a copy that equals this node's.
     lone: SlotSet,
     /// The slots of the pull in flight.
     pulling: SlotSet,
@@ -74,8 +75,9 @@ impl Claim {
             if is_equal {
                 self.lone.remove(slot);
             }
-            // Skip a copy that started empty. Also skip a copy of this node's own term: no other
-            // node wrote under it.
+            // A stale copy is always merged. Of the others, skip one that started empty (under the
+            // hollow term). Also skip one that has the same term as this node's copy, if this node
+            // began that term: no other node wrote under it.
             if held.is_stale || !held.term.is_hollow() && !is_own_term {
                 self.copies.entry(node).or_default().push((slot, held.digest));
             }

@@ -4,12 +4,13 @@
 //! 2. For each slot the source registers the target as a follower, under the shard lock. From then
 //!    on the target also gets every write to the slot. The source then scans the slot.
 //! 3. When the scan has ended and the target has answered those writes, the source sends `Synced`
-//!    on the stream. The target is then in sync, and its watermark is `as_of`.
+//!    on the stream. The target is then in sync, and its watermark is the clock `as_of` in that
+//!    message.
 //!
-//! A source that is not the primary, or has dropped a write, sends `Declined`. If the stream
-//! breaks, the target keeps the records that have arrived, and the reconciler's next round asks
-//! again. A target that knows higher terms sends them at the end, and the source then gives up its
-//! role in those slots.
+//! A source that is not the primary, or has failed to deliver a write to the target, sends
+//! `Declined`. If the stream breaks, the target keeps the records that have arrived, and asks again
+//! in its next round. A target that knows higher terms sends them at the end, and the source then
+//! gives up its role in those slots.
 //!
 //! If the target already has entries of a slot, it sends their digest, and the clock up to which it
 //! should have every write:
@@ -50,8 +51,8 @@ use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 use super::chunked::TransferPurpose;
 use super::watermarks;
 
-/// The age of a message's oldest data at which the message is sent, even if it is not full. The
-/// target abandons a stream whose messages appear to have been delayed.
+/// The age of a message's oldest data at which the message is sent, even if it is not full. This
+/// limit is needed because the target abandons a stream whose messages appear to have been delayed.
 const MESSAGE_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The number of scan steps between two yields. Together they take less than a millisecond.
@@ -248,9 +249,10 @@ impl ClusterHandle {
         Ok(())
     }
 
-    /// Returns a future for the final item of a scanned slot, which is ready once the writes queued
-    /// meanwhile have ended. Returns `None` if one of those writes was already lost, or if this
-    /// node has lost or retaken the primary role.
+    /// Returns a future for the final item of a scanned slot (`Synced` or `Declined`). It is ready
+    /// once the writes queued for the target during the scan have been answered or lost. Returns
+    /// `None` if one of those writes was already lost, or if this node has lost or retaken the
+    /// primary role.
     fn close_slot(
         &self,
         link: Arc<Link>,
@@ -452,8 +454,8 @@ impl ClusterState {
             if header.copy.is_stale() {
                 return Some((slot, ExistingCopy::Something { as_of }));
             }
-            // Drop a copy from an outdated snapshot. Otherwise it would count as in sync, and
-            // contain deleted keys until the repair.
+            // Drop a copy from an outdated snapshot. Otherwise it would count as in sync after the
+            // sync, and contain deleted keys until the repair.
             if self.recovery.warm_restart.is_outdated() && !header.copy.is_in_sync() {
                 self.ownership.drop_copy(&mut shard, slot);
                 return None;
