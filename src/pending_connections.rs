@@ -100,8 +100,9 @@ impl<T> PendingConnections<T> {
     }
 
     /// Removes the oldest connection of the busiest source in favour of a new one from `source`,
-    /// and returns its handle. Returns `None` instead if that connection is younger than `grace`,
-    /// unless `source` would still have fewer connections than the busiest source has now.
+    /// and returns its handle. This happens only if the oldest connection has existed for `grace`,
+    /// or if `source`, counting the new connection, has fewer connections than the busiest source.
+    /// Otherwise returns `None`.
     pub(crate) fn displace(
         &mut self,
         source: RemoteHost,

@@ -83,7 +83,8 @@ pub(super) async fn delete_pattern(
 }
 
 impl PatternDeletion<'_> {
-    /// Runs passes until one ends in which no node stopped and no outcome was unknown.
+    /// Repeats the pass over all slots until, during a whole pass, no node stopped and no outcome
+    /// was unknown. Fails after `PASSES_MAX` passes.
     async fn run(&mut self, admin_client: &AdminClient) -> Result<(), Failure> {
         for _ in 0..PASSES_MAX {
             let members = RingMembers::fetch(admin_client).await?;

@@ -1,4 +1,4 @@
-//! Verbs that need no node: secrets, settings, the version.
+//! Subcommands that need no running node: secrets, settings, the version.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -25,7 +25,8 @@ fn new_secret() -> String {
     words.take(SECRET_WORDS).collect::<String>() + "\n"
 }
 
-/// Runs `keygen`. Never overwrites a file, because a cluster cannot be joined without its secret.
+/// Runs `keygen`. Never overwrites a file, because it may hold the secret of an existing cluster,
+/// which no node can join without that secret.
 pub(super) fn keygen(out: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = out else {
         return output::write(new_secret().as_bytes());
@@ -73,7 +74,8 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Runs `config check`. Reports every bad group of files, not only the first.
+/// Runs `config check`. Reports the errors of all checks of the files that a node reads at its
+/// start, not only the first error.
 fn check(file: Option<&Path>, settings_only: bool) -> Result<(), Failure> {
     let loaded = sources::service_settings(file, &[])?;
     if let Some(variables) = sources::ignored_variables() {

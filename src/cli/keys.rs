@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest secret that is read from stdin.
 const INPUT_MAX: u64 = 4096;
 
-/// Runs a `keys` verb.
+/// Runs a subcommand of `keys`.
 pub(super) async fn keys(
     admin_client: &AdminClient,
     verb: &KeysVerb,

@@ -36,8 +36,8 @@ impl NodeFailure {
     }
 }
 
-/// Runs a node until `stop` opens, which pauses it, or until it leaves the cluster. Reloads its
-/// settings on SIGHUP.
+/// Runs a node until it leaves the cluster, or until `stop` is signalled. In that case the node
+/// pauses: it stops and stays on the ring. Reloads its settings on SIGHUP.
 pub(super) fn run_node(
     config: Config,
     stop: Latch,

@@ -3,9 +3,9 @@
 //! A user has one or more [`Selector`]s. A request is allowed if a single selector allows all of
 //! it; the permissions of different selectors are never combined.
 //!
-//! The front end checks each request. The selectors also travel with a script as [`Rights`] (see
-//! [`restricted_script`](super::restricted_script)), so their encoding is part of the protocol
-//! between nodes.
+//! The front end checks each request. The selectors are also sent with a script, to the node that
+//! runs it, as [`Rights`] (see [`restricted_script`](super::restricted_script)), so their encoding
+//! is part of the protocol between nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -215,13 +215,14 @@ impl Selector {
         self.first_arguments.retain(|first| first.command != row.id.wire());
     }
 
-    /// Allows a command if its first argument is `argument`, in any case.
+    /// Allows a command if its first argument is `argument`, ignoring ASCII case.
     pub(crate) fn allow_first_argument(&mut self, row: &CommandSpec, argument: &str) {
         let first = FirstArgument { command: row.id.wire(), argument: argument.to_owned() };
         self.first_arguments.push(first);
     }
 
-    /// Returns whether a channel may be used. A pattern must be one of the selector's own.
+    /// Returns whether a channel may be used. If `name` is a pattern, as in `PSUBSCRIBE`, it must
+    /// be identical to one of the selector's channel patterns.
     pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let fits = |own: &String| {
             if is_pattern { own.as_bytes() == name } else { glob::matches(own.as_bytes(), name) }
@@ -277,7 +278,8 @@ impl Selector {
         let uses_selected = matches!(row.runs, Runs::Script | Runs::Keyspace)
             || row.id == Id::Watch
             || row.categories().any(|of| matches!(of, "keyspace" | "read" | "write"));
-        // The other options of `COPY` are not numbers.
+        // For `COPY`, all arguments after the keys are searched: the only valid number among them
+        // is the target database.
         let (numbers, uses_selected) = match row.name {
             "flushall" => return Some(command),
             "select" | "swapdb" => (args.get(1..), false),

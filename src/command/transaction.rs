@@ -149,9 +149,9 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
 ///
-/// The key may be followed by an earlier state in which it was missing. The reply is then null,
-/// unless the key has stayed missing, which means that only deletions and flushes have affected it
-/// since that state.
+/// The key may be followed by an earlier state in which it was missing. The reply is then the
+/// current state if the key has stayed missing, meaning that only deletions and flushes have
+/// affected it since the earlier state. Otherwise the reply is null.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
     let now = call.keyspace.seen(key);

@@ -73,7 +73,8 @@ impl NodeSource {
         view.table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
     }
 
-    /// Describes the problem of a member. `cli/copies` recognizes some of these sentences.
+    /// Describes the problem of a member. `cli/copies` matches on the wording of some of these
+    /// sentences, so it must change with them.
     fn describe_lack(&self, node: NodeId, lack: MemberProblem) -> String {
         let name = self.name(node);
         match lack {
@@ -297,7 +298,7 @@ impl AdminSource for NodeSource {
 
     fn explain(&self, db: Db, key: Bytes) -> BoxFuture<'_, Explained> {
         Box::pin(async move {
-            // Run on the control thread, which owns the lanes of this handle.
+            // Run on the control thread, which owns the lanes that `inner.control` uses.
             let inner = Arc::clone(&self.0);
             let name = key.clone();
             let query = async move { inner.control.explain(db, &name).await };
@@ -340,7 +341,7 @@ impl AdminSource for NodeSource {
 
     fn converged(&self) -> BoxFuture<'_, Convergence> {
         Box::pin(async move {
-            // Run on the control thread, which owns the lanes of this handle.
+            // Run on the control thread, which owns the lanes that `inner.control` uses.
             let inner = Arc::clone(&self.0);
             let query = async move { inner.control.agreement().await };
             let Some(agreement) = self.0.control_thread.run("agreement", query).await else {

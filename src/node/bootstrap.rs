@@ -35,7 +35,8 @@ use super::{Addresses, Error, Seams, library_file};
 pub(super) struct Bootstrap {
     pub(super) config: Config,
     pub(super) seams: Seams,
-    /// The node's steady clock. `seams.clock` is the same object.
+    /// The node's clock, whose wall time does not jump when the system clock is set. `seams.clock`
+    /// is the same object.
     clock: Arc<SteadyClock>,
     /// The node file, already written with the generation of this start.
     pub(super) file: NodeFile,

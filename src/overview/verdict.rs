@@ -27,7 +27,8 @@ pub struct Verdict {
     pub advice: String,
 }
 
-/// The conclusions that the observer draws from several scenes.
+/// The conclusions from watching the cluster over time. A `Scene`, in contrast, is the state of the
+/// cluster at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Observations {
     /// Whether the nodes have had different placements for a while.
@@ -69,7 +70,8 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
     judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)))
 }
 
-/// Mentions the nodes that are busy with one key. The key's name is a secret, and is left out.
+/// Mentions the nodes that are busy with one key. The key's name is left out, because it may be
+/// confidential.
 fn with_hot_spots(scene: &Scene, well: Verdict) -> Verdict {
     let hot = hot_spots(scene);
     if hot.is_empty() {
@@ -141,7 +143,8 @@ fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
 }
 
 /// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
-/// data, which assume that the silent members are down. Its text includes what those rules found.
+/// data, which assume that the silent members are down. So that it hides no unserved or lost data,
+/// its text includes the findings of those rules.
 fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let minority = scene.minority.as_ref()?;
     let own = named(&of(scene, |it| it.is_self));
@@ -344,7 +347,8 @@ fn misses_nodes(scene: &Scene, _: Observations) -> Option<Verdict> {
 
 fn refuses_writes(scene: &Scene, _: Observations) -> Option<Verdict> {
     let full = of(scene, |member| {
-        // Less memory is free than the store's largest page needs.
+        // 99% counts as full: the store allocates whole pages, so it refuses writes before the last
+        // bytes of the budget are used.
         let is_full = |it: &Figures| {
             it.refuses && it.limit_bytes > 0 && it.used_bytes >= it.limit_bytes / 100 * 99
         };

@@ -15,8 +15,8 @@ use super::storage::{Storage, StorageError};
 
 /// A handle to a node's files. Clones share the thread.
 ///
-/// Each part of the node awaits its call before it makes another, so the queue never holds more
-/// calls than the node has parts.
+/// Each component of the node awaits its call before it makes another, so the queue never holds
+/// more calls than there are components that use files.
 #[derive(Clone)]
 pub(crate) struct Files {
     storage: Arc<dyn Storage>,

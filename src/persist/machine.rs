@@ -48,7 +48,8 @@ pub(crate) fn this_machine(folders: &Folders) -> Machine {
     }
 }
 
-/// Returns the credentials in `folder` that belong to a setting.
+/// Returns the credentials (files with secrets that systemd passes to a service) in `folder` that
+/// belong to a setting.
 ///
 /// Blank ones are skipped: a service unit passes a blank credential if its source file is missing.
 /// An unreadable one counts as present, so that the node fails instead of starting without it.

@@ -1,12 +1,12 @@
 //! The node file: a node's identity, and the state that must survive a restart.
 //!
 //! Layout: eight bytes with the marker `CHKNODE` and the version `1`; the fields in postcard; eight
-//! bytes of xxh3 over all preceding bytes, little-endian. A field is never added to a version. A
-//! changed layout is a new version with its own struct, and the old one stays readable.
+//! bytes of xxh3 over all preceding bytes, little-endian. Never add a field to an existing version.
+//! A changed layout is a new version with its own struct, and the old one stays readable.
 //!
 //! Version `2` has the cluster level after the fields of version `1`. It is written only above
-//! level 1. So an older release reads the file as long as a rollback is allowed, and refuses to
-//! start afterwards.
+//! level 1. So a release that knows only version `1` can read the file while the cluster is at
+//! level 1 and a rollback is allowed. Once the level is raised, that release refuses to start.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -128,7 +128,7 @@ impl NodeFile {
         file.map_or(Ok(()), |file| file.check_levels(levels, storage.describe(NAME)))
     }
 
-    /// Checks the file in `folder` as a start does, but without owning or changing the folder.
+    /// Checks the file in `folder` as a start does, but without locking or changing the folder.
     pub(crate) fn check_in(folder: &Path, levels: Protocols) -> Result<(), NodeFileError> {
         let Some(bytes) = read_in(folder, NAME)? else { return Ok(()) };
         let path = folder.join(NAME).display().to_string();

@@ -5,11 +5,11 @@
 //! payload  type (1) │ value │ version (2) │ CRC-64 (8)
 //! ```
 //!
-//! The readers take the formats of Redis and of Valkey, and turn every encoding of a value into
-//! the same sequence of [`Item`]s. They work in steps. A step reads one item or one packed group of
+//! The readers take the formats of Redis and of Valkey, and turn every encoding of a value into the
+//! same sequence of [`Item`]s. They work in steps. A step reads one item or one packed group of
 //! items, and has no effect if the input ends within it. So a caller needs memory for the largest
-//! string, not for a value or a file. No length in the input reserves memory for bytes that have
-//! not arrived.
+//! string, not for a whole collection or file. The readers never allocate memory for a length that
+//! the input announces before those bytes have arrived.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Error texts that client libraries act on. They match on the first word, and some on more, so
-//! changing a text changes the protocol.
+//! Error texts that client libraries act on. Libraries match on the first word of an error, and
+//! some on more of its text, so changing a text changes the protocol.
 
 use std::net::SocketAddr;
 
@@ -105,7 +105,8 @@ pub(crate) fn config_set_failed(parameter: &str, reason: &str) -> String {
     format!("ERR CONFIG SET failed (possibly related to argument '{parameter}') - {reason}")
 }
 
-/// Returns the error for a command that the user may not run. A subcommand has its full name.
+/// Returns the error for a command that the user may not run. For a subcommand, `command` is the
+/// full name, such as `client|id`.
 pub(crate) fn no_permission(command: &str) -> String {
     format!("NOPERM this user has no permissions to run the '{command}' command")
 }

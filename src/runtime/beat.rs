@@ -18,7 +18,8 @@ use super::clock::timer_now;
 
 /// The length of a slot in the second level of tokio's timer wheel, in microseconds.
 const WHEEL_STEP_MICROS: u128 = 64_000;
-/// The time by which a deadline precedes its step. tokio rounds it up to whole milliseconds.
+/// The time by which a deadline is set before its step of the wheel. tokio rounds each deadline up
+/// to a whole millisecond, which then is exactly that step.
 const LEAD: Duration = Duration::from_micros(500);
 
 thread_local! {

@@ -1,6 +1,7 @@
 //! Changes a part of a value, or its expiry, without copying the rest.
 //!
-//! Values outside the pages are changed in place.
+//! Small values are stored in their entries, in a shard's buffers (*pages*), and are rewritten in
+//! full. Large values are stored outside the pages (*outside values*), and are changed in place.
 
 use crate::types::{
     BLOCK, Blocks, BlocksMut, BlocksRef, BodyRef, ChangeRef, Kind, RecordRef, Slot, Splices,
@@ -43,8 +44,8 @@ pub enum EditOutcome {
     Short(usize),
 }
 
-/// The entry fields of a value that is stored outside the pages, and the queue that its entry is
-/// appended to.
+/// The entry fields of a value that is stored outside the pages, and the eviction queue that its
+/// entry is appended to.
 #[derive(Clone, Copy)]
 struct Head {
     kind: Option<Kind>,
@@ -362,8 +363,9 @@ impl Shard {
     }
 }
 
-/// Applies splices from another node to the blocks below `end`. Returns `false` if they are
-/// invalid: a short message must not be able to allocate arbitrary amounts of memory.
+/// Applies splices from another node to the blocks below `end`. Returns `false` if one is
+/// malformed, or begins more than `SPLICE_GAP_MAX` past the existing blocks or bytes. Gaps are
+/// padded, so without that limit a short message could allocate arbitrary amounts of memory.
 pub(super) fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>, end: usize) -> bool {
     splices.iter().filter(|splice| !splice.is_ok_and(|it| it.block >= end)).all(|splice| {
         let sound = splice.ok().filter(|splice| {

@@ -1,6 +1,7 @@
-//! Outside values: large values and values with long keys, which are stored outside the pages. Each
-//! is charged at its allocated size, and its entry refers to it by number. A contiguous value is
-//! one extent of a slab; a large collection has several ([`super::blocks`]).
+//! Outside values: large values and values with long keys, which are stored outside the pages (the
+//! buffers that hold a shard's entries). Each is charged to the memory budget at its allocated
+//! size, and its entry refers to it by number. A contiguous value is one *extent*, a range of bytes
+//! from the slab allocator; a large collection has several extents ([`super::blocks`]).
 //!
 //! ```text
 //!   key length 4 │ value length 4 │ key │ value │ up to the extent's length
@@ -307,7 +308,8 @@ impl OutsideValues {
         !self.freeing.is_empty()
     }
 
-    /// Frees up to `blocks` blocks of removed collections. Returns `false` if there are none.
+    /// Frees up to `blocks` blocks of one removed collection. Returns `false` if no collection
+    /// waits to be freed.
     pub(super) fn free(&mut self, blocks: usize) -> bool {
         let Some(collection) = self.freeing.last_mut() else { return false };
         let before = collection.charged();

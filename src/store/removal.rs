@@ -10,7 +10,7 @@ use super::shard::Shard;
 pub struct RemovedEntry<'a> {
     /// Its slot.
     pub slot: Slot,
-    /// The slot's header; its sums still count the entry.
+    /// The slot's header; its totals and its digest still include the entry.
     pub header: &'a SlotHeader,
     /// The stored key.
     pub key: &'a [u8],

@@ -64,7 +64,8 @@ pub struct Figures {
     pub used_bytes: u64,
     /// The memory budget in bytes.
     pub limit_bytes: u64,
-    /// Whether the node has nothing to evict, and so refuses writes when the budget is used up.
+    /// Whether the node has no entry that it may evict, and so refuses writes when the budget is
+    /// used up.
     pub refuses: bool,
     /// Keys in memory, including those held as a replica.
     pub keys: u64,
@@ -90,7 +91,7 @@ pub struct FigureId(u16);
 impl FigureId {
     /// Seconds since the node's start.
     pub const UPTIME_SECONDS: Self = Self(1);
-    /// The id of the last placement under which the node lacked the memory to be a custodian.
+    /// The id of the last placement in which the node lacked the memory to be a custodian.
     pub const CUSTODY_DECLINED: Self = Self(2);
     /// The number of keys without an expiry that the node has evicted. The count restarts after ten
     /// minutes without such an eviction.
@@ -114,13 +115,13 @@ impl FigureId {
 }
 
 impl Figures {
-    /// Returns an added figure; `None` if the node did not send it. Older releases lack some
+    /// Returns a figure from `more`; `None` if the node did not send it. Older releases lack some
     /// figures, and some are omitted while they are 0.
     pub fn get(&self, id: FigureId) -> Option<u64> {
         self.more.0.as_ref()?.get(&id).copied()
     }
 
-    /// Sets an added figure.
+    /// Sets a figure in `more`.
     pub fn set(&mut self, id: FigureId, value: u64) {
         self.more.0.get_or_insert_default().insert(id, value);
     }

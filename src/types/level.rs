@@ -23,7 +23,8 @@ pub struct LevelReport {
     pub raise_at: Option<WallMillis>,
     /// Names of the living members that do not support the current level.
     pub unsupported_by: Vec<String>,
-    /// A recent refusal between this node and a node of an incompatible release.
+    /// The peer and the reason, if this node and that peer recently could not work together because
+    /// their releases are incompatible.
     pub mismatch: Option<String>,
 }
 

@@ -176,7 +176,7 @@ impl ClusterFacts {
     }
 }
 
-/// A member as push-pull and hello describe it.
+/// A member, as nodes describe it to each other in messages such as a push-pull.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {
     /// Its gossiped identity.
@@ -185,7 +185,7 @@ pub struct MemberRecord {
     pub incarnation: u16,
     /// The member's state as the sender sees it.
     pub state: MemberState,
-    /// Whether the member was removed from the ring (`Removed`) in this generation.
+    /// Whether the member was removed from the ring in the generation of `identity`.
     pub removed: bool,
     /// The metadata; `None` if the sender knows only the gossiped identity.
     pub meta: Option<NodeMeta>,

@@ -237,7 +237,8 @@ impl Serialize for SlotSet {
 impl<'de> Deserialize<'de> for SlotSet {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let ranges = Vec::<(Slot, Slot)>::deserialize(deserializer)?;
-        // Without this check, each of thousands of ranges could cover all slots.
+        // Overlapping ranges are refused to bound the work: otherwise each of thousands of ranges
+        // could cover all slots.
         let in_order = ranges.iter().all(|(first, last)| first <= last)
             && ranges.windows(2).all(|pair| matches!(pair, [(_, last), (next, _)] if last < next));
         if !in_order {

@@ -11,13 +11,15 @@ use crate::peer::wire::usage::{PrefixCounts, PrefixRow, PrefixTable};
 use super::log::{Outcome, Window};
 use super::prefix::fold;
 
-/// The number of prefixes at which the less significant half is moved to the remainder.
+/// The number of prefixes at which the less significant half (see `significance`) is dropped, and
+/// its counts are added to `PrefixTally::other`.
 const COUNTED_MAX: usize = 2_048;
 /// The number of prefixes that a node reports.
 const REPORTED_MAX: usize = 256;
 /// The number of prefixes that are shown.
 const SHOWN_MAX: usize = 32;
-/// The number of different keys below which a prefix may reveal the name of one.
+/// The number of different keys that a prefix needs in order to be shown publicly. A prefix of
+/// fewer keys could reveal the name of a key.
 const DISTINCT_KEYS_MIN: u8 = 8;
 
 /// The reader of a table of prefixes.
@@ -57,7 +59,8 @@ pub(crate) struct PrefixTally {
 }
 
 impl PrefixTally {
-    /// Creates a tally of prefixes with up to `depth` named parts.
+    /// Creates a tally of prefixes with up to `depth` named parts, as `prefix::fold` derives them
+    /// from the parts between a key's separators.
     pub(crate) fn new(depth: u8) -> Self {
         Self { depth, ..Self::default() }
     }

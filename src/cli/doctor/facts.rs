@@ -39,7 +39,7 @@ pub(super) struct Facts {
     pub(super) seeds: Vec<Seed>,
     /// The routes to the seeds, and to the peers of the local node.
     pub(super) routes: Vec<Route>,
-    /// The node that answered, if one did.
+    /// The reports of the node whose admin API was queried; `None` if no node answered.
     pub(super) node: Option<NodeFacts>,
 }
 
@@ -85,7 +85,7 @@ pub(super) enum Folder {
 /// Snapshot files that a node has set aside.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SetAsideFiles {
-    /// The files that were not loaded completely.
+    /// The files that the node did not load, or loaded only in part.
     pub(super) unused: Vec<PathBuf>,
     /// The latest snapshot that was set aside because the cluster had a newer state.
     pub(super) superseded: Option<PathBuf>,

@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 use std::mem;
 
-/// The total size of the names in one generation, after which a new generation begins. It covers
-/// dozens of pages.
+/// The total size of the names in one generation, after which a new generation begins. A generation
+/// is a batch of names that are forgotten together, and covers dozens of pages of the scan.
 const GENERATION_BYTES: usize = 8 * 1024 * 1024;
 
 /// The bytes that a name costs in addition to its length.

@@ -1,7 +1,8 @@
-//! Replays the source's commands that affect a whole database, one key at a time.
+//! Replays commands of the source Redis that affect a whole database. The cluster gets one command
+//! for each key instead.
 //!
-//! Each function returns a nested `Result`. The inner error is the reason why the cluster cannot
-//! perform the operation.
+//! The functions that write return a nested `Result`. The inner error is the reason why the cluster
+//! cannot perform the operation.
 
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::{Batch, Purpose, database};
@@ -64,7 +65,8 @@ async fn is_empty(target: &mut Target<'_>, db: Db) -> Result<bool, Failure> {
     Ok(target.run(db, &[b"RANDOMKEY"]).await? == Ok(Reply::Null))
 }
 
-/// Scans a database of the cluster, and stores the writes that `add` generates for its keys.
+/// Scans a database of the cluster, and sends the cluster the write commands that `add` generates
+/// for the keys.
 async fn write_each_key(
     target: &mut Target<'_>,
     db: Db,

@@ -1,4 +1,4 @@
-//! The URL of a live source.
+//! The URL of a running Redis or Valkey server from which `import` copies the data.
 
 use crate::config::load::SOURCE_PASSWORD_VARIABLE;
 

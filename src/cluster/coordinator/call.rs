@@ -92,7 +92,8 @@ impl<'a> CommandCall<'a> {
     }
 }
 
-/// The settings of a connection that a command without a pipeline needs for its reply.
+/// The settings of a connection that shape the reply of a command which runs standalone, outside
+/// the connection's command order.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cluster) struct ReplyOptions {
     pub(in crate::cluster) proto: Proto,

@@ -30,8 +30,8 @@ struct FanOut {
     written: Vec<PendingWrite>,
     /// The command that the parts run.
     row: &'static CommandSpec,
-    /// The start time, if the command is a read that must not see only some of a transaction's
-    /// writes.
+    /// The start time, if the command is a read that must see either all of a transaction's writes
+    /// or none.
     began: Option<Instant>,
 }
 

@@ -1,8 +1,9 @@
 //! `FLUSHDB` and `FLUSHALL`: sets a floor in each slot. Versions at or below it count as deleted.
 //!
 //! A slot that has not been written since its last floor needs no new floor, provided that no node
-//! can hold entries of the slot that the primary lacks. That is so if every member is present and
-//! in sync. An empty cluster is therefore flushed immediately.
+//! can hold entries of the slot that the primary lacks. No node can hold such entries if every
+//! member is alive, active and in sync. Flushing such a cluster again therefore waits for no
+//! acknowledgements.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ impl ClusterHandle {
                 return Ok(());
             }
             tokio::time::sleep(FLUSH_PAUSE).await;
-            // Checked before each attempt: after a stall, a flush would delete newer writes.
+            // The deadline is checked just before each retry: if this node has stalled past it, a
+            // late flush would delete keys that were written after the command timed out.
             if clock.now() >= deadline {
                 let why = format!("{} slots are not known to be flushed", left.len());
                 return Err(errors::outcome_unknown(&why));
@@ -60,7 +62,8 @@ impl ClusterHandle {
     ) -> SlotSet {
         let shared = &self.shared;
         let view = self.view();
-        // An unresponsive node must not use up the time of the nodes that take over its slots.
+        // Limit this attempt, so that if a node does not answer, there is time left to retry at the
+        // nodes that take over its slots.
         let timeout = timeout.min(shared.options.op_timeout / FLUSH_TRIES);
         let request = Request::Flush { db, slots: slots.clone() }.encode();
         let answering = view.peers().filter(|node| shared.replication.is_answering(&view, *node));
@@ -95,7 +98,8 @@ impl ClusterHandle {
                 waiting.extend(floors);
                 tokio::task::yield_now().await;
             }
-            // After a stall, continuing would delete newer writes, under roles that may be lost.
+            // Stop at the deadline. After a stall, continuing would delete newer writes, and this
+            // node may no longer be the primary of the remaining slots.
             if shared.clock.now() >= deadline {
                 break;
             }
@@ -111,8 +115,9 @@ impl ClusterHandle {
 
     /// Sets a floor in each of `slots`, which share a store shard, and queues it for the replicas.
     ///
-    /// Skips slots that this node is not the primary of, or may not write to. Adds the slots that
-    /// need no acknowledgement to `flushed`, and returns the pending writes of the others.
+    /// Skips slots that this node is not the primary of, and slots that refuse writes because too
+    /// few copies are available. Adds the slots that need no acknowledgement to `flushed`, and
+    /// returns the pending writes of the others.
     fn raise_floors(
         &self,
         db: Option<Db>,

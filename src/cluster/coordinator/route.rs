@@ -16,7 +16,8 @@ pub(in crate::cluster) struct Target {
     pub(in crate::cluster) node: Option<NodeId>,
     /// The counter of the term under which that node is the primary; 0 if it is not known.
     pub(in crate::cluster) term: u16,
-    /// Whether the node is to answer by failover, in place of an unresponsive primary.
+    /// Whether the node is asked in place of an unresponsive primary, which may make it start a
+    /// failover.
     pub(in crate::cluster) failover: bool,
 }
 
@@ -94,7 +95,7 @@ mod tests {
     use crate::peer::wire::message::SlotReport;
     use crate::types::SlotSet;
 
-    /// A node without a copy of the slot must not keep sending writes to a primary until that
+    /// A node without a copy of the slot must stop sending writes to a stopping primary before that
     /// primary exits.
     #[tokio::test]
     async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {

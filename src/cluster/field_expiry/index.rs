@@ -1,6 +1,7 @@
 //! The primary's index of hashes with expiring fields, ordered by the time of their next check.
 //!
-//! The index may be incomplete. Clients never see expired fields, and `sweep` removes them.
+//! The index may lack some hashes. That is harmless: expired fields are hidden from clients even
+//! before their removal, and `sweep` also scans all entries for hashes that the index lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! Expiry of hash fields: an `index` of their deadlines, and the `sweep` that removes them.
+//! Expiry of hash fields: an `index` of their deadlines, and the `sweep` that removes the expired
+//! fields.
 
 pub(super) mod index;
 pub(super) mod sweep;

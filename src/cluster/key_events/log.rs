@@ -4,9 +4,9 @@
 //! interested clients reads the logs of all nodes (`reader`), each from its last position. The log
 //! is bounded: a reader that is new or too slow is told that events are missing.
 //!
-//! Expiry produces events faster than any reader takes them, so the sweep waits while a reader is
-//! far behind ([`EventLog::has_capacity`]). An expiry is reported at most once: only by the node
-//! that was the primary when the key expired.
+//! Expiry produces events faster than any reader takes them, so the background removal of expired
+//! keys waits while a reader is far behind ([`EventLog::has_capacity`]). An expiry is reported at
+//! most once: only by the node that was the primary when the key expired.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -34,8 +34,8 @@ const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 /// The overhead of an event beyond its key, in bytes.
 const EVENT_OVERHEAD: usize = 32;
 
-/// The first byte of an encoded event that was caused by a caching client's write. That client's
-/// tag follows, and then the event.
+/// The first byte of an encoded event that was caused by the write of a client that uses
+/// client-side caching. The `WriterTag` that identifies the client follows, and then the event.
 const TAGGED: u8 = u8::MAX;
 
 /// Splits an encoded event into its writer, if it has one, and the rest.
@@ -175,7 +175,8 @@ impl EventLog {
         self.note_all();
     }
 
-    /// Returns whether events that can wait may be added: no active reader is far behind.
+    /// Returns whether events that can be postponed, such as expiries, may be added now: no active
+    /// reader is far behind.
     pub(in crate::cluster) fn has_capacity(&self, now: Instant) -> bool {
         let log = lock(&self.log);
         let is_active =

@@ -1,8 +1,9 @@
 //! Takes the primary role of slots without a primary, when this node's copy is in sync or is the
 //! newest.
 //!
-//! `plan` selects the slots, and `round` first merges the other copies. Every change happens under
-//! the slot's shard lock, and raises the revision of the slot report.
+//! The module `plan` selects the slots, and `round` merges the other copies into this node's before
+//! it calls these functions. Every change happens under the slot's shard lock, and raises the
+//! revision of the slot report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,8 +51,8 @@ impl ClusterState {
         self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 
-    /// Starts a new term for each of this primary's slots whose replica set lost a node. If that
-    /// node returns, its older term shows that its copy is behind.
+    /// Starts a new term for each of this primary's slots whose replica set no longer includes one
+    /// of its nodes. If that node returns to the set, its older term shows that its copy is behind.
     pub(super) fn renew_terms(&self, view: &View, to_drive: &mut ToDrive) {
         let last = std::mem::replace(
             &mut *lock(&self.ownership.term_placement),
@@ -74,8 +75,9 @@ impl ClusterState {
 
     /// Takes the primary role of a slot without a handover.
     ///
-    /// The last primary's followers are unknown. So sync targets must ask again, and the copies in
-    /// the replica set are repaired. Copies outside the set are repaired one round later.
+    /// The last primary's followers are unknown. So nodes that were syncing from it must request
+    /// their sync again, and the copies in the replica set are repaired. Copies outside the set are
+    /// repaired one round later.
     ///
     /// The term advances by two: the last primary may have handed the role to a node that took the
     /// next term and is now isolated.
@@ -104,7 +106,8 @@ impl ClusterState {
         mark_dirty(&view);
         self.take(slot, attempt);
         // A view may have been published meanwhile. Publishing marks a slot as dirty for new
-        // replicas only if this node is its primary, which it was not yet.
+        // replicas only if this node is its primary, which it may not have been yet. So mark them
+        // here.
         let later = self.view();
         if !Arc::ptr_eq(&view, &later) {
             mark_dirty(&later);

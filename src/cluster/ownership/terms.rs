@@ -1,4 +1,5 @@
-//! Describes this node's copies to other nodes, and weighs their terms against its own.
+//! Describes this node's copies to other nodes, and compares the terms of other nodes' copies with
+//! this node's own.
 //!
 //! A node requests terms after a fence, and when it claims slots without a primary.
 
@@ -11,8 +12,8 @@ impl Ownership {
     /// Returns this node's copies of `slots`, with their terms.
     ///
     /// If the request is a claim, this node abandons its own attempt to take the slots. So at most
-    /// one of two concurrent claimants takes a slot. `claims` has the tags (shortened node ids) of
-    /// all nodes that were asked.
+    /// one of two concurrent claimants takes a slot. For a claim, `claims` has the tags (shortened
+    /// node ids) of all nodes that the claimant has asked; otherwise it is `None`.
     pub(in crate::cluster) fn describe_copies(
         &self,
         store: &Store,
@@ -48,9 +49,10 @@ impl Ownership {
 /// Returns the term that overrules `own`, if any, given the terms of the other in-sync copies. The
 /// term with the most copies wins, counting this node's. In a tie the higher term wins.
 ///
-/// A majority that acknowledged a write knows its term. So in a partition, the side with most
-/// copies is not overruled by a single replica that failed over. If a stalled primary meets the one
-/// replica that failed over, the replica's term is higher and wins.
+/// Every copy that acknowledged a write knows the term of that write. So after a partition, the
+/// side with the most copies is not overruled by a single replica that took over on the other side.
+/// If the only two copies are a primary that stalled and the replica that took over from it, they
+/// tie, and the replica's higher term wins.
 pub(in crate::cluster) fn overruling(own: Term, known: &[Term]) -> Option<Term> {
     // Ignore hollow terms: such a copy started without any data.
     let known = || known.iter().copied().filter(|term| !term.is_hollow());

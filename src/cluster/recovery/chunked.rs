@@ -75,7 +75,8 @@ impl ClusterHandle {
             if !copy.is_primary() || copy.term() != term {
                 acks.disown();
             } else if have_arrived {
-                // The answer shows whether the replica is in sync.
+                // Send an item without data. The replica's answer to it shows whether the replica
+                // is in sync, and so whether it counts as an acknowledgement of the write.
                 let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
                 self.replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
             } else {
@@ -127,7 +128,8 @@ impl ClusterHandle {
         let (op, behind) = match (record.body, next) {
             (body, _) if !is_large(body) => (ReplicationOp::Record(record), TransferStep::Done),
             (BodyRef::Collection(kind, blocks), TransferStep::Part { first, length }) => {
-                // The transfer must outpace a growing value.
+                // Enlarge the part by twice the value's growth since the previous part, so that the
+                // transfer ends even if the value keeps growing.
                 let max_bytes = CHUNK_BYTES + 2 * blocks.bytes().saturating_sub(length);
                 let mut end = first;
                 while end < blocks.count() && bytes.len() < max_bytes {

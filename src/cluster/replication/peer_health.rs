@@ -74,14 +74,14 @@ impl PeerHealth {
             == Reachability::Answering as u8
     }
 
-    /// Records that pings failed too. Only the peer's link may call this, because it must also
-    /// release the waiting writes.
+    /// Records that pings failed too. Only the peer's `Link`, which holds its replication queues,
+    /// may call this, because the link must also release the writes that wait for the peer.
     pub(in crate::cluster) fn set_unreachable(&self) {
         self.reach.store(Reachability::Unreachable as u8, Relaxed);
     }
 
-    /// Records the peer's liveness. Only the peer's link may call this, because it must also
-    /// release the waiting writes.
+    /// Records the peer's liveness. As with `set_unreachable`, only the peer's `Link` may call
+    /// this, because the link must also release the writes that wait for the peer.
     pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
         self.liveness.store(liveness as u8, Relaxed);
     }
@@ -107,7 +107,8 @@ mod tests {
         assert!(!health.is_waited_for() && health.is_gone());
     }
 
-    /// Only unresponsive peers are pinged, and no other call to this peer might ever follow.
+    /// An unreachable peer must also count as unresponsive, because only unresponsive peers are
+    /// pinged. Without a ping, this peer might never be called again, and would stay unreachable.
     #[test]
     fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
         let health = PeerHealth::default();

@@ -1,4 +1,4 @@
-//! Runs a script that is too slow for a client thread, or that keeps conflicting with other writes.
+//! Runs a script that is too slow for a shard thread, or that keeps conflicting with other writes.
 
 use std::sync::atomic::Ordering;
 

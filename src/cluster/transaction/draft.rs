@@ -1,4 +1,5 @@
-//! The keyspace that a program sees before it commits.
+//! The keyspace that a *program* (a command, a script, or the commands of a `MULTI`) sees before it
+//! commits.
 //!
 //! Reads go to the *base values*, the stored values that a [`Source`] supplies. Writes stay in the
 //! draft, and are recorded as effects that the primaries apply later. The effects are the changed
@@ -33,12 +34,14 @@ use super::base::BaseValue;
 
 /// Bytes that a key takes in a draft, apart from its name and value.
 const KEY_OVERHEAD: usize = 256;
-/// Bytes of the commands that are sent with the request for missing blocks.
+/// The limit, in bytes for each key, on the commands that are sent with a request for missing
+/// blocks. The primary runs those commands to find out which blocks they read.
 const TRACED_MAX: usize = 64 * 1024;
 
 /// The origin of the base values of a draft.
 pub(in crate::cluster) trait Source {
-    /// Returns the base value of a key; `None` if the transaction may not use the key yet.
+    /// Returns the base value of a key; `None` if the key is not available to the transaction yet,
+    /// for example because the transaction has not locked it.
     fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>>;
 }
 
@@ -68,7 +71,8 @@ pub(super) struct Draft<'d> {
     writes: BTreeMap<Slot, SlotWrites>,
     /// The entries that the current command has read and whose base value is only partly loaded.
     partial: SmallVec<[usize; 2]>,
-    /// Keys that the source could not supply, and commands that missed a block.
+    /// The number of keys that the source could not supply, plus the number of times that a command
+    /// needed a block that was not loaded.
     misses: usize,
     changes: usize,
     draws: u64,
@@ -552,7 +556,7 @@ impl Keyspace for Draft<'_> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
         if matches!(entry.content, Content::Unread) {
-            // The description of the value is enough, so no block is read.
+            // The value's metadata shows whether the key exists, so no block is read.
             entry.read_base(self.options.now);
             entry.is_read = entry.base.is_some();
         } else {

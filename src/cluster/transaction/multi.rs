@@ -53,13 +53,14 @@ pub struct Transaction {
     pub order: Arc<CommandOrder>,
 }
 
-/// Returns whether a command publishes a message. Such a command is deferred until the commands
-/// around it have run.
+/// Returns whether a command publishes a message. Such a command is deferred until the commands on
+/// keys in the same part of the transaction have run. `splits` decides where a part ends.
 pub(in crate::cluster) const fn is_message(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Publish | Id::SPublish)
 }
 
-/// Returns whether everything before a command must have run before it does.
+/// Returns whether a command may split a transaction into parts, so that all earlier commands
+/// finish before it starts.
 pub(in crate::cluster) const fn splits(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
 }

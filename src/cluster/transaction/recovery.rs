@@ -1,9 +1,10 @@
 //! Cleans up the locks, intents and commit records that a coordinator has left behind.
 //!
 //! A record in the ledger is an orphan when its transaction has no lease in the slot: the
-//! coordinator stopped renewing the lease, or this node inherited the ledger. The primary then asks
-//! the transaction's home for the outcome, and applies or discards the intent. The home of a
-//! committed transaction finishes all participants before it forgets the record.
+//! coordinator stopped renewing the lease, or this node has just become the slot's primary and has
+//! the ledger but not the leases. The primary then asks the transaction's home for the outcome, and
+//! applies or discards the intent. The home of a committed transaction makes all participants (the
+//! other written slots) apply their intents before it deletes the commit record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -20,8 +21,8 @@ use crate::types::{Slot, SlotSet};
 use super::ledger;
 use super::rounds::Messenger;
 
-/// The age from which an orphan is reported. It is longer than a failover of the orphan's home slot
-/// takes.
+/// The age from which an orphan is reported. This age exceeds the duration of a failover of the
+/// orphan's home slot.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of recovery at one node.
@@ -116,8 +117,9 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Ends expired leases, waits and tickets, and starts to resolve orphans. The ledgers of slots
-    /// whose primary this node has just become are always found. With `searches_all`, ledgers that
+    /// Ends expired leases, waits for locks, and tickets (under which responses are kept until
+    /// another node collects them), and starts to resolve orphans. The ledgers of slots whose
+    /// primary this node has just become are always found. With `searches_all`, ledgers that
     /// arrived through a repair are found too.
     pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {
         let shared = &self.shared;
@@ -164,7 +166,7 @@ impl ClusterHandle {
         let mut messenger = Messenger::new(self);
         let is_home = !participants.is_empty();
         // Even the home sends itself a `Resolve`, which replicates the commit record. Until then,
-        // it may have the only copy of that record.
+        // this node may have the only copy of that record.
         let outcome = if is_home && Rule::RecordIsAcknowledged.is_broken() {
             Some(true)
         } else {

@@ -1,6 +1,12 @@
-//! One run of a program on a draft.
+//! One run of a *program* (a command, a script, or the commands of a `MULTI`) on a draft.
 //!
 //! A run has no effect outside its result, so the caller may repeat it as often as it likes.
+//!
+//! A *miss* is an access to a key or block that the draft's source has not supplied. A run with a
+//! miss is invalid, and serves only to find out what must be loaded.
+//!
+//! A script may commit before its end, at a `Checkpoint`. It then runs again from the start. The
+//! commands that it has already committed are its *history*, and get their recorded replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +41,7 @@ use super::program;
 
 /// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
 const BRIEF_WORK: usize = 100_000;
-/// Bytes that a brief run may take.
+/// The memory limit of a brief run, in bytes.
 const BRIEF_MEMORY: usize = 1024 * 1024;
 /// Bytes that a message takes apart from its text.
 const MESSAGE_OVERHEAD: usize = 256;
@@ -85,10 +91,11 @@ pub(in crate::cluster) enum RunResult {
     Incomplete(Missing),
     /// The program needs more time or memory than a brief run has.
     Long,
-    /// The program needs more than its scope. With [`Scope::NoKeys`] this is the slot of its first
-    /// key, if one slot may be enough.
+    /// The program needs more than its scope. If the scope was [`Scope::NoKeys`] and one slot may
+    /// be enough, this holds the slot of the program's first key.
     OutOfScope(Option<Slot>),
-    /// The script uses a command over the whole keyspace, and its commands were not recorded.
+    /// The script uses a command over the whole keyspace, and so needs a history, but this run did
+    /// not record its commands.
     NeedsHistory,
     /// The program was stopped, with this error.
     Failed(&'static str),
@@ -109,7 +116,8 @@ pub(in crate::cluster) struct Completion {
 pub(super) struct Checkpoint {
     /// The commands since the previous checkpoint.
     pub(super) records: Vec<Record>,
-    /// The command over the whole keyspace that comes next; `None` if the transaction is full.
+    /// The command over the whole keyspace that comes next; `None` if the script commits because
+    /// the draft has reached `ATOMIC_KEYS_MAX` keys.
     pub(super) next: Option<program::Program>,
 }
 
@@ -135,7 +143,7 @@ pub(super) struct Runner<'r> {
     scripts: u64,
     messages: Vec<Message>,
     records: Vec<Record>,
-    /// The commands so far, if the client's connection has asked for them.
+    /// The commands so far, if the request asks for a trace of the script along with the reply.
     script_trace: Option<ScriptTrace>,
     /// The reason for [`Stop::Restart`].
     interruption: Option<Interruption>,
@@ -256,8 +264,8 @@ impl Runner<'_> {
         Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
     }
 
-    /// Runs a function. If that may take long, it is listed in `FUNCTION STATS` with the arguments
-    /// `words`.
+    /// Calls `run`, which executes a Redis function. With `Pace::Long`, the function is meanwhile
+    /// listed in `FUNCTION STATS`, with the arguments `words`.
     pub(super) fn run_listed<'w>(
         &mut self,
         words: impl Iterator<Item = &'w [u8]>,

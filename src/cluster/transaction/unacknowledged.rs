@@ -27,7 +27,7 @@ impl UnacknowledgedSlots {
 }
 
 impl ClusterState {
-    /// Returns whether a replica that could take over has missed a write of a transaction, and
+    /// Returns whether a replica that could take over may have missed a write of a transaction, and
     /// has not been repaired since.
     pub(super) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
         let view = self.view.load();

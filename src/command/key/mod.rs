@@ -22,8 +22,8 @@ use crate::types::WallMillis;
 /// DEL and UNLINK.
 pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
-    // Deleting a missing key fails if there is no capacity for its tombstone. Delete those keys
-    // first, so that an error leaves the existing keys untouched.
+    // Deleting a missing key fails if there is no capacity for its tombstone. Delete the missing
+    // keys first, so that an error leaves the existing keys untouched.
     for key in keys.iter().filter(|_| keys.len() > 1) {
         if call.keyspace.peek(key).is_none() {
             call.keyspace.remove(key)?;

@@ -78,8 +78,9 @@ impl CommandSpec {
             || matches!(self.runs, Runs::Script)
     }
 
-    /// Returns whether a script may call the command. The flags are those of Redis 7.0, but since
-    /// 7.2 a script may call a blocking command, which then returns without waiting.
+    /// Returns whether a script may call the command. The table has the flags of Redis 7.0, which
+    /// marks some blocking commands and `WAIT` as `NOSCRIPT`. As in Redis 7.2, a script may call
+    /// them anyway, and they return without waiting.
     pub(crate) const fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.has(Flags::NOSCRIPT)
             || self.flags.has(Flags::BLOCKING)
@@ -93,7 +94,7 @@ impl CommandSpec {
     }
 
     /// Returns whether the command may take much longer than its request size suggests, because it
-    /// copies a value that has no spare capacity.
+    /// extends a value, and must copy all of it if its allocation has no spare capacity.
     pub const fn lengthens(&self) -> bool {
         matches!(self.id, Id::Append | Id::SetRange)
     }

@@ -1,4 +1,5 @@
-//! [`Membership`]: packets and timers in, packets and events out, foca in between.
+//! [`Membership`], a state machine around foca, the library that implements SWIM. Its inputs are
+//! packets and timers, and its outputs are packets and events.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -37,8 +38,8 @@ const REMEMBERED: Duration = Duration::from_hours(24);
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
 /// The number of suspicion timeouts after which this node declares a member dead, if this node
-/// learned of the suspicion by gossip. This leaves time for the refutation to arrive, or the
-/// verdict of the node that raised the suspicion.
+/// learned of the suspicion by gossip. This leaves time for either the member's refutation, or the
+/// verdict of the node that raised the suspicion, to arrive.
 const SECONDHAND_SUSPICION_FACTOR: u32 = 2;
 
 /// The options of a [`Membership`].
@@ -550,7 +551,8 @@ impl Membership {
             .filter(|member| member.is_gone() && now.saturating_since(member.since) > REMEMBERED)
             .map(|member| member.identity.clone())
             .collect();
-        // These members are alive but off the ring, and have not acted on their renew notice.
+        // These members are alive but off the ring, and have not yet taken the higher generation
+        // that an `Event::RenewNotice` asked for.
         let off_ring: Vec<_> = self
             .table
             .iter()

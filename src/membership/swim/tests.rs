@@ -112,7 +112,8 @@ fn a_forgotten_member_has_left() {
     assert_eq!(node.member(identity(2, 5).node).unwrap().state, MemberState::Left);
 }
 
-/// The suspicions of a partitioned node reached no other node, and are no longer gossiped.
+/// A node that suspected members while it was cut off could tell nobody, and has since stopped
+/// gossiping those suspicions. So it must notify a suspect directly.
 #[test]
 fn a_suspect_that_sends_a_packet_is_notified() {
     let mut node = core(identity(1, 5), 1, Instant::ORIGIN);
@@ -134,8 +135,8 @@ fn a_suspect_that_sends_a_packet_is_notified() {
 }
 
 /// A stalled node may remove a member from the ring while that member moves to a later revision.
-/// The revision makes the member alive again, but does not put it back on the ring. Without a
-/// renewal, the placements would differ permanently.
+/// The revision makes the member alive again, but does not put it back on the ring. Unless the
+/// member renews (takes a higher generation), the nodes' placements would differ permanently.
 #[test]
 fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
     let mut node = core(identity(1, 5), 1, Instant::ORIGIN);

@@ -3,7 +3,7 @@
 //! Each message has a u32 LE length, the sender's clock when it read the content (u32 LE
 //! milliseconds), and the content. A side that is done finishes its half (its sending direction)
 //! cleanly. A lost connection or a reset half aborts the stream, and the receiver can distinguish
-//! the two cases. The channels and QUIC's flow control bound both directions.
+//! such an abort from a clean finish. The channels and QUIC's flow control bound both directions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,7 +107,7 @@ async fn send_all(
 }
 
 /// Forwards received messages until the peer finishes or aborts its half. Aborts the stream on a
-/// stale message.
+/// stale message: one that was delayed by more than `BULK_STALE` after the sender read its content.
 async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender<Answer>) {
     let freshness = Freshness::new(BULK_STALE);
     loop {

@@ -26,7 +26,8 @@ impl SilenceDetector {
     /// Records the numbers of `sent` frames that need an acknowledgement, and of `received`
     /// datagrams. Returns whether the peer has been silent for too long.
     ///
-    /// A frame that was sent just after a datagram arrived is noticed when it is retransmitted.
+    /// If both numbers have grown since the last call, no wait begins, although the last frame may
+    /// be unacknowledged. In that case the wait begins when QUIC retransmits the frame.
     pub(super) fn is_silent(&mut self, now: Instant, sent: u64, received: u64) -> bool {
         if received != self.received {
             self.waiting_since = None;

@@ -35,7 +35,8 @@ const LONG_BUDGET: Duration = Duration::from_secs(20);
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// The address of peers that will be restarted. No other socket can take their port meanwhile.
+/// The address of peers that will be restarted. It differs from `LOOPBACK`, so that the sockets
+/// bound there cannot take a peer's port while the peer is down.
 const PEER_LOOPBACK: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 0);
 
@@ -366,7 +367,8 @@ async fn a_crashed_peer_fails_calls_and_is_found_again_at_its_port(flock: &mut d
         while caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.is_err() {}
     };
     tokio::time::timeout(LONG_BUDGET, found).await.unwrap();
-    // The idle timeout alone would take five seconds.
+    // The restart must be noticed without waiting for a QUIC idle timeout, the shortest of which is
+    // five seconds.
     let took = clock.now().since_origin();
     assert!(took < Duration::from_secs(2), "{took:?}");
 }
@@ -402,7 +404,8 @@ async fn an_aborted_bulk_stream_ends_with_an_error(flock: &mut dyn Flock) {
     assert_eq!(cut, Some(Err(CallError::Lost)));
 }
 
-/// Runs on QUIC only: staleness needs clocks, and the memory network has none.
+/// Runs on QUIC only: a message is stale if it was delayed for too long. Detecting that needs
+/// clocks, and the memory network has none.
 #[tokio::test]
 async fn a_stale_bulk_message_aborts_the_stream() {
     let mut flock = QuicFlock::new();
@@ -607,7 +610,8 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     peer.close().await;
 }
 
-/// A lane in backoff waits for this signal that the peer is reachable again.
+/// An incoming connection from a peer shows that it is reachable again. A lane that is in backoff
+/// after a failed dial waits for that signal.
 #[tokio::test]
 async fn a_peer_that_dials_is_noticed() {
     let directory = Arc::new(Addresses::default());
@@ -875,7 +879,8 @@ mod simulated {
         assert!(congested < 200, "{congested}");
     }
 
-    /// If the budget limited the transfer, a large value could never reach its replica.
+    /// If a call's time budget also limited the transfer of its payload, a large value could never
+    /// reach its replica.
     #[test]
     fn a_large_payload_may_take_longer_than_the_budget_of_a_call() {
         let mut sim = turmoil::Builder::new()

@@ -1,7 +1,8 @@
 //! The summary of a node's subscriptions: a Bloom filter of channel names and name prefixes.
 //!
-//! A summary may cover channels that have no subscriber, but never omits one that has. Both nodes
-//! compute the hashes and the bit positions, so these are part of the format.
+//! A summary may cover channels that have no subscriber, but never omits one that has. The node
+//! that builds a summary and the node that queries it both compute the hashes and the bit
+//! positions, so these are part of the format.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -9,16 +10,18 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::limits::{SUMMARY_BYTES_MAX, SUMMARY_BYTES_MIN};
 use crate::types::Generation;
 
-/// The length at which prefixes are cut, so that each length has one bit in a `u64`.
+/// The length in bytes to which longer prefixes are truncated, so that each possible length has one
+/// bit in `SummaryFilter::prefix_lengths`.
 const PREFIX_MAX: u8 = 63;
 
 /// The lowest byte of the entry for a whole name.
 const WHOLE_NAME: u8 = 0xff;
 
-/// The size of a filter for each entry. With three probes, 1 in 200 other names passes.
+/// The bytes that a filter has per entry. With three probes, the false positive rate is 1 in 200.
 const BYTES_PER_ENTRY: usize = 2;
 
-/// A channel name or a prefix, as a hash. The lowest byte is replaced by the prefix's length.
+/// A channel name or a prefix, as a hash. The lowest byte is not part of the hash: it holds the
+/// prefix's length, or `WHOLE_NAME`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SummaryEntry(u64);
 

@@ -63,7 +63,7 @@ pub(in crate::server) struct DenialEntry {
     pub(in crate::server) id: u64,
     pub(in crate::server) denial: Denial,
     pub(in crate::server) count: u64,
-    /// The line of `CLIENT LIST` for the latest client.
+    /// The line of `CLIENT LIST` for the client of the most recent of these denials.
     pub(in crate::server) client: Vec<u8>,
     pub(in crate::server) created: WallMillis,
     pub(in crate::server) updated: WallMillis,

@@ -67,7 +67,7 @@ pub(in crate::server) fn refresh_rights(session: &mut Session, server: &Server, 
 }
 
 /// Returns the command of a request if this connection may run it. For an unrestricted user, the
-/// permission check costs a single test.
+/// permission check only reads one flag.
 pub(in crate::server) fn admit(
     row: Option<&'static CommandSpec>,
     args: &[&[u8]],
@@ -94,8 +94,9 @@ pub(in crate::server) fn admit(
     session.check_rights(row, args, cluster_level).map(|()| row)
 }
 
-/// Returns the command if it may run although the node is in a minority and refuses other commands.
-/// Logins and diagnostics may run. Commands on data, and commands that health checks send, may not.
+/// Returns the command if it is allowed while the node refuses service because it is in a minority.
+/// Logins and diagnostics are allowed. Commands on data are refused, and so are `PING` and `ECHO`,
+/// so that health checks fail.
 #[cold]
 pub(in crate::server) fn admit_in_minority(
     row: &'static CommandSpec,

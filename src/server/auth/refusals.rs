@@ -29,8 +29,8 @@ pub(in crate::server) struct LoginAttempt<'a> {
 }
 
 impl Server {
-    /// Records a failed login, and returns whether its source has failed repeatedly. An unknown
-    /// user name is not logged, because it may be a misplaced password.
+    /// Records a failed login, and returns whether the client's host has failed repeatedly. An
+    /// unknown user name is not logged, because it may be a misplaced password.
     pub(in crate::server) fn refuse_login(
         &self,
         client: &Client,
@@ -62,8 +62,8 @@ impl Server {
         lock(&self.denials).add(denial, &line, self.clock.wall());
     }
 
-    /// Returns the reply to a client that guesses passwords. It is delayed unless the connection
-    /// must close.
+    /// Returns the reply to a client that guesses passwords. The reply is delayed by
+    /// `AUTH_FAILURE_DELAY`, or until the connection is told to close.
     pub(in crate::server) fn delay_reply(
         &self,
         client: &Arc<Client>,

@@ -1,4 +1,5 @@
-//! Counts failed logins by source, for the log and to slow down a source that keeps failing.
+//! Counts failed logins by source (the client's host), for the log and to slow down a source that
+//! keeps failing.
 
 use std::collections::BTreeMap;
 

@@ -26,20 +26,20 @@ const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 /// Returns whether a client uses StackExchange.Redis.
 pub(super) fn is_stack_exchange(client: &ClientInfo) -> bool {
-    /// A part of the default client name. Older releases send no library name.
+    /// A part of the library's default client name. Its older releases send no library name.
     const IN_NAME: &[u8] = b"(SE.Redis-v";
     client.library.starts_with(b"SE.Redis")
         || client.name.windows(IN_NAME.len()).any(|part| part == IN_NAME)
 }
 
-/// Returns whether a client's library switches to cluster mode if `CLUSTER` is answered.
+/// Returns whether a client's library switches to cluster mode if `CLUSTER` commands succeed.
 fn detects_clusters(client: &ClientInfo) -> bool {
     // Frameworks append their own name in parentheses. valkey-go calls itself `valkey`.
     let library = client.library.split(|byte| *byte == b'(').next().unwrap_or_default();
     matches!(library, b"rueidis" | b"valkey") || is_stack_exchange(client)
 }
 
-/// Returns whether `CLUSTER` is answered on this connection.
+/// Returns whether `CLUSTER` commands are enabled on this connection.
 fn is_enabled(context: &CommandContext<'_>) -> bool {
     context.port == Port::Cluster
         || match context.server.live().config.cluster_commands {
@@ -218,8 +218,9 @@ fn ranges_by_master(topology: &Topology) -> BTreeMap<usize, Vec<(u16, u16)>> {
     ranges
 }
 
-/// Writes the reply to `CLUSTER SHARDS`, with one shard for each master. Clients expect a node in
-/// only one shard, so none is listed as a replica.
+/// Writes the reply to `CLUSTER SHARDS`, with one shard (in the sense of Redis Cluster: a master
+/// and its replicas) for each master. Clients expect a node in only one shard, so no node is listed
+/// as a replica.
 fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
     let shards = ranges_by_master(topology);
     reply.array(shards.len());

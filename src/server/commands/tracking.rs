@@ -163,7 +163,8 @@ pub(in crate::server) fn switch(
     };
     channels.track(client, to, options.prefixes.clone());
     match &mut context.session.tracking {
-        // Dropping the former state would stop tracking keys that the client still caches.
+        // Update the existing `Tracking` in place: replacing it would stop the tracking of keys
+        // that the client still caches.
         Some(tracking) => tracking.set_options(options),
         none => {
             let now = context.server.clock.wall().0;

@@ -83,8 +83,9 @@ impl Outbox {
         self.parts.push_back(Part::Shared(reply));
     }
 
-    /// Appends messages. Short ones are joined to the preceding replies, because a client that
-    /// caches values must receive the invalidation of its own write together with the reply.
+    /// Appends pub/sub messages and invalidations. Short ones are joined to the preceding replies,
+    /// because a client that caches values must receive the invalidation of its own write together
+    /// with the reply.
     pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
         let has_begun = self.written > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {

@@ -4,7 +4,8 @@
 //! master, and a client that loses its node asks the next node. That needs no failure detection.
 //!
 //! - `view` decides which addresses a client is given.
-//! - `events` notifies the clients that ask once and then only listen.
+//! - `events` tells subscribed clients when a node dies or stops. Some clients ask for the master
+//!   only once, and then rely on these events.
 //!
 //! `commands::sentinel` writes the replies to `SENTINEL`.
 

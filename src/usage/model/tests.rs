@@ -7,7 +7,8 @@ use crate::types::Draws;
 
 const VALUE_BYTES: u32 = 100;
 
-/// A full-size cache with a look-aside application, and its model.
+/// A simulated cache that sees every key, and the model that estimates its hit ratio from a sample
+/// of the keys. The simulated application writes a key after each miss.
 struct Replay {
     cache: Miniature,
     capacity: u64,
@@ -24,8 +25,8 @@ impl Replay {
         Self { cache: Miniature::default(), capacity, model, ttl, now: WallMillis(0) }
     }
 
-    /// Reads 60,000 keys at 5,000 reads a second for four minutes, the low ones far more often.
-    /// Returns the estimated hit ratios in per cent.
+    /// Reads from 60,000 keys at 5,000 reads a second for four minutes. Keys with low numbers are
+    /// read far more often. Returns the estimated hit ratios in per cent.
     fn run(mut self) -> [u64; 4] {
         let mut draws = Draws::new(3);
         for number in 0..1_200_000 {

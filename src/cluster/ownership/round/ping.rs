@@ -11,7 +11,7 @@ pub(super) struct PingState {
     /// Whether the member answered a witness.
     answered_witness: bool,
     /// Whether a failed direct ping proves the member unreachable: a witness got no answer either,
-    /// or there can be no witness.
+    /// or there is no witness and the caller of `new` has declared that none is needed.
     is_conclusive: bool,
 }
 
