@@ -31,8 +31,8 @@ pub trait Actions: Send + Sync + 'static {
     /// Returns the gossip key ring, sorted by id.
     fn keys(&self) -> ActionFuture<'_, Vec<KeyRow>>;
 
-    /// Returns the value that uses the most memory at this node, or `None` if all values are small
-    /// enough to be stored inside the store's pages.
+    /// Returns the value that uses the most memory at this node, or `None` if all values are so
+    /// small that the store packs them into shared pages, instead of allocating them separately.
     fn largest(&self) -> ActionFuture<'_, Option<LargestValue>>;
 
     /// Adds a key derived from the contents of a secret file. Every member then accepts packets

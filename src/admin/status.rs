@@ -1,8 +1,8 @@
 //! The responses of admin HTTP. These structs define its JSON and the tables of the command line.
 //!
 //! Their names are a contract with scripts and dashboards: fields are added, never renamed. Times
-//! are in RFC 3339, durations in seconds, and sizes in bytes. A field that gets a new name stays as
-//! a deprecated alias with the same value.
+//! are in RFC 3339, durations in seconds, and sizes in bytes. If a field needs a better name, a new
+//! field is added, and the old one stays as a deprecated alias with the same value.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ pub struct StalledIntent {
     pub slot: u16,
     /// The slot whose primary knows the outcome.
     pub home_slot: u16,
-    /// The names of the members that should hold that slot.
+    /// The names of the members that should hold `home_slot`.
     pub home_nodes: Vec<String>,
     /// Seconds since the writes were prepared.
     pub age_seconds: f64,
@@ -166,7 +166,7 @@ pub struct KeyRow {
 pub struct LargestValue {
     /// Its database.
     pub db: u8,
-    /// Its key as text. Other bytes are escaped, and a long key is truncated.
+    /// Its key as text. Bytes other than printable ASCII are escaped, and a long key is truncated.
     pub key: String,
     /// The memory that it uses, in bytes.
     pub bytes: u64,

@@ -41,7 +41,8 @@ impl CompressionPolicy {
         self.0.store(links as u8, Ordering::Relaxed);
     }
 
-    /// Returns whether data for a peer is compressed. A node without a zone may be in any.
+    /// Returns whether data for a peer is compressed. A node without a zone could be in the same
+    /// zone as the other, so its links do not count as crossing zones.
     fn applies_to(&self, view: &View, peer: NodeId) -> bool {
         let zone = |node| view.table.get(node).map(|it| it.identity.zone).filter(|zone| *zone != 0);
         let crosses_zones = || zone(view.me).zip(zone(peer)).is_some_and(|(own, its)| own != its);

@@ -145,8 +145,9 @@ pub use self::Liveness as Standing;
 pub use state::ClusterState as Shared;
 
 impl ClusterHandle {
-    /// Spawns the background tasks of the cluster layer: the reconciler, repair, the fence timer
-    /// and maintenance. They run until the task group stops.
+    /// Spawns the background tasks of the cluster layer: the reconciler (which runs the rounds of
+    /// `ownership`), repair, the timer that detects stalls and fences the node, and maintenance.
+    /// They run until the task group stops.
     pub fn spawn_workers(&self, tasks: &TaskGroup, members: &Arc<dyn MemberPort>) {
         tasks.spawn(
             "reconcile",

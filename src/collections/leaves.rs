@@ -1,5 +1,7 @@
-//! Inserts, replaces and removes items by location. Long leaves are split, and short neighbours are
-//! joined.
+//! Inserts, replaces and removes items by location. A large collection keeps its items in *leaves*,
+//! blocks of about 2 KiB, and a *location* is a leaf and an offset in it. A small collection is a
+//! single block. Long leaves are split, and short neighbours are joined. `collections/mod.rs` shows
+//! the layout.
 
 use crate::types::{BlocksMut, Splice};
 
@@ -35,7 +37,8 @@ impl Leaves<'_> {
     }
 
     pub(super) fn splice(&mut self, block: usize, at: usize, removed: usize, part: &[u8]) {
-        // Corrupt tables may name any block.
+        // Block numbers come from the collection's table of leaves, which may be corrupt. So ignore
+        // a number that is out of range.
         if block <= FIRST_LEAF_BLOCK || block <= self.blocks.view().count() {
             self.blocks.splice(Splice { block, at, removed, part });
         }
@@ -87,8 +90,8 @@ impl Leaves<'_> {
         let total = view.len();
         let overflows = length + item.len() > LEAF_MAX || count >= self.shape.leaf_items();
         let is_full = length > 0 && overflows && !self.shape.is_hashed();
-        // At either end, start a new leaf instead of splitting. This keeps queues and ordered
-        // inserts dense.
+        // At either end, start a new leaf instead of splitting. This keeps the leaves full when a
+        // list is used as a queue, or items are inserted in order.
         if is_full && location.at == length && location.leaf + 1 == view.leaves() {
             self.add_leaf(location.leaf + 1, item, 1, 0);
         } else if is_full && location.leaf == 0 && location.at == 0 {

@@ -1,8 +1,9 @@
-//! The description of a function that a library registers. It is stored and sent with the library.
+//! The description of a function that a library registers. The description is stored and sent with
+//! the library.
 
 use serde::{Deserialize, Serialize};
 
-/// The flags of scripts and functions, in the order of their bits. Only the first has an effect.
+/// The flags of scripts and functions, in the order of their bits. Only `no-writes` has an effect.
 pub(crate) const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 

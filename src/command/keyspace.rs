@@ -39,7 +39,7 @@ pub trait Keyspace {
         None
     }
 
-    /// Announces the command that is about to run. Only keyspace notifications need this.
+    /// Tells the keyspace which command is about to run. Only keyspace notifications need this.
     fn begins(&mut self, _command: Id) {}
 
     /// Sends the keyspace notification of the current command for a key, without a write.
@@ -54,7 +54,8 @@ pub trait Keyspace {
     /// Returns the state of a key for `WATCH`, without counting an access.
     fn seen(&self, name: &[u8]) -> WatchedState;
 
-    /// Returns whether a key is known to have had no value from the version `before` to `after`.
+    /// Returns whether a key is known to have been missing for the whole time between the versions
+    /// `before` and `after`.
     fn stayed_missing(&self, _name: &[u8], _before: Version, _after: Version) -> bool {
         false
     }
@@ -130,7 +131,8 @@ pub trait Keyspace {
     /// Removes a live entry. Returns `false` if there is none.
     ///
     /// # Errors
-    /// There is no entry, and no capacity for another tombstone.
+    /// The key has no entry that a tombstone could replace, and there is no capacity for an
+    /// additional tombstone.
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError>;
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum FileGroup {
     ClientTls,
     /// The certificate, the key and the authorities for peers.
     PeerTls,
-    /// The node file in the data folder.
+    /// The file in the data folder that keeps the node's identity across restarts.
     NodeFile,
 }
 

@@ -1,8 +1,8 @@
 //! Passes member tables on to the transport and the cluster layer.
 //!
 //! Each change of the placement moves slots. So in a large cluster, joins that arrive together are
-//! collected into one change. To the protocol that is the same as slow gossip. Every other change
-//! is passed on at once.
+//! collected into one change. The delay is safe, because the protocol must tolerate slow gossip
+//! anyway. Every other change is passed on at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,8 @@ async fn collect_joins(tables: &mut watch::Receiver<Arc<MemberTable>>, last: &Me
         }
         let next = tables.borrow();
         let before = std::mem::replace(&mut active, count_in(&next, Phase::Active));
-        // Until a new member is passed on, its subscribers get no messages from this node.
+        // Do not delay a new member any longer: until the cluster layer knows it, its Pub/Sub
+        // subscribers get no messages from this node.
         let has_new_member = next.members.iter().any(|it| last.get(it.identity.node).is_none());
         if has_new_member || active == before || count_in(&next, Phase::Joining) == 0 {
             return;
@@ -71,7 +72,8 @@ fn count_in(table: &MemberTable, phase: Phase) -> usize {
 /// whose release does not support the cluster level.
 fn disconnect_former(inner: &NodeState, table: &MemberTable) {
     for member in &table.members {
-        // The hello checks the level, but only for connections opened after it was raised.
+        // The handshake of a connection checks the cluster level, but a connection may have been
+        // opened before the level was raised.
         let is_too_old = member.newest_level.is_some_and(|it| it < table.level.current);
         if member.state == MemberState::Dead || is_too_old {
             inner.transport.disconnect(member.identity.node);

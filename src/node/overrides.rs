@@ -1,8 +1,8 @@
 //! Applies the values of `CONFIG SET` to the parts of the node.
 //!
-//! A value for the whole cluster comes from the registry, and overrides the node's settings. A
-//! value for this node alone overrides both, until the settings are reloaded or the cluster's value
-//! changes.
+//! A value for the whole cluster comes from the registry, the state that all nodes share, and
+//! overrides the node's settings. A value for this node alone overrides both, until the settings
+//! are reloaded or the cluster's value changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -78,8 +78,10 @@ pub(super) const fn store_policy(policy: MemoryPolicy) -> Policy {
 }
 
 impl NodeState {
-    /// Applies the values of `CONFIG SET` here, and for the client port starts to send them to all
-    /// members. The error is the text of the reply, and nothing has changed then.
+    /// Applies the values of `CONFIG SET` on this node. If the command arrived at the client port
+    /// and the cluster has a registry, also starts to send them to all members. Otherwise they are
+    /// values for this node alone. The error is the text of the reply, and nothing has changed
+    /// then.
     pub(super) fn set_parameters(
         &self,
         cluster: &ClusterHandle,
@@ -118,7 +120,8 @@ impl NodeState {
         }))
     }
 
-    /// Adopts reloaded settings, and forgets the values for this node alone.
+    /// Adopts `notices` and `idle_timeout` from reloaded settings, and forgets the values for this
+    /// node alone.
     pub(super) fn reload_overrides(&self, config: &Config) {
         let mut sources = lock(&self.overrides.0);
         sources.configured.notices = config.client.notices;

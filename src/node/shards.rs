@@ -21,9 +21,9 @@ pub(super) enum Threads {
 pub(super) struct OwnThreads {
     /// Gossip and the movement of slots.
     control: RuntimeThread,
-    /// Admin HTTP, so that no other part waits for its clients.
+    /// Admin HTTP, so that a slow HTTP client delays no other part of the node.
     admin: RuntimeThread,
-    /// Clients, lanes, peers.
+    /// The shard threads, which serve clients and peers and send calls to peers.
     shards: Vec<RuntimeThread>,
     /// The reader of the peer port, if several shards share that port.
     port: Option<RuntimeThread>,
@@ -45,8 +45,8 @@ pub(super) struct Executors {
     pub(super) spare_scripts: Executor,
     pub(super) shards: Vec<Executor>,
     /// The reader of the peer port. It is not the control thread, which must not wait behind data
-    /// traffic. A single shard reads the port itself, because a handoff between threads costs a
-    /// sixth of a replicated write.
+    /// traffic. A single shard reads the port itself, because passing packets between threads would
+    /// cost a sixth as much as a whole replicated write.
     pub(super) port: Executor,
 }
 

@@ -16,7 +16,8 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// Another process owns the folder. Nothing was touched; stop it or choose another folder.
+    /// Another process owns the folder. Nothing was touched. Stop that process, or choose another
+    /// folder.
     #[error("{0} is in use by another process: give each node a `node.data_dir` of its own")]
     InUse(String),
     /// An I/O operation failed. A file that was being written still has its old contents.

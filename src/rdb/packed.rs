@@ -106,7 +106,8 @@ impl<'a> Elements<'a> {
             Packing::Intset => integer(&mut self.input, self.width),
         };
         self.count += 1;
-        // The string is complete, so a truncated element means that the data is corrupt.
+        // The whole packed string is in memory, so a truncated element means corrupt data, not that
+        // more input is needed.
         element.map(Some).map_err(|_| self.packing.malformed())
     }
 

@@ -118,7 +118,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes one of several consecutive replies. Within `write`, [`Encoder::take_back`] discards
-    /// only that reply.
+    /// only that reply, and keeps the earlier ones.
     pub fn part<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let start = mem::replace(&mut self.start, self.out.len());
         let written = write(self);

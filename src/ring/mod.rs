@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Everything here is a pure function without history or clock: two nodes with equal
-//! [`PlacementId`] have the same table, byte for byte. Changing the function changes the protocol;
-//! golden vectors pin it.
+//! [`PlacementId`] have the same table of replica sets, byte for byte. In the diagram, R is the
+//! number of copies. Changing the function changes the protocol; golden vectors pin it.
 //!
 //! `hash` maps keys to slots, `tokens` puts members on the ring, and `placement` walks the ring.
 

@@ -165,7 +165,8 @@ fn zones_are_given_up_before_the_bound() {
     let placement = Placement::compute(&members, 2, 256);
     let (copies, _) = loads(&placement);
     assert!(peak_over_mean(&copies) <= 1.12, "{copies:?}");
-    // The small zone takes 1.10 x a seventh of all copies; all other slots share a zone.
+    // The only member of the small zone holds as many copies as the load bound allows: 1.10 times
+    // its share of one seventh. Every other slot has both copies in the large zone.
     let small = placement.index_of(member(9, 1, 7).node).unwrap();
     let apart = copies[usize::from(small)] as usize;
     assert_eq!(placement.sharing_zone(), 16_384 - apart);

@@ -200,7 +200,8 @@ impl Clock for SteadyClock {
     }
 
     fn wall(&self) -> WallMillis {
-        // Uses the runtime's own clock, because a simulated suspension advances only `now`.
+        // Measure with the runtime's timer clock rather than `now`. `SimulatedClock::skip` advances
+        // `now`, but must not advance the wall-clock time.
         let began = self.system.timer(Instant::ORIGIN);
         let passed = self.system.timer(self.system.now()).duration_since(began).as_millis();
         let passed = u64::try_from(passed).unwrap_or(u64::MAX);

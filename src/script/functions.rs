@@ -18,7 +18,7 @@ pub(super) const CHUNK_NAME: &str = "user_function";
 const NAME_MAX: usize = 1_024;
 /// Maximum entries in the flags of a function, which may repeat.
 const FLAGS_MAX: usize = 64;
-/// The work units charged for a registration.
+/// The work units that a registration adds to the interpreter's count of executed steps.
 const REGISTRATION_WORK: usize = 20;
 const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) \
                             and must be at least one character long";
@@ -94,7 +94,8 @@ impl Loader {
         Self { environment, register, log }
     }
 
-    /// Like [`Self::load`], for a library that has already written its log lines.
+    /// Like [`Self::load`], but suppresses `redis.log`, because the library's top-level code has
+    /// already run and logged once.
     pub(super) fn reload(&self, vm: &mut Vm<'_>, chunk: &Value) -> Result<Registrations, Error> {
         self.log.upvalues.borrow_mut().fill(Value::Boolean(true));
         let loaded = self.load(vm, chunk);

@@ -5,8 +5,8 @@
 //! while the other node would keep even keys that are never read.
 //!
 //! Keys spread evenly over the slots, so a node can detect this imbalance locally: if other nodes
-//! do the evicting, its primary slots hold more keys than its replica slots. The node then lowers
-//! its eviction threshold by a *margin* that is proportional to the difference.
+//! do the evicting, its primary slots hold more keys on average than its replica slots. The node
+//! then lowers its eviction threshold by a *margin* that is proportional to the difference.
 
 use std::sync::atomic::Ordering;
 
@@ -14,8 +14,8 @@ use super::Store;
 use super::queue::Queue;
 use super::shard::Shard;
 
-/// The margin is at most 1/N of the budget. It reaches this maximum when primary slots hold twice
-/// the keys of replica slots.
+/// The margin is at most the memory budget divided by this number. It reaches that maximum when a
+/// primary slot holds on average twice as many keys as a replica slot.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// Keys in a number of slots.
@@ -55,8 +55,9 @@ impl Census {
 }
 
 impl Store {
-    /// Adapts the eviction to the roles of the slots: sets the margin, and finds the entries of
-    /// slots whose primary this node has become. Call it a few times a second.
+    /// Adapts the eviction to the roles of the slots: sets the margin, and schedules a search of
+    /// the replica entries for those whose slot now has this node as its primary. Call it a few
+    /// times a second.
     pub fn balance(&self) {
         if !self.evicts() || self.has_free(self.budget.page_size() as u64) {
             return self.budget.set_margin(0);

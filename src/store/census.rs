@@ -1,9 +1,11 @@
 //! Takes a weighted sample of the values in the slots of which this node is the primary.
 //!
 //! The cost hardly grows with the store, and a small store is counted exactly. A few large values
-//! may hold most of the bytes, so a value's chance of being sampled grows with its size. Values in
-//! pages are found through the slots' tables. Outside values have their own list, which is read
-//! completely. A lock is held for one part of a table, or for one step of that list.
+//! may hold most of the bytes, so a value's chance of being sampled grows with its size. Small
+//! values are packed into pages, and are found through the slots' hash tables. *Outside* values,
+//! mostly large ones, have separate allocations. Each shard has a list of them, which is read
+//! completely. A shard's lock is held for one part of a table, or for `OUTSIDE_STEP` elements of
+//! that list.
 
 use crate::types::{Db, Draws, Slot, WallMillis};
 
@@ -12,7 +14,7 @@ use super::entry::{self, EntryRef};
 use super::queue::Queue;
 use super::shard::Shard;
 
-/// The number of table entries whose size is read.
+/// The approximate maximum number of table entries whose size one census reads.
 const EXAMINED: usize = 1 << 18;
 /// The approximate number of sampled values, in pages and outside them.
 const SAMPLED_INSIDE: u64 = 1 << 15;
@@ -164,7 +166,7 @@ impl Census<'_> {
     }
 
     fn report(&mut self, shard: &Shard, entry: EntryRef<'_>, weight: u64) {
-        // The key of a ledger names no database.
+        // This skips a slot's ledger, whose key does not start with a valid database number.
         if entry.is_live(self.now)
             && let Some((db, name)) = entry.key().split_first()
             && let Some(db) = Db::new(*db)

@@ -133,8 +133,9 @@ impl PemFile<'_> {
             if found.is_empty() {
                 return Err(self.at_line(Some(line), cause));
             }
-            // Only warn, because running nodes already have such files. Starting to read the
-            // skipped certificate would make them trust an additional authority.
+            // The parser skips a certificate of this file. Only warn, because deployed nodes
+            // already have such files: an error would keep them from starting, and reading the
+            // certificate would make them trust an additional authority.
             tracing::warn!(file = %self.path.display(), line, cause, "a certificate is not used");
         }
         match found.len() {
@@ -243,8 +244,8 @@ impl PemFile<'_> {
     }
 }
 
-/// Removes byte-order marks in place, which leaves no copy of a key. The parser would skip the
-/// section after each mark, and a concatenated file may have many.
+/// Removes byte-order marks in place, so that no second buffer holds a private key. The parser
+/// would skip the section after each mark, and a concatenated file may have many.
 fn remove_byte_order_marks(bytes: &mut Vec<u8>) {
     let mark = BYTE_ORDER_MARK.as_bytes();
     let mut from = 0;

@@ -108,8 +108,9 @@ pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Route
 /// Paths that answer under any host name, because scrapers and load balancers use their own names.
 const FOR_ANY_HOST: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
 
-/// Restricts `router` to requests for one of `hosts`. A request without a `Host` header is allowed,
-/// because browsers always send one.
+/// Restricts `router` to requests for one of `hosts`, as a defence against DNS rebinding in
+/// browsers. A request without a `Host` header is allowed: browsers always send one, so it comes
+/// from another kind of client.
 pub(super) fn for_hosts(router: Router, hosts: AllowedHosts) -> Router {
     let hosts = Arc::new(hosts);
     router.layer(from_fn(move |request: Request, next: Next| {

@@ -1,4 +1,4 @@
-//! Walks a database, and writes each key from its `DUMP` payload.
+//! Scans a database, and writes each key to the export file from its `DUMP` payload.
 
 use crate::cli::connection::put_command;
 use crate::cli::failure::Failure;
@@ -22,7 +22,8 @@ const SCAN_COUNT: &[u8] = b"1000";
 const PIPELINE_BYTES: usize = 128 * 1024;
 const _: () = assert!(PIPELINE_BYTES < crate::limits::INPUT_AHEAD);
 
-/// The number of times that a value is read in pieces before the export fails.
+/// The maximum attempts to read a large value in pieces. An attempt fails if the value changes
+/// meanwhile, and the export fails after the last attempt.
 const ATTEMPTS_MAX: usize = 5;
 
 /// The maximum number of bytes of a key that an error message shows.
@@ -60,7 +61,8 @@ impl Export {
         Ok(())
     }
 
-    /// Writes keys through a pipeline. Returns the keys that must be read one at a time instead.
+    /// Reads keys with pipelined commands, and writes them to the file. Returns the keys that must
+    /// be read one at a time instead.
     async fn write_pipelined<'n>(
         &mut self,
         names: &'n [Vec<u8>],
@@ -150,7 +152,7 @@ impl Export {
         Ok(self.file.append(value)?)
     }
 
-    /// Writes a hash with expiring fields in the dialect of the export.
+    /// Writes a hash with expiring fields in the RDB variant that was chosen for the export.
     fn write_fields(&mut self, payload: Payload<'_>) -> Result<(), ReadError> {
         let dialect = self.dialect;
         let mut fields = Vec::new();

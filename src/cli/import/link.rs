@@ -128,7 +128,7 @@ impl Link {
         loop {
             let (command, length) = match self.parser.next(buffer).map_err(io::Error::other)? {
                 ParseOutcome::Incomplete(_) => return Ok(None),
-                // A keepalive newline is not part of the stream.
+                // A keepalive newline does not advance the replication offset.
                 ParseOutcome::Skip(length) => (None, length),
                 ParseOutcome::Request(request) => (
                     Some(request.each_arg(buffer).map(<[u8]>::to_vec).collect()),

@@ -23,7 +23,7 @@ const CAUSES_MAX: usize = 100;
 /// only once.
 const NAMES_REMEMBERED: usize = 10_000;
 
-/// The copied keys of each type, as JSON names them.
+/// The types by which copied keys are counted, each with its field name in the JSON summary.
 const TYPES: [(ValueKind, &str); 6] = [
     (ValueKind::String, "strings"),
     (ValueKind::Hash, "hashes"),
@@ -44,11 +44,12 @@ pub(super) enum Count {
     Writes,
     /// Keys that were fetched again while following.
     Refetched,
-    /// Keys that the cluster evicted meanwhile.
+    /// Keys that the target cluster evicted during the import.
     Evicted,
 }
 
-/// The record of one import. The futures that import from the masters all share it, on one thread.
+/// The record of one import. A source that is a Redis Cluster has one import future for each
+/// master. They all share this record, on one thread.
 pub(super) struct Report {
     keys: [Cell<u64>; TYPES.len()],
     counts: [Cell<u64>; 5],

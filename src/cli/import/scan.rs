@@ -1,5 +1,5 @@
-//! Copies a source that forbids `PSYNC`, by `SCAN` and `DUMP`, and follows it by its keyspace
-//! notifications.
+//! Copies a source server that forbids `PSYNC`, by `SCAN` and `DUMP`. With `--follow`, it also
+//! copies later writes, of which it learns through the source's keyspace notifications.
 //!
 //! The subscription begins before the scan. Each notification causes a later fetch of its key, so
 //! the cluster ends with the newest value whether the scan or a notification reports the key first.
@@ -26,13 +26,13 @@ use crate::runtime::clock::within;
 /// accept any database number.
 const DATABASES_MAX: u64 = 65_536;
 
-/// How often the scan of one database may begin again.
+/// The maximum number of times that the scan of one database restarts after a reconnection.
 const RESTARTS_MAX: u32 = 5;
 
 /// The most changed keys that wait for their fetch. Further notifications wait at the source.
 const CHANGED_MAX: usize = 100_000;
 
-/// How often an idle subscription is tested.
+/// The interval at which `PING` is sent on the subscription.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 const EVENTS_SETTING: &str = "notify-keyspace-events";
@@ -76,7 +76,7 @@ impl<'a> Scanner<'a> {
                 let (next, names) = match scan_page(reply) {
                     Ok(page) => page,
                     Err(why) if db == 0 || cursor != b"0" => return Err(self.source.failure(&why)),
-                    // The first number that the source refuses is the end of its databases.
+                    // The source refuses this database number, so all its databases were scanned.
                     Err(why) if why.starts_with("ERR") => break 'databases,
                     Err(why) => {
                         self.job.report.fail(&format_args!("the databases from {db} on"), &why);
@@ -149,7 +149,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// Follows until the import is stopped. The answer to a `PING` on the subscription comes after
-    /// all earlier notifications, so it measures the lag and marks the end.
+    /// all earlier notifications, so its delay measures the lag. After the stop, one last `PING`
+    /// ensures that all earlier changes are copied.
     async fn follow(&mut self, mut changes: Changes) -> Result<(), Failure> {
         let Job { clock, stop, .. } = self.job;
         let mut display = LagDisplay::new(self.job, self.endpoint);

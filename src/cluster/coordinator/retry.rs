@@ -54,7 +54,8 @@ pub(in crate::cluster) struct ProxiedCommand {
     slot: Slot,
     proto: Proto,
     pub(in crate::cluster) request: Bytes,
-    /// The memory charged for the request, so that other commands wait for it.
+    /// The transient memory charged for the request. Other commands may have to wait until it is
+    /// released.
     permit: Option<MemoryPermit>,
     /// Its position in the connection's command order.
     turn: OrderGuard,
@@ -74,7 +75,8 @@ pub(in crate::cluster) enum AttemptResult {
     MemoryBusy,
     /// Not executed yet: a script that outlasts the call timeout.
     Long,
-    /// Waiting for a lock at the node. The response must be collected with this ticket.
+    /// Waiting for a lock at the node. The coordinator must ask for the response in a further call,
+    /// with this ticket number.
     Parked(u64),
     Failed(CallError),
 }
@@ -144,8 +146,8 @@ impl ClusterHandle {
 }
 
 impl ProxiedCommand {
-    /// Waits for the first answer, which ends most commands. The retry loop is boxed separately,
-    /// because its future is much larger.
+    /// Waits for the answer to the first attempt, which ends most commands. `answers` is as for
+    /// `read_answer`. The retry loop is boxed separately, because its future is much larger.
     pub(in crate::cluster) async fn run(
         mut self,
         target: Target,
@@ -270,9 +272,9 @@ impl ProxiedCommand {
         ControlFlow::Continue(None)
     }
 
-    /// Returns whether only the primary may answer. A replica may lack the version that the
-    /// connection watches or, with `acks = quorum`, a write that was just acknowledged to the
-    /// client.
+    /// Returns whether only the primary may answer. A replica may lack the version of a key that
+    /// the connection has recorded with `WATCH` or, with `acks = quorum`, a write that was just
+    /// acknowledged to the client.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
         !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
@@ -373,7 +375,8 @@ impl ProxiedCommand {
         }
     }
 
-    /// Decodes a node's answer. `answers` is the node's answer count when the call was made.
+    /// Decodes a node's answer. `answers` is the number of calls that the node had answered when
+    /// this call was made. If the number has grown, the node is alive even if this call failed.
     fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> AttemptResult {
         let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
         self.cache.note_call(node, answers, &answer);
@@ -510,7 +513,7 @@ mod tests {
         cache.shared.publish(members);
         cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         network.join(primary, Arc::new(FixedReplyPeer(None)));
-        // From the second round on, the primary is known to be unresponsive.
+        // From the second iteration on, the primary is known to be unresponsive.
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
             cache.shared.ownership.hints().set(slot, primary, 1);
             let args = [&b"get"[..], b"k"];

@@ -1,8 +1,9 @@
 //! Lifts a fence, after finding out which of this node's copies are still valid.
 //!
-//! The node asks all other members for their terms. If most copies of a slot follow another term,
-//! the cluster continued without this node: this node's copy is stale and must be synced. Slots
-//! without a primary are then claimed in the usual way.
+//! The node asks all other members for their terms. If more in-sync copies of a slot follow another
+//! term than this node's, or equally many follow a higher term, the cluster continued without this
+//! node: this node's copy is stale and must be synced. Slots without a primary are then claimed in
+//! the usual way.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,9 @@ use crate::types::{NodeId, Slot, SlotSet, Term};
 use super::terms::overruling;
 
 impl Ownership {
-    /// Lifts fence number `count`, given the other members' copies of the slots that were in sync
-    /// here at the fence.
+    /// Lifts the fence. `count` is the number of fences that this node had had when it asked the
+    /// other members. `slots` were in sync here when the fence began, and `terms` describes each
+    /// member's copies of them.
     ///
     /// The node stays fenced if no member answered although some are alive, or if it was fenced
     /// again in the meantime. The next round takes the slots that have no primary.

@@ -2,7 +2,7 @@
 //!
 //! Two nodes may try to take a slot at the same time, so a node first *claims* the slot: it sends a
 //! request to all other members, and each of them abandons its own attempt (see `terms`). Either
-//! the last claimant takes the slot, or neither does and both retry.
+//! the node that claimed later takes the slot, or neither node does and both retry.
 
 use super::Ownership;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,7 +20,8 @@ pub(in crate::cluster) struct ClaimAttempt {
     pub(super) to_drive: ToDrive,
 }
 
-/// The number of `Terms` requests, claims included, that this node has received.
+/// The number of `Terms` requests that this node has received. Such a request asks for the terms of
+/// this node's copies, and may also claim their slots.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct ClaimCounter(AtomicU32);
 

@@ -15,7 +15,7 @@ use crate::types::{Generation, NodeId, SLOTS, Slot, SlotSet};
 pub(in crate::cluster) struct PeerReport {
     /// The report itself.
     pub(in crate::cluster) report: SlotReport,
-    /// Whether the peer sent or confirmed the report in the last full round, or since.
+    /// Whether the peer has sent or confirmed the report since the last call of `begin_round`.
     pub(in crate::cluster) fresh: bool,
     /// Whether the peer sees a live member that is dead or unknown here.
     pub(in crate::cluster) sees_more_members: bool,
@@ -85,7 +85,8 @@ impl SlotReports {
     ///
     /// If `has_kept` is set, the report lists the copies that this node restored after a restart.
     /// Empty copies are listed too, because an older copy must not undo a flush or an expiry. A
-    /// partly synced copy has no clock, and is not listed.
+    /// partly synced copy is not listed: it has no `as_of`, the clock up to which a restored copy
+    /// has every write.
     pub(in crate::cluster) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
         let mut cached = lock(&self.own);
         // Read the revision before the headers, so that the next call notices a change in between.
@@ -158,8 +159,8 @@ impl SlotReports {
         peers.get(&node).map_or_else(SlotSet::new, |peer| peer.report.primary.clone())
     }
 
-    /// Returns whether peers reported in the last round, and some slot has no primary according to
-    /// the reports.
+    /// Returns whether at least one peer's report is fresh, and the fresh reports together leave
+    /// some slot without a primary. This node's own roles are not considered.
     pub(in crate::cluster) fn lack_a_primary(&self) -> bool {
         let peers = lock(&self.peers);
         let mut served: Option<SlotSet> = None;

@@ -1,10 +1,11 @@
 //! Before this node takes over slots that have no primary, merges the other members' copies of
-//! those slots into its own. This is a one-way repair, and the reconciler's round waits for it.
+//! those slots into its own. This is a one-way repair, and the ownership round that takes the slots
+//! waits for it.
 //!
-//! Deletions arrive as tombstones, but those expire. If the member's eviction watermark is newer
-//! than this copy's last write, this node drops the entries that the member lacks, as a replica
-//! would. It does so only for a *lone* copy, one that equals no other node's copy, because an entry
-//! on two copies may have been acknowledged.
+//! Deletions arrive as tombstones, but those expire. If the other member's eviction watermark is
+//! newer than the last write in this node's copy, this node drops the entries that the member
+//! lacks, as a replica would. It does so only if its own copy is *lone*, that is, equal to no other
+//! node's copy, because an entry on two copies may have been acknowledged.
 
 use futures_util::{StreamExt, stream};
 

@@ -1,4 +1,5 @@
-//! The entries of the registry, and the rule by which two copies merge.
+//! The entries of the registry, and the rule by which two nodes' copies of it merge. Each entry has
+//! a *subject*: the name of a setting or of a function library.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +118,7 @@ mod tests {
         table.merge(&table.stamp(changes, NodeId(node as u128), now));
     }
 
-    /// Runs one exchange, as `exchange` does between two nodes.
+    /// Merges two tables in both directions, as two nodes do when they exchange their registries.
     fn exchange(asker: &mut RegistryTable, peer: &mut RegistryTable) {
         let theirs: Vec<_> = peer.entries().cloned().collect();
         asker.merge(&theirs);

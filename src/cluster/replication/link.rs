@@ -1,9 +1,10 @@
 //! Replication queues: one for each store shard and peer. They are filled under the shard lock, so
 //! a slot's operations arrive in order.
 //!
-//! A queue has one message in flight at a time, while the next one accumulates. A message that
-//! cannot be delivered is dropped entirely, and its slots become *dirty*. Dropped writes are not
-//! kept for later delivery. A repair restores the slot instead.
+//! A queue holds *groups*: a group is the replication items of one operation, which a replica
+//! applies atomically. A queue has one message in flight at a time, while the next one accumulates.
+//! A message that cannot be delivered is dropped entirely, and its slots become *dirty*. Dropped
+//! writes are not kept for later delivery. A repair restores the slot instead.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -25,7 +26,8 @@ use super::peer_health::{Liveness, PeerHealth};
 use super::quorum::{AckCounter, UnappliedGroup, outcome};
 
 /// The message size above which no further queue's groups are added to the message. A replica
-/// answers only after applying a whole message, and meanwhile the next message can be in flight.
+/// answers only after applying a whole message. With smaller messages it answers sooner, and the
+/// message of other queues can be in flight meanwhile.
 const JOINED_MAX: usize = 8 * 1024;
 
 /// The capacity in bytes that an empty queue retains.
@@ -49,7 +51,8 @@ pub(in crate::cluster) struct Link {
     /// The number of times that queued groups were dropped. A task that waits for a queue compares
     /// it to detect a drop.
     drops: AtomicU64,
-    /// The number of messages for which the peer lacked a base version.
+    /// The number of messages with a change that the peer could not apply, because it lacked the
+    /// *base*: the version that the change applies to.
     missing_bases: AtomicU64,
     /// Limits repairs to one transfer of a large value at a time.
     pub(in crate::cluster) transfers: Semaphore,
@@ -78,7 +81,7 @@ struct LinkEpoch {
     placements: u64,
     /// The number of drops.
     drops: u64,
-    /// The change count of the dirty slots.
+    /// A counter that grows with each missed write and each repair.
     missed: u64,
 }
 
@@ -87,7 +90,7 @@ struct LinkEpoch {
 struct QueuedGroup {
     /// The offset of the group's end in `waiting`.
     end: usize,
-    /// The group itself, if it is sent as a message of its own.
+    /// The group itself, if it is sent as a message of its own instead of through `waiting`.
     alone: Option<Box<Batch>>,
     /// The number of its items.
     count: usize,
@@ -175,7 +178,8 @@ impl Link {
         self.drops.load(Ordering::SeqCst)
     }
 
-    /// Returns a counter of drops and missing bases. A sync fails if it changes meanwhile.
+    /// Returns the sum of `drops` and `missing_bases`. A sync fails if this sum changes while the
+    /// sync runs.
     pub(in crate::cluster) fn losses(&self) -> u64 {
         self.drops() + self.missing_bases.load(Ordering::SeqCst)
     }
@@ -283,7 +287,8 @@ impl Link {
     }
 
     /// Builds a message from the waiting groups of these queues. Empty queues are removed from
-    /// `queues`, and need no sender any more. Queues whose groups do not fit move to `rest`.
+    /// `queues` and marked as idle, so the next `push` to one of them returns `true`. Queues whose
+    /// groups do not fit move to `rest`.
     pub(in crate::cluster) fn take(
         &self,
         queues: &mut Vec<usize>,
@@ -397,8 +402,8 @@ impl Drop for Queue {
 }
 
 impl Queue {
-    /// Appends encoded items. The buffer grows beyond the queue's limit only as far as the items
-    /// need.
+    /// Appends encoded items. The buffer's capacity doubles up to `REPLICATION_QUEUE_MAX`. Beyond
+    /// that, it grows only as far as the items need.
     fn append(&mut self, items: &[u8]) {
         let length = self.waiting.len() + items.len();
         let capacity = self.waiting.capacity();

@@ -102,7 +102,8 @@ pub(crate) async fn acknowledgements(of: &[PendingWrite]) {
     let _timed_out = within(timeout, all).await;
 }
 
-/// A group that a replica could not apply, because it lacks the changed values.
+/// A *group*, the replication items of one operation, that a replica could not apply because it
+/// lacks the values that the items change.
 pub(in crate::cluster) struct UnappliedGroup {
     /// The group's items, as indexes into the message.
     pub(in crate::cluster) items: Range<usize>,
@@ -112,11 +113,12 @@ pub(in crate::cluster) struct UnappliedGroup {
     pub(in crate::cluster) acks: Option<Arc<AckCounter>>,
 }
 
-/// Derives a group's outcome from those of its items. No list means that an in-sync replica applied
-/// them all.
+/// Derives a group's outcome from those of its items. `None` or an empty list means that an in-sync
+/// replica applied them all.
 ///
-/// The last item decides, because a refusal of one item also refuses the later ones. But a missing
-/// base or part in any item takes precedence, because the whole group is then resent.
+/// The last item decides, because a refusal of one item also refuses the later ones. But
+/// `MissingBase` or `Partial` for any item takes precedence, because the whole group is then
+/// resent.
 pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
     let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
     [ApplyOutcome::MissingBase, ApplyOutcome::Partial]
@@ -145,7 +147,8 @@ impl AckCounter {
         lock(&self.0).accepts_any_copy
     }
 
-    /// Creates a counter for the followers, which this counter waits for like one replica.
+    /// Creates a second counter for the followers. `self` waits for all followers together as if
+    /// they were one replica.
     ///
     /// The followers' answers are not acknowledgements. But a write with too few acknowledgements
     /// waits for them, because a former replica may have the only other in-sync copy.

@@ -92,8 +92,9 @@ impl ClusterHandle {
         }))
     }
 
-    /// Replaces a script's hash by its source, unless the hash is already in `expanded`. Returns
-    /// the command that runs the resulting arguments.
+    /// Replaces a script's hash by its source, unless the hash is already in `expanded`. `expanded`
+    /// has the hashes that earlier calls have replaced. Returns the command to run with the
+    /// resulting arguments, such as `EVAL` in place of `EVALSHA`.
     pub(in crate::cluster) async fn expand_script(
         &self,
         row: &'static CommandSpec,
@@ -213,8 +214,8 @@ impl ClusterHandle {
         self.route_operation(&call, operation_of(&call, slot), out)
     }
 
-    /// Runs a long script that declares no keys. If it touches a key, it restarts at that key's
-    /// slot.
+    /// Runs a script that declares no keys on a script thread, because it did not finish quickly.
+    /// If the script touches a key, it starts again at the primary of that key's slot.
     async fn run_without_keys(&self, owned: OwnedCall) -> Bytes {
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
         let call = owned.call(&args, &self.shared);

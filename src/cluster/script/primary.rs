@@ -1,4 +1,5 @@
-//! Runs a script at the primary of its keys, without locks. `long` takes over if that fails.
+//! Runs a script at the primary of its keys, without locks. The module `long` takes over if the
+//! script is slow, or keeps *conflicting*: other writes change what it has read before it commits.
 
 use std::sync::Arc;
 
@@ -88,7 +89,8 @@ impl ClusterHandle {
         ExecutionResult::Long
     }
 
-    /// Commits a run without locks, and appends the reply. Returns `None` after a conflict.
+    /// Commits the result of `run_unlocked`, and appends the reply. Returns `None` after a
+    /// conflict.
     pub(super) fn conclude(
         &self,
         row: &CommandSpec,
@@ -128,7 +130,8 @@ impl ClusterHandle {
         Some(executed)
     }
 
-    /// Sends the messages of a script, in their order. The answers do not matter.
+    /// Publishes the Pub/Sub messages of a script, in their order. The nodes' answers are
+    /// discarded.
     pub(in crate::cluster) fn publish(&self, messages: Vec<Message>) {
         for Message { row, args } in messages {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();

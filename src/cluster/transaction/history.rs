@@ -1,9 +1,9 @@
 //! The committed part of a script that uses commands over the whole keyspace.
 //!
 //! No lock covers `KEYS`, `SCAN`, `DBSIZE` or a flush. So a script commits its writes when it
-//! reaches such a command, and continues in a new transaction. The Lua machine cannot be suspended:
-//! the script starts again from its beginning, and the commands of its history get their recorded
-//! replies.
+//! reaches such a command, and continues in a new transaction. The Lua machine cannot be suspended,
+//! so the script starts again from its beginning. Its *history* lists the commands that it has
+//! already committed. These are not executed again, and get their recorded replies.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
@@ -17,7 +17,7 @@ use crate::types::Db;
 
 /// Bytes that a recorded command takes apart from its reply.
 const RECORD_OVERHEAD: usize = 48;
-/// The factor by which each page of a script's `SCAN` is larger than the one before it.
+/// The factor by which the `COUNT` of each `ScanPage` exceeds that of the previous one.
 const PAGE_GROWTH: u64 = 8;
 
 /// The commands that a script has committed, with their replies.
@@ -25,7 +25,8 @@ const PAGE_GROWTH: u64 = 8;
 pub(in crate::cluster) struct History {
     records: Vec<Record>,
     bytes: usize,
-    /// Whether runs record their commands. Only a script that needs a history pays for it.
+    /// Whether each run of the script records its commands. This is off until the script needs a
+    /// history, so other scripts avoid the cost.
     is_recording: bool,
     page: Option<ScanPage>,
 }
@@ -48,7 +49,7 @@ struct ScanPage {
     count: u64,
     /// The cursor at which the page begins, and the one after it; 0 at the end of the keyspace.
     cursors: (u64, u64),
-    /// The names with their cursors, in that order.
+    /// Pairs of a cursor and a name, sorted by cursor.
     names: Vec<(u64, Vec<u8>)>,
 }
 
@@ -116,8 +117,8 @@ impl History {
         grown.min(SCAN_COUNT_MAX as u64).max(scan.count)
     }
 
-    /// Keeps the reply to a `SCAN` with [`Self::page_count`], and appends the first portion.
-    /// Returns `false` if the reply is an error.
+    /// Stores `page`, the reply to a `SCAN` whose `COUNT` was [`Self::page_count`], and appends its
+    /// first portion to `reply`. Returns `false` if `page` is an error.
     pub(super) fn begin_page(
         &mut self,
         store: &Store,

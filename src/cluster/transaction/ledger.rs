@@ -34,9 +34,9 @@ pub(super) fn each_intent_key(shard: &Shard, slot: Slot, mut visit: impl FnMut(&
 }
 
 impl ClusterState {
-    /// Flushes a database of a slot, or all of them, up to `floor`, and returns the group for the
-    /// replicas. The ledger survives. Locks do not: their transactions must not write values that
-    /// they read before the flush.
+    /// Flushes a database of a slot, or all of them, up to `floor`, and returns the items to send
+    /// to the replicas. The ledger survives. The slot's key locks are released, so that the
+    /// transactions that hold them cannot write values that they read before the flush.
     pub(in crate::cluster) fn flush_slot(
         &self,
         shard: &mut Shard,

@@ -1,4 +1,5 @@
-//! The responses of waiting requests, kept until the nodes that sent them collect them.
+//! The pending responses to requests that wait for a lock. The requesting node gets a *ticket*
+//! number, with which it collects the response in a later call.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -48,7 +49,8 @@ impl Tickets {
         lock(&self.results).remove(&number).map(|ticket| ticket.response)
     }
 
-    /// Drops the tickets that nobody collects. Their requests leave the queue unexecuted.
+    /// Drops the tickets that nobody collects. A request that still waits for its lock then stops
+    /// waiting, and is not executed.
     pub(super) fn expire(&self, now: Instant, call_timeout: Duration) {
         let grace = call_timeout + TICKET_GRACE;
         lock(&self.results).retain(|_, ticket| now.saturating_since(ticket.collected_at) < grace);

@@ -1,5 +1,7 @@
 //! The calls with which the data path reports operations and evictions. Each runs under the lock of
-//! the key's store shard, and usually returns after a few comparisons.
+//! the key's store shard, and usually returns after a few comparisons. An access is recorded if it
+//! is sampled, or if its key is *tracked*: in the subset of keys with which the hit ratio at other
+//! memory sizes is simulated.
 
 use crate::cluster::ClusterState;
 use crate::cluster::field_expiry::index::is_visible;
@@ -10,7 +12,8 @@ use crate::store::{KeyPlace, RemovedEntry, Shard};
 use crate::types::{Db, Draws, Key, Slot, WallMillis};
 use crate::usage::{Outcome, Sample, StoredValue, fingerprint};
 
-/// The number of keys of one operation that are sampled at most. They stand for the others.
+/// The number of keys of one operation that are sampled at most. Their weights are raised to
+/// account for the other keys.
 const KEYS_SAMPLED_MAX: usize = 8;
 
 /// An access to one key.
@@ -23,12 +26,13 @@ struct KeyAccess<'a> {
     now: WallMillis,
     /// The weight of its sample; `None` if it is not sampled.
     weight: Option<u32>,
-    /// Its share of the request and the reply; `None` stands for the size of the value.
+    /// Its share of the bytes of the request and the reply. If `None`, the size of the stored value
+    /// is used.
     bytes: Option<usize>,
 }
 
-/// Returns whether a command only examines a key. Tools send these for every key, and would
-/// displace the samples that they ask about.
+/// Returns whether a command only examines a key's metadata. Such commands are not sampled: tools
+/// send them for every key, which would displace the samples of real traffic.
 const fn is_introspection(row: &CommandSpec) -> bool {
     matches!(
         row.id,

@@ -1,7 +1,8 @@
 //! `PFADD`, `PFCOUNT` and `PFMERGE`: estimates of the number of distinct elements.
 //!
-//! The value is the same string as in Redis: `HYLL`, the encoding (0 dense, 1 sparse), 11 bytes
-//! that are not used here, and 16,384 registers. Dense registers have 6 bits each; sparse ones are
+//! The value is the same string as in Redis: `HYLL`, the encoding (0 dense, 1 sparse), 3 unused
+//! bytes, 8 bytes in which Redis caches the count, and 16,384 registers. This code never uses the
+//! cached count, and only marks it as invalid. Dense registers have 6 bits each; sparse ones are
 //! run-length encoded. The estimator is from Otmar Ertl, "New cardinality estimation algorithms for
 //! `HyperLogLog` sketches", <https://arxiv.org/abs/1702.01284>.
 
@@ -24,7 +25,7 @@ const COUNT_INVALID: u8 = 0x80;
 /// The bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// The other bits.
+/// The remaining bits of the hash. An element's *rank* is the position of the lowest 1 among them.
 const RANK_BITS: u32 = 64 - INDEX_BITS;
 const DENSE: usize = HEADER_LEN + REGISTERS * 6 / 8;
 /// The limits of the sparse encoding: its size in bytes, and the highest register value.
@@ -278,7 +279,8 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
         }
         (first, end) = (first.min(at), end.max(next.saturating_add(1)));
     }
-    // A value that came from Redis may have a valid count in its header, and may go back there.
+    // Invalidate the cached count. A value that came from Redis may have one, and Redis would trust
+    // it if the value is exported again.
     if let Some(flags) =
         value.get_mut(COUNT_FLAGS).filter(|it| end > 0 && **it & COUNT_INVALID == 0)
     {

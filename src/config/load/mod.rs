@@ -39,7 +39,7 @@ pub enum Origin {
     Variable(String),
     /// A flag, as it was written.
     Flag(String),
-    /// The name of a credential from the service manager.
+    /// The name of a credential: a file that a service manager such as systemd provides.
     Credential(String),
 }
 

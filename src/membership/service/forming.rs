@@ -14,9 +14,9 @@
 //!    seconds, or `chickadee form` at once.
 //!
 //! These rules never let a node form a cluster next to one that it has found. A node that a member
-//! has refused waits until it is admitted. It keeps waiting if that member stops answering, but not
-//! if the member becomes a starter itself. A node of an incompatible release counts as a member
-//! that refuses.
+//! has refused waits until it is admitted. It keeps waiting if that member stops answering, unless
+//! the operator runs `chickadee form`. It stops waiting if the member becomes a starter itself. A
+//! node of an incompatible release counts as a member that refuses.
 //!
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
 //! because of a network split during the first start, they merge when they meet.
@@ -60,8 +60,9 @@ pub(super) enum RefuserKind {
     Member,
     /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,
-    /// A node with a different secret or cluster name. If another starter trusts this node, the
-    /// stranger is the misconfigured one, and must not block the others.
+    /// A node with a different secret or cluster name. It keeps this node from forming a cluster
+    /// only while this node is in contact with no other starter. Such a starter shares this node's
+    /// secret and cluster name, so the stranger is then the misconfigured node.
     Stranger,
 }
 

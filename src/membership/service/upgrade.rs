@@ -25,7 +25,8 @@ const MISMATCH_SHOWN: Duration = Duration::from_secs(45);
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub(crate) enum UpgradeError {
-    /// Upgrade the named members, or forget those that are dead.
+    /// Some members are not known to support a higher level. The operator must upgrade them, or
+    /// remove the dead ones with `chickadee forget`.
     #[error(
         "the cluster stays at level {level}: not known to support a higher one: {}. Upgrade and \
          start these members, or remove dead ones with `chickadee forget`",
@@ -63,13 +64,14 @@ pub(super) struct Mismatch {
     until: Instant,
 }
 
-/// Returns the levels that a join names, or implies if it comes from the first release.
+/// Returns the levels in a join request. The first release of Chickadee sends none, so its levels
+/// are derived from the other fields.
 pub(super) fn levels_of_join(join: &Join) -> Levels {
     let implied = || levels_of_first_release(&join.identity, join.protocol);
     join.levels.0.clone().unwrap_or_else(implied)
 }
 
-/// Returns the levels that a state names, or implies if it comes from the first release.
+/// Like `levels_of_join`, for a peer's membership state.
 pub(super) fn levels_of_state(state: &MembershipState) -> Option<Levels> {
     let implied = || Some(levels_of_first_release(&state.records.first()?.identity, FIRST_LEVEL));
     state.levels.0.clone().or_else(implied)
@@ -99,7 +101,8 @@ impl MembershipTask {
         }
     }
 
-    /// Steps down to the level of the cluster that a join comes from, where that is allowed.
+    /// Lowers this node's level to that of the cluster that a join comes from. This happens only if
+    /// this node has just formed its own cluster, of the same name, and has no other member.
     pub(super) fn yield_to_older_cluster(&mut self, now: Instant, join: &Join) {
         let is_alone = self.core.members().next().is_none();
         let is_member = join.formed && join.cluster == self.facts.name;
@@ -125,7 +128,7 @@ impl MembershipTask {
     }
 
     /// Asks members for their ranges, and raises the level after the grace period. Schedules itself
-    /// again only while there is something to wait for.
+    /// again only while an upgrade is pending or a version mismatch is reported.
     pub(super) fn level_round(&mut self, now: Instant) {
         self.changed |= self.mismatch.take_if(|known| known.until <= now).is_some();
         let is_pending = self.level.is_pending();
@@ -186,7 +189,7 @@ impl MembershipTask {
         names
     }
 
-    /// Returns the level as it is published.
+    /// Returns the level and the progress of an upgrade, for the published member table.
     pub(super) fn level_report(&self) -> LevelReport {
         let current = self.level.current();
         let waiting_for = self.waiting_for_level();

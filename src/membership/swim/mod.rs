@@ -12,9 +12,9 @@
 //! ```
 //!
 //! Invariants:
-//! - A packet that no key of the ring opens is counted and dropped, never answered.
-//! - A member's state changes only through foca. The table is a copy that adds *left*, *removed*
-//!   and *since*.
+//! - A packet that no key of the key ring decrypts is counted and dropped, never answered.
+//! - A member's state changes only through foca. The member table is a copy of foca's list. It adds
+//!   whether a member has left or was removed, and the time of its last change of state.
 //! - A push-pull (an exchange of the full state between two members) never marks a live generation
 //!   of a node as dead, and only the node itself chooses its next generation.
 //!

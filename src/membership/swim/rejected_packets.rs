@@ -1,4 +1,5 @@
-//! Metrics and rate-limited logging for packets that cannot be opened.
+//! Metrics and rate-limited logging for gossip packets that are rejected: those that cannot be
+//! decrypted (*opened*), are replayed, or have an unknown version.
 
 use std::net::SocketAddr;
 
@@ -7,7 +8,7 @@ use crate::membership::swim::seal::RejectReason;
 use crate::metrics::GossipMetrics;
 use crate::types::Instant;
 
-/// The log state for packets that no key of the ring opens.
+/// The log state for packets that no key of the key ring opens.
 #[derive(Debug, Default)]
 pub(super) struct RejectedPackets {
     throttle: LogThrottle,

@@ -10,7 +10,7 @@ use crate::membership::swim::profile::config_for;
 use crate::membership::swim::timers::TimerAction;
 use crate::types::{Identity, Instant, MemberState};
 
-/// The minimum interval between notifications to a suspect that sends packets.
+/// The minimum interval at which a suspect that still sends packets is told of the suspicion.
 const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timer delay from which this node counts as stalled. It then postpones deaths and removals,
@@ -22,8 +22,8 @@ impl Membership {
     pub(super) fn fire(&mut self, now: Instant, late: Duration, timer: Timer<Identity>) {
         match &timer {
             // When this timer fires, foca tells the member that it is dead, even if the suspicion
-            // was refuted. The member would renew needlessly after every false suspicion. So foca
-            // sees only the timers of suspicions that are still open.
+            // was refuted. The member would needlessly take a new generation after every false
+            // suspicion. So foca sees only the timers of suspicions that are still open.
             Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                 if !self.suspicion_stands(member_id, *incarnation) {
                     return;
@@ -55,9 +55,10 @@ impl Membership {
         config_for(self.profile, self.probe_interval, self.sized_for).suspect_to_down_after
     }
 
-    /// Decides a suspicion that was learned by gossip. In foca, only the node whose probe failed
-    /// declares the suspect dead. A node that misses that verdict would keep the dead member as
-    /// suspect until its own probe, a minute later in a cluster of a hundred.
+    /// Declares a suspect dead if a suspicion that was learned by gossip has timed out without
+    /// being refuted. In foca, only the node whose probe failed declares the suspect dead. A node
+    /// that misses that verdict would keep the dead member as suspect until its own probe, a minute
+    /// later in a cluster of a hundred.
     pub(super) fn decide_suspicion(
         &mut self,
         now: Instant,
@@ -93,7 +94,8 @@ impl Membership {
         }
     }
 
-    /// Notifies the sender of the last packet if it is suspected, at most once a second.
+    /// If this node suspects the sender of the last packet, tells it so, at most once a second. The
+    /// sender can then refute the suspicion.
     ///
     /// The suspicions that a partitioned node raises reach no other node, and foca gossips each one
     /// only a few times. Without this notification, the node would declare its suspects dead after

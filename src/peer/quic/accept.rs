@@ -30,14 +30,16 @@ use super::freshness::Freshness;
 use super::stream::{self, ReadError};
 use super::{Context, answer, bulk};
 
-/// The time limit from a dialler's first packet to the end of its hello.
+/// The time limit from a dialler's first packet to the end of its *hello*, the message after the
+/// TLS handshake in which it identifies itself.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time for which the side that sent the last answer waits for the other side to close the
 /// connection.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
-/// The time limit for the single call on a connection that was opened to call an address.
+/// The time limit for the single call on a connection with `Purpose::Address`, which a peer opens
+/// to call an address rather than a known member.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The distributor of incoming connections to the threads.
@@ -241,8 +243,8 @@ async fn serve_connection(context: Arc<Context>, accepted: AcceptedPeer, serve: 
         }
         Purpose::Address => {
             let connection = registered.connection();
-            // There are no earlier requests to compare the delay with, so a single request always
-            // counts as fresh.
+            // `Freshness` detects a request that was delayed in transit by comparing it with
+            // earlier ones. This connection has only one request, so it never counts as delayed.
             let freshness = Freshness::new(REQUEST_STALE);
             let answered =
                 answer::serve_stream(send, recv, from, &*serve, &*context.clock, &freshness);

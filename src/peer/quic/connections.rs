@@ -24,7 +24,8 @@ pub(super) enum Direction {
     Out,
 }
 
-/// All connections that have completed the hello.
+/// All connections that have completed the *hello*, the exchange of identities after the TLS
+/// handshake.
 #[derive(Default)]
 pub(super) struct Connections {
     registry: Arc<Mutex<Registry>>,

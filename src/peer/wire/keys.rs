@@ -29,9 +29,9 @@ pub struct KeyRingRecord {
     /// The tag (shortened id) of the node that made this revision. Breaks ties between equal
     /// revisions.
     pub origin: u32,
-    /// The id of the key that seals packets.
+    /// The id of the key that encrypts packets.
     pub primary: u8,
-    /// The keys that open packets, with their ids.
+    /// The keys that decrypt packets, with their ids.
     pub keys: Vec<(u8, KeyBytes)>,
 }
 

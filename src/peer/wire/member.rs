@@ -11,8 +11,9 @@
 //! | `Keys` | member | member | `Keys`: the newer of the two rings |
 //! | `Renew` | member that disagrees with others on a death | the disputed member | `Done` |
 //!
-//! postcard is positional: a message that changes is a new variant at the end, or grows by a
-//! [`Trailer`]; the tests pin the bytes.
+//! postcard encodes fields and variants by position, so existing ones must not change. To change a
+//! message, add a new variant at the end of its enum, or append a [`Trailer`]. The tests pin the
+//! bytes.
 
 use std::net::SocketAddr;
 
@@ -71,7 +72,7 @@ pub struct Join {
     pub levels: Trailer<Levels>,
 }
 
-/// One node's full view of the membership.
+/// Everything that one node knows about the membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipState {
     /// The members, the sender first.
@@ -95,7 +96,8 @@ pub enum JoinRefusal {
         /// The joiner's cluster.
         yours: ClusterName,
     },
-    /// The levels are incompatible, and one of the two nodes supports only level 1.
+    /// The levels are incompatible, and one of the two nodes supports only level 1. Otherwise the
+    /// refusal is `ReleaseTooOld` or `ReleaseTooNew`.
     #[error("the seed speaks member protocol {theirs}, this node {yours}: upgrade the older one")]
     OtherProtocol {
         /// The seed's version.
@@ -129,7 +131,7 @@ pub enum JoinRefusal {
         /// The joiner's gossip address.
         yours: SocketAddr,
     },
-    /// Two zone names have the same tag.
+    /// Two different zone names have the same *tag*, the number that stands for a zone in gossip.
     #[error("zones `{theirs}` and `{yours}` have the same tag: rename one of them")]
     ZoneClash {
         /// The zone that is in use.
@@ -140,7 +142,8 @@ pub enum JoinRefusal {
     /// The seed is leaving the cluster.
     #[error("the node that was asked is leaving the cluster")]
     Leaving,
-    /// The join would put a node into a cluster above its newest level.
+    /// The join would put a node into a cluster whose level is above the newest that the node
+    /// supports.
     #[error(
         "the cluster is at level {level}, and node {node} supports levels up to {newest}: upgrade \
          that node"
@@ -153,7 +156,8 @@ pub enum JoinRefusal {
         /// Its newest level.
         newest: u16,
     },
-    /// The join would put a node into a cluster below its oldest level.
+    /// The join would put a node into a cluster whose level is below the oldest that the node
+    /// supports.
     #[error(
         "the cluster is at level {level}, and node {node} supports levels from {oldest} on: finish \
          the previous upgrade first (`chickadee cluster upgrade`)"
@@ -209,7 +213,7 @@ pub enum MemberRequest {
 /// The answer to a [`MemberRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberAnswer {
-    /// The join was accepted. Carries the state from before the join.
+    /// The join was accepted. Carries the responder's state from before the join.
     Joined(Box<MembershipState>),
     /// The responder is also looking for a cluster.
     Starter {

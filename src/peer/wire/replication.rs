@@ -8,8 +8,8 @@
 //! replica applies atomically. The highest bit of `kind` means that the next item belongs to the
 //! same group.
 //!
-//! The writes of a slot are *numbered*. The number follows the last item of a group, so that a
-//! replica can detect a missed write.
+//! The writes of a slot are *numbered*. The number is encoded after the last item of a group. A gap
+//! in the numbers shows a replica that it has missed a write.
 
 use bytes::BufMut;
 use smallvec::SmallVec;
@@ -51,7 +51,7 @@ pub enum ReplicationOp<'a> {
     Record(RecordRef<'a>),
     /// A part of a value, or its expiry, was changed. Applies only on top of the base version.
     Changed(ChangeRef<'a>),
-    /// A part of a large collection that the replica lacks.
+    /// One part of a large collection, which is sent in parts because the replica lacks it.
     Part(PartRef<'a>),
     /// An entry was evicted. The replica drops this version and older ones.
     Evicted {
@@ -74,7 +74,8 @@ pub enum ReplicationOp<'a> {
         /// The highest version to drop.
         version: Version,
     },
-    /// In a sync: every entry of the slot was sent, and all concurrent writes were answered.
+    /// In a sync: every entry of the slot was sent, and the target has answered all writes that
+    /// were replicated to it meanwhile.
     Synced {
         /// The primary's clock when its scan of the slot reached the end.
         as_of: u64,
@@ -224,7 +225,8 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Result<ChangeRef<'a>, DecodeError
     let at = reader.u32()?;
     let RecordRef { key, version, expires_at, body } = reader.record()?;
     let BodyRef::String(part) = body else { return Err(DecodeError::Range) };
-    // A small message must not be able to allocate more memory than the largest message.
+    // Bound the offset, because the replica pads the value up to it. A small message must not cause
+    // an allocation that exceeds the size of the largest message.
     let at = usize::try_from(at).ok().filter(|at| *at <= CALL_PAYLOAD_MAX);
     let at = at.ok_or(DecodeError::Range)?;
     Ok(ChangeRef { key, base, version, expires_at, at, part })

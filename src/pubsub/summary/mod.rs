@@ -2,7 +2,7 @@
 //!
 //! A publisher trusts a peer's summary only while it holds a *lease* on it. Before the peer
 //! confirms a new subscription, it *announces* it to each holder of a lease, or waits for that
-//! lease to end. A publisher without a lease sends every message.
+//! lease to end. A publisher without a lease sends every message to that peer.
 //!
 //! `own` has this node's summary and the leases on it. `peers` has the summaries that this node
 //! holds. `cluster/summaries` makes the calls.
@@ -28,10 +28,11 @@ pub(crate) use peers::{PeerSummaries, Renewal, Routing};
 /// This node's summary, and the signals between subscribers and the task that announces them.
 #[derive(Debug, Default)]
 pub(super) struct SharedSummary {
-    /// When both are needed, the subscriptions are locked first and this second, so that a build of
-    /// the summary misses no subscription.
+    /// Code that needs both locks must take `Channels::names`, the subscriptions, before this one,
+    /// so that a build of the summary misses no subscription.
     own: Mutex<OwnSummary>,
-    /// Notified when there are entries to announce.
+    /// Notified when the summary has new entries to announce. An entry covers a channel name or a
+    /// prefix of names.
     grown: Notify,
     /// The sequence number of the last completed announcement.
     announced: watch::Sender<u64>,
@@ -52,7 +53,8 @@ impl SharedSummary {
 }
 
 impl Channels {
-    /// Grants a lease on this node's summary, and returns the parts that `known` lacks.
+    /// Grants a lease on this node's summary, and returns the parts that the holder lacks. `known`
+    /// is the version of the summary that the holder has.
     pub(crate) fn lease_summary(
         &self,
         holder: NodeId,

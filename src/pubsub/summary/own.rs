@@ -1,11 +1,13 @@
 //! The summary of this node's subscriptions, and the leases that peers hold on it.
 //!
-//! The summary is a filter that was built from all subscriptions, and the entries added since. It
-//! only grows until the next build, so a holder's copy may be old but lacks nothing.
+//! The summary has two parts: a filter that was built from all subscriptions, and the entries added
+//! since that build. Additions are announced to the lease holders, and removals take effect only at
+//! the next build. So a holder's copy may cover too much, but covers every confirmed subscription.
 //!
-//! Each addition costs a call to every holder, so a build has a budget of them. Beyond the budget,
-//! a name is added by its leading letters, which cover `reply:1f3a` and all its successors. Beyond
-//! twice the budget, the summary covers every channel.
+//! Each addition costs a call to every holder, so each build sets a budget of additions. Beyond the
+//! budget, a name's leading letters are added as a prefix: for `reply:1f3a` that is `reply`, which
+//! also covers all later channels that start with it. Beyond twice the budget, the summary covers
+//! every channel.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +52,7 @@ pub(super) struct OwnSummary {
     filter: Option<SummaryFilter>,
     /// The entries added since the last build.
     additions: Vec<SummaryEntry>,
-    /// The number of additions from which names are added by their leading letters.
+    /// The number of exact additions. After that many, names are added by their leading letters.
     budget: usize,
     /// Whether the subscriptions have changed since the last build.
     has_changed: bool,
@@ -141,7 +143,8 @@ impl OwnSummary {
         SummaryUpdate { version, filter, additions: missing.unwrap_or(&self.additions).to_vec() }
     }
 
-    /// Takes the entries that await an announcement. A lease that is granted later includes them.
+    /// Takes the entries that await an announcement. A peer that gets its lease later receives them
+    /// with the grant.
     pub(super) fn take_announcement(&mut self, now: Instant) -> Announcement {
         self.leases.retain(|_, until| *until > now);
         let leases = self.leases.iter().map(|(&holder, &until)| Lease { holder, until }).collect();

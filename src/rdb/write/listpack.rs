@@ -71,7 +71,8 @@ impl Listpack {
         self.count += 1;
     }
 
-    /// Appends one listpack to `out` as a string. It has these elements and then those of `rest`.
+    /// Appends one listpack to `out` as a string. The listpack has the elements of `self`, and then
+    /// those of `rest`.
     pub(super) fn put_with(&self, rest: &Self, out: &mut Vec<u8>) {
         let size = FRAME + self.bytes() + rest.bytes();
         put_length(out, size as u64);

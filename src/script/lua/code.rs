@@ -130,7 +130,8 @@ impl Code {
         code.map(Rc::new).map_err(|error| format!("{script}:{}: {}", error.line, error.text))
     }
 
-    /// Returns the line of the instruction before `next`.
+    /// Returns the source line of the instruction before index `next`. If `next` is the program
+    /// counter, that is the running instruction.
     pub(super) fn line(&self, next: usize) -> u32 {
         next.checked_sub(1).and_then(|at| self.lines.get(at)).copied().unwrap_or_default()
     }

@@ -3,7 +3,7 @@
 //! - `password` stores and compares passwords.
 //! - `acl` defines users and their rights.
 //! - `permission` checks a request against those rights.
-//! - `throttle` counts failed logins by source.
+//! - `throttle` counts failed logins by source address.
 //! - `refusals` logs refused clients and delays those that guess passwords.
 //! - `denial_log` keeps the latest refusals for `ACL LOG`.
 

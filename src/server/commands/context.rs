@@ -40,7 +40,7 @@ pub(in crate::server) enum ErrorReply {
     Fixed(&'static str),
     /// A text built at run time.
     Text(Vec<u8>),
-    /// A wrong password from a source that has sent many.
+    /// A wrong password from an address that has sent many wrong passwords.
     Guess,
 }
 

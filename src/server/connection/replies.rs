@@ -1,4 +1,5 @@
-//! The replies of one batch in request order, some of them still in flight.
+//! The replies to one *batch*, the pipelined commands that a connection runs together. They are
+//! kept in request order, and some may still be in flight.
 //!
 //! Immediate replies are appended to one buffer. A reply in flight is a future with an offset into
 //! that buffer. [`Replies::await_all`] polls only the futures that were woken, until all are
@@ -122,7 +123,8 @@ impl Replies {
         self.waiting.push(DeferredReply { at, wanted, state, review: None, row: None });
     }
 
-    /// Records the command that has just started, in case its reply is in flight.
+    /// Records `row` as the command of the last deferred reply, unless that reply has one already.
+    /// Call it after starting a command.
     #[inline]
     pub(super) fn name_last(&mut self, row: &'static CommandSpec) {
         if let Some(last) = self.waiting.last_mut() {
@@ -131,7 +133,8 @@ impl Replies {
     }
 
     /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
-    /// once it has arrived.
+    /// once it has arrived. `review` says how the connection must examine the reply before sending
+    /// it, for example to count hits and misses.
     pub(super) fn review_last(&mut self, review: Review) {
         if let Some(last) = self.waiting.last_mut() {
             last.review = Some(review);

@@ -1,8 +1,9 @@
-//! The census against the true sums.
+//! Compares the estimates of `Store::census`, which samples the values, with the true totals.
 
 use super::*;
 
-/// Returns the keys and the bytes of each first letter after the hash tag.
+/// Groups the keys by the first letter after their hash tag, and returns the estimated number of
+/// keys and bytes of each group.
 fn estimates(store: &Store) -> BTreeMap<u8, (u64, u64)> {
     let mut sums: BTreeMap<u8, (u64, u64)> = BTreeMap::new();
     store.census(WallMillis(1), &mut |entry| {

@@ -20,7 +20,8 @@ use crate::types::{Kind, Slot, SlotSet, WallMillis};
 const ENTRIES_AT_ONCE: usize = 1024;
 /// The number of slot and entry visits between yields: a few tenths of a millisecond.
 const STEP: usize = 1024;
-/// The matching steps for one name under the lock. Costlier names are left to the coordinator.
+/// The maximum steps of pattern matching for one name under the lock. A name that needs more is
+/// included in the page, and the coordinator matches it.
 const MATCH_STEPS: usize = 256;
 /// The time limit of a page, so that the coordinator does not consider this node unresponsive.
 const PAGE_TIME: Duration = Duration::from_millis(20);

@@ -1,9 +1,10 @@
 //! Decides whether an *outdated* snapshot may be used: one that is older than `tombstone_grace`, or
-//! from the future.
+//! whose time is ahead of this node's clock.
 //!
 //! The tombstones of later deletions may be gone everywhere, so such a snapshot is safe only if the
-//! cluster has not served since. The evidence is in the slot reports: a restarted node reports the
-//! clock of its last run (`kept`) until every slot has a primary again.
+//! cluster has not served clients since the snapshot was taken. The evidence is in the slot
+//! reports: until every slot has a primary again, a restarted node reports in `kept` the clock that
+//! its previous run had reached.
 //!
 //! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes do
 //! not take the slots for which this node reports the newest copy.
@@ -36,8 +37,8 @@ pub enum SnapshotFate {
     Usable,
     /// The cluster continued without this node, and other nodes have the later state.
     Superseded,
-    /// The cluster may have continued, and no node has the later state: a former member is missing,
-    /// or has no snapshot.
+    /// The cluster may have continued, and no reachable node has the later state. For example, a
+    /// former member is missing, or has no snapshot.
     Unproved,
 }
 
@@ -85,8 +86,8 @@ impl Evidence<'_> {
     }
 
     /// Returns whether a node's last run ended more than the tolerance after the snapshot. If the
-    /// clock was set back since the snapshot, a run under the current clock is later despite its
-    /// lower time.
+    /// snapshot's time is in the future, the clock was set back since. A run that ended at or
+    /// before the current time then counts as later than the snapshot, although its time is lower.
     fn ran_later(&self, report: &SlotReport) -> bool {
         if report.kept <= UNKNOWN_CLOCK || report.kept == LOADING {
             return false;

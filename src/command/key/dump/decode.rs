@@ -29,7 +29,7 @@ struct ValueBuilder {
     has_items: bool,
     /// The name and state of the latest consumer group.
     group: Option<(Vec<u8>, Group)>,
-    /// The number of that group's latest consumer.
+    /// The id, within that group, of its latest consumer.
     consumer: u32,
 }
 
@@ -130,7 +130,7 @@ impl ValueBuilder {
                 let pending = Pending { consumer: self.consumer, since: delivered_at.0, count };
                 StreamMut::new(blocks).set_pending(group.number, entry_id(id), pending);
             }
-            // Only the idempotent forms of `XADD` use these records.
+            // Drop these records: Redis needs them only for the idempotent forms of `XADD`.
             Item::Producers(_) => {}
         }
         Some(())

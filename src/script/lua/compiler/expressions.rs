@@ -374,8 +374,9 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Reserves the register `free` again. The register holds the intermediate result, unless that
-    /// result is a variable, which has its own register.
+    /// Reserves the register `free` again. Releases all registers above it. An intermediate result
+    /// in that register is kept. There is none if the result so far is a variable, which has its
+    /// own register.
     fn reserve_again(&mut self, free: Register) -> Result<Register> {
         self.free = free;
         self.reserve()

@@ -1,4 +1,5 @@
-//! The rules about commands, keys, channels and databases, applied in order to one selector.
+//! The ACL rules about commands, keys, channels and databases. They are applied in order to one
+//! *selector*, which is one of a user's sets of permissions, as in Redis.
 
 use crate::command::rights::{KeyPattern, Selector};
 use crate::command::table;
@@ -233,7 +234,8 @@ impl SelectorRules {
     }
 }
 
-/// Parses the numbers of a `db=` rule. Valkey may have more databases than a node.
+/// Parses the numbers of a `db=` rule. Numbers of databases that Chickadee lacks are accepted,
+/// because the file may come from a Valkey with more databases.
 fn parse_databases(list: &str) -> Option<Vec<u32>> {
     let numbers = list.split(',').map(|number| number.parse().ok());
     let mut numbers: Vec<u32> = numbers.collect::<Option<_>>()?;
