@@ -16,7 +16,9 @@ use crate::resp::Encoder;
 pub(in crate::command) const STEPS: u32 = 26;
 const LONGITUDES: Axis = Axis { lowest: -180.0, highest: 180.0 };
 /// The latitude limits of the Web Mercator projection.
-const LATITUDES: Axis = Axis { lowest: -85.051_128_78, highest: 85.051_128_78 };
+const LATITUDES: Axis = Axis { lowest: -LATITUDE_MAX, highest: LATITUDE_MAX };
+/// The highest latitude that can be stored, north or south.
+pub(super) const LATITUDE_MAX: f64 = 85.051_128_78;
 /// The latitude limits of standard geohash strings.
 const STANDARD_LATITUDES: Axis = Axis { lowest: -90.0, highest: 90.0 };
 /// In metres.

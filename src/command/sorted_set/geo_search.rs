@@ -6,7 +6,7 @@ use crate::collections::{Bound, SortedRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
-use crate::command::sorted_set::geo::{Point, STEPS, hash_of, interleave, unit};
+use crate::command::sorted_set::geo::{LATITUDE_MAX, Point, STEPS, hash_of, interleave, unit};
 use crate::command::sorted_set::range::store;
 use crate::command::sorted_set::score::parse_score;
 use crate::command::table::Id;
@@ -241,7 +241,7 @@ impl Area {
         if longitude >= 90.0 || latitude >= 40.0 {
             return vec![all];
         }
-        let (south, north) = edges(center.latitude, latitude, 85.05);
+        let (south, north) = edges(center.latitude, latitude, LATITUDE_MAX);
         // The area may wrap around the 180th meridian.
         let wrap = |at: f64| if at.abs() > 180.0 { at - 360.0 * at.signum() } else { at };
         let west = wrap(center.longitude - longitude);
