@@ -41,10 +41,8 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         }
     }
     if metric_prefixes.len() > METRIC_PREFIXES_MAX {
-        return fault(
-            "admin.metric_prefixes",
-            format!("list at most {METRIC_PREFIXES_MAX} prefixes"),
-        );
+        let message = format!("list at most {METRIC_PREFIXES_MAX} prefixes");
+        return fault("admin.metric_prefixes", message);
     }
     if named > 0 && named < files.len() {
         return fault("security.cert_file", NEEDS_ALL_THREE.to_owned());
@@ -64,15 +62,8 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         let message = format!("must be longer than peer.call_timeout ({call})");
         return fault("client.op_timeout", message);
     }
-    if client.output_buffer_limit < client.max_value_size {
-        let message = format!("must be at least client.max_value_size ({})", client.max_value_size);
-        return fault("client.output_buffer_limit", message);
-    }
-    if client.buffers_limit.0 < client.max_value_size.0.saturating_mul(2) {
-        // The buffers must hold a request with a value of the maximum size, and its reply.
-        let value = client.max_value_size;
-        let message = format!("must be at least twice client.max_value_size ({value})");
-        return fault("client.buffers_limit", message);
+    if let Some((key, message)) = too_small_buffer(client) {
+        return fault(key, message);
     }
     if cluster.tombstone_grace <= cluster.ring_grace {
         let ring = format_span(cluster.ring_grace);
@@ -80,6 +71,21 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         return fault("cluster.tombstone_grace", message);
     }
     Ok(())
+}
+
+/// Returns the setting of a buffer that cannot hold the largest value, and the reason.
+fn too_small_buffer(client: &ClientConfig) -> Option<(&'static str, String)> {
+    if client.output_buffer_limit < client.max_value_size {
+        let message = format!("must be at least client.max_value_size ({})", client.max_value_size);
+        return Some(("client.output_buffer_limit", message));
+    }
+    if client.buffers_limit.0 < client.max_value_size.0.saturating_mul(2) {
+        // The buffers must hold a request with a value of the maximum size, and its reply.
+        let value = client.max_value_size;
+        let message = format!("must be at least twice client.max_value_size ({value})");
+        return Some(("client.buffers_limit", message));
+    }
+    None
 }
 
 impl ClientConfig {

@@ -132,7 +132,6 @@ async fn start(
         overrides: Overrides::new(&config),
         config,
     });
-    inner.note_reload(true);
     inner.begin_warm_start(file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
     service.start(gossip);
@@ -166,6 +165,7 @@ fn run(
     control: &Executor,
     entrances: Vec<(TcpListener, ListenerKind)>,
 ) {
+    inner.note_reload(true);
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
     tasks.spawn_on(control, "peer port", async move { transport.run().await });

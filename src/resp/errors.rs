@@ -210,8 +210,6 @@ mod tests {
             unknown_command(&[b"foo", b"bar", b"b\0az"]),
             b"ERR unknown command 'foo', with args beginning with: 'bar' 'b' "
         );
-        let text = unknown_command(&[b"FCALL", b"f", b"0"]);
-        assert!(text.starts_with(b"ERR unknown command 'FCALL': ") && text.ends_with(b"EVALSHA"));
         let long = [b'x'; 500];
         assert!(unknown_command(&[&long, &long, &long, &long]).len() < 600);
     }

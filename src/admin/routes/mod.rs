@@ -302,7 +302,7 @@ fn percent_decoded(text: &str) -> Vec<u8> {
     let mut rest = text.as_bytes();
     while let Some((&first, after)) = rest.split_first() {
         let escape = after.first_chunk::<2>().and_then(|digits| {
-            let digits = std::str::from_utf8(digits).ok()?;
+            let digits = std::str::from_utf8(digits).ok().filter(|it| !it.starts_with('+'))?;
             u8::from_str_radix(digits, 16).ok()
         });
         match (first, escape) {

@@ -13,11 +13,11 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::{ClusterHandle, MemberPort};
 use crate::limits::RECONCILE_INTERVAL;
+use crate::peer::Answer;
 use crate::peer::wire::message::RoundNotice;
-use crate::peer::{Answer, CallError};
 use crate::runtime::beat;
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
-use crate::types::{NodeId, Phase, SlotSet};
+use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 use super::quiet::RoundScope;
 use super::round::{Action, Subject};
@@ -89,10 +89,20 @@ struct RoundResult {
 /// A completed operation that a round was waiting for.
 enum RoundInput {
     Answer(NodeId, Subject, Answer),
-    Pulled(NodeId, SlotSet, Result<(), CallError>),
+    Pulled(SlotSet),
 }
 
 impl ClusterHandle {
+    /// Merges a node's copies of slots into this node's, and returns the slots that are done.
+    async fn pull_for_round(self, from: NodeId, slots: Vec<Slot>, lone: SlotSet) -> RoundInput {
+        let (done, ended) = self.pull_slots(from, &slots, &lone).await;
+        if let Err(error) = ended {
+            let node = self.shared.name(from);
+            tracing::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");
+        }
+        RoundInput::Pulled(done)
+    }
+
     /// Runs one full round, which asks all members. Its requests for slot reports carry `notice`.
     async fn round(
         &self,
@@ -119,11 +129,7 @@ impl ClusterHandle {
                         ));
                     }
                     Action::Pull { from, slots, lone } => {
-                        let cache = self.clone();
-                        awaited.push(Box::pin(async move {
-                            let (done, ended) = cache.pull_slots(from, &slots, &lone).await;
-                            RoundInput::Pulled(from, done, ended)
-                        }));
+                        awaited.push(Box::pin(self.clone().pull_for_round(from, slots, lone)));
                     }
                     Action::Activate => members.announce(Phase::Active).await,
                     Action::Send(queues) => self.drive(queues),
@@ -150,13 +156,7 @@ impl ClusterHandle {
                     late += usize::from(about == Subject::Report && (answer.is_err() || is_slow()));
                     round.handle_answer(node, about, answer);
                 }
-                Some(RoundInput::Pulled(node, done, ended)) => {
-                    if let Err(error) = ended {
-                        let node = shared.name(node);
-                        tracing::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");
-                    }
-                    round.handle_pulled(&done);
-                }
+                Some(RoundInput::Pulled(done)) => round.handle_pulled(&done),
                 None => return RoundResult { is_idle: false, late },
             }
             run_effects(shared, &mut round);

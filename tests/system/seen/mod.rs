@@ -61,6 +61,19 @@ impl Drop for BackgroundLoad {
     }
 }
 
+/// Checks that the page names the largest prefix, and shows a prefix as text.
+fn check_usage(browser: &mut Browser) {
+    wait_for("the usage is shown", || {
+        let said = browser.text("#usage-said");
+        (said.starts_with("user: takes") && browser.text("#total").contains("keys")).then_some(())
+    });
+    browser.run(&format!("usage.prefixes[0].prefix = {HOSTILE:?}; showUsage(); 0"));
+    assert!(browser.text("#prefix-rows").contains(HOSTILE), "a strange prefix is text");
+    assert!(browser.text("#usage-said").contains(HOSTILE));
+    assert_eq!(browser.run("document.images.length"), 0);
+    browser.run("usage.prefixes[0].prefix = 'user:'; showUsage(); 0");
+}
+
 #[test]
 #[ignore = "needs Chromium"]
 fn the_page_follows_a_node_failure_until_recovery() {
@@ -90,15 +103,7 @@ fn the_page_follows_a_node_failure_until_recovery() {
     browser.run(&format!("present.nodes[1].name = {HOSTILE:?}; turn(); 0"));
     assert!(browser.text("#rows").contains(HOSTILE), "a strange name is text");
     assert_eq!(browser.run("document.images.length"), 0);
-    wait_for("the usage is shown", || {
-        let said = browser.text("#usage-said");
-        (said.starts_with("user: takes") && browser.text("#total").contains("keys")).then_some(())
-    });
-    browser.run(&format!("usage.prefixes[0].prefix = {HOSTILE:?}; showUsage(); 0"));
-    assert!(browser.text("#prefix-rows").contains(HOSTILE), "a strange prefix is text");
-    assert!(browser.text("#usage-said").contains(HOSTILE));
-    assert_eq!(browser.run("document.images.length"), 0);
-    browser.run("usage.prefixes[0].prefix = 'user:'; showUsage(); 0");
+    check_usage(&mut browser);
     wait_for("the CPU is shown", || browser.text("#rows .c-cpu").ends_with('%').then_some(()));
     browser.run("document.getElementById('key').value = 'user:7'");
     browser.run("document.getElementById('ask').requestSubmit()");
