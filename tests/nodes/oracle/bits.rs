@@ -246,4 +246,8 @@ fn geo_search_finds_all_nearby_points() {
         args.extend([&b"km"[..], b"asc"]);
         pair.same(&args, "");
     }
+    for latitude in [&b"85.051"[..], b"-85.051"] {
+        pair.same(&[b"geoadd", b"g", b"10", latitude, b"edge"], "");
+        pair.same(&[b"geosearch", b"g", b"frommember", b"edge", b"byradius", b"5", b"m"], "");
+    }
 }
