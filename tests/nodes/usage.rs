@@ -10,13 +10,15 @@ use serde_json::Value;
 use crate::support::resp::{Client, ok};
 use crate::support::{Cluster, Node, wait_for};
 
-/// Sends inline commands in pipelines, and checks that none fails.
+/// Sends inline commands in pipelines. A pipeline with an error is repeated, because a stalled node
+/// refuses commands for a moment.
 fn send(client: &mut Client, commands: impl Iterator<Item = String>) {
     for batch in commands.collect::<Vec<_>>().chunks(200) {
-        client.send_raw((batch.join("\r\n") + "\r\n").as_bytes()).unwrap();
-        for command in batch {
-            assert!(!client.receive().unwrap().is_error(), "{command}");
-        }
+        wait_for("a pipeline succeeds", || {
+            client.send_raw((batch.join("\r\n") + "\r\n").as_bytes()).unwrap();
+            let errors = batch.iter().filter(|_| client.receive().unwrap().is_error()).count();
+            (errors == 0).then_some(())
+        });
     }
 }
 
