@@ -32,7 +32,7 @@ const KEYS_MAX: usize = 8_192;
 /// At first, one of 2^N keys is tracked.
 const FIRST_SHIFT: u32 = 2;
 /// The operations a second above which fewer keys are tracked.
-const EVENTS_PER_SECOND_MAX: u64 = 15_000;
+const EVENTS_PER_SECOND_MAX: u64 = 5_000;
 /// Above that rate, the share of tracked keys is always halved until one of 2^N keys is tracked. It
 /// is halved further only while many keys are tracked, because too few would not represent the
 /// cache.
