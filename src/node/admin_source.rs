@@ -410,7 +410,7 @@ impl AdminSource for NodeSource {
     }
 
     fn prefix_metrics(&self) -> Vec<PrefixMetrics> {
-        self.0.prefix_metrics.get(&self.0)
+        self.listed_prefixes()
     }
 
     fn facts(&self) -> Facts {

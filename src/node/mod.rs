@@ -99,7 +99,6 @@ use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
 use overrides::Overrides;
 use shards::Threads;
-use usage::PrefixMetricsCache;
 
 /// A node's interfaces to its host. The simulation replaces them.
 #[doc(hidden)]
@@ -179,7 +178,6 @@ pub(crate) struct NodeState {
     overview: watch::Sender<Arc<OverviewSnapshot>>,
     /// Whether the node sees a majority, and whether it refuses commands for lack of one.
     minority: Arc<MinorityGuard>,
-    prefix_metrics: PrefixMetricsCache,
     /// Opens when the node starts to stop. From then on it is not ready.
     stopping: Latch,
     /// Whether a leave is in progress that can still be cancelled.

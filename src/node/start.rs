@@ -36,7 +36,6 @@ use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
-use super::usage::PrefixMetricsCache;
 use super::{Error, Node, NodeState, Seams};
 
 /// How often the node file is checked for changes to write.
@@ -121,7 +120,6 @@ async fn start(
         listeners: TaskGroup::new(),
         observer: std::sync::Mutex::default(),
         overview: tokio::sync::watch::Sender::default(),
-        prefix_metrics: PrefixMetricsCache::default(),
         minority: Arc::new(MinorityGuard::new(config.cluster.minority)),
         stopping: Latch::new(),
         is_leaving: false.into(),

@@ -1,8 +1,6 @@
 //! Combines the usage reports of the members into the answers of the admin API.
 
 use std::cmp::Reverse;
-use std::sync::Mutex;
-use std::time::Duration;
 
 use crate::admin::usage::{
     Coverage, CurvePoint, HitRatioCurve, HotKey, HotKeys, HotTag, LargeValue, Load, OTHER,
@@ -11,17 +9,12 @@ use crate::admin::usage::{
 use crate::peer::wire::usage::{
     HotKeyReport, KeyLoad, MissCurve, PrefixCounts, UsageQuery, UsageReport,
 };
-use crate::runtime::tasks::lock;
-use crate::types::Instant;
 use crate::usage::{Audience, MEMORY_FACTORS, PrefixTally, display_name};
 
-use super::NodeState;
 use super::admin_source::NodeSource;
 
 /// The number of tracked reads from which the curve is shown.
 const TRACKED_READS_MIN: u64 = 1_000;
-/// How long the metrics of prefixes are reused, so that frequent scrapes take no more censuses.
-const METRICS_REUSE: Duration = Duration::from_secs(2);
 
 #[expect(clippy::cast_precision_loss, reason = "the figures are estimates")]
 const fn float(number: u64) -> f64 {
@@ -42,16 +35,9 @@ fn hit_ratio(reads: u64, misses: u64) -> f64 {
     (float(reads.saturating_sub(misses)) / float(reads) * 10_000.0).round() / 10_000.0
 }
 
-/// The latest metrics of the listed prefixes, and when they were computed.
-#[derive(Debug, Default)]
-pub(super) struct PrefixMetricsCache(Mutex<Option<(Instant, Vec<PrefixMetrics>)>>);
-
-impl PrefixMetricsCache {
-    /// Returns the metrics of a node, which may be a moment old.
-    pub(super) fn get(&self, node: &NodeState) -> Vec<PrefixMetrics> {
-        let now = node.clock.now();
-        let mut latest = lock(&self.0);
-        latest.take_if(|(at, _)| now.saturating_since(*at) >= METRICS_REUSE);
+impl NodeSource {
+    /// Returns this node's metrics for the prefixes in `admin.metric_prefixes`.
+    pub(super) fn listed_prefixes(&self) -> Vec<PrefixMetrics> {
         let convert = |(prefix, counts): (String, PrefixCounts)| PrefixMetrics {
             prefix,
             keys: units(counts.keys).round(),
@@ -61,12 +47,9 @@ impl PrefixMetricsCache {
             misses: units(counts.misses),
             evictions: units(counts.evictions),
         };
-        let compute = || (now, node.shared.listed_prefixes().into_iter().map(convert).collect());
-        latest.get_or_insert_with(compute).1.clone()
+        self.0.shared.listed_prefixes().into_iter().map(convert).collect()
     }
-}
 
-impl NodeSource {
     /// Returns the name and the report of each member that answered, sorted by name.
     async fn survey(&self, query: UsageQuery) -> (Coverage, Vec<(String, UsageReport)>) {
         // Run on the control thread, which owns the lanes of this handle.
