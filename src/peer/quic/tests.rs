@@ -829,6 +829,7 @@ mod simulated {
         sim.run().unwrap();
     }
 
+<<<<<<< HEAD
     /// Starts `calls` calls a millisecond apart, and returns the number of datagrams to the peer.
     /// The latency is `at_first` while the lane comes up, and 10 ms during the calls.
     fn datagrams_for(calls: usize, at_first: Duration) -> usize {
@@ -881,6 +882,9 @@ mod simulated {
 
     /// If a call's time budget also limited the transfer of its payload, a large value could never
     /// reach its replica.
+=======
+    /// If the budget limited the transfer, a large value could never reach its replica.
+>>>>>>> parent of 4d4fd708 (Test that a congested lane sends fewer packets)
     #[test]
     fn a_large_payload_may_take_longer_than_the_budget_of_a_call() {
         let mut sim = turmoil::Builder::new()
