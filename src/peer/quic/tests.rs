@@ -829,62 +829,8 @@ mod simulated {
         sim.run().unwrap();
     }
 
-<<<<<<< HEAD
-    /// Starts `calls` calls a millisecond apart, and returns the number of datagrams to the peer.
-    /// The latency is `at_first` while the lane comes up, and 10 ms during the calls.
-    fn datagrams_for(calls: usize, at_first: Duration) -> usize {
-        let datagrams = Rc::new(RefCell::new(0));
-        let counted = Rc::clone(&datagrams);
-        set_hook(Some(Box::new(move |to, _| {
-            *counted.borrow_mut() += usize::from(to.port() == PEER_PORT);
-            Fate::Deliver
-        })));
-        let mut sim = turmoil::Builder::new()
-            .rng_seed(1)
-            .min_message_latency(at_first)
-            .max_message_latency(at_first)
-            .build();
-        sim.host("peer", || serve(1));
-        let (sender, lane_is_up) = std::sync::mpsc::channel();
-        sim.client("caller", async move {
-            let transport = bind(CALLER, 1)?;
-            let peers = transport.peers(0)?;
-            answered(&*peers, 20).await;
-            sender.send(())?;
-            let mut started = Vec::new();
-            for number in 0..calls {
-                let request = Bytes::from(format!("e{number}"));
-                started.push((peers.call(PEER, request.clone(), LONG_BUDGET), request));
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            for (call, request) in started {
-                assert_eq!(call.await, Ok(request));
-            }
-            Ok(())
-        });
-        while !sim.step().unwrap() {
-            if lane_is_up.try_recv().is_ok() {
-                sim.set_link_latency("caller", "peer", Duration::from_millis(10));
-                *datagrams.borrow_mut() = 0;
-            }
-        }
-        set_hook(None);
-        datagrams.take()
-    }
-
-    #[test]
-    fn calls_share_packets_when_the_round_trip_grows_but_not_for_distance_alone() {
-        let distant = datagrams_for(600, Duration::from_millis(10));
-        let congested = datagrams_for(600, Duration::from_millis(1));
-        assert!(distant > 400, "{distant}");
-        assert!(congested < 200, "{congested}");
-    }
-
     /// If a call's time budget also limited the transfer of its payload, a large value could never
     /// reach its replica.
-=======
-    /// If the budget limited the transfer, a large value could never reach its replica.
->>>>>>> parent of 4d4fd708 (Test that a congested lane sends fewer packets)
     #[test]
     fn a_large_payload_may_take_longer_than_the_budget_of_a_call() {
         let mut sim = turmoil::Builder::new()
