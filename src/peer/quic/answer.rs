@@ -28,7 +28,6 @@ use crate::runtime::tasks::{self, BoxFuture};
 use super::Context;
 use super::endpoint::close;
 use super::freshness::{Freshness, Timeliness};
-use super::pacing::{FULL_PACKET, Pacer, queueing_delay};
 use super::stream::{self, ReadError};
 
 /// The minimum free space in the read buffer, so that few reads split a frame.
@@ -264,13 +263,10 @@ impl LaneServer {
 
     async fn write_answers(&self, mut send: SendStream) -> ReadError {
         let mut out = BytesMut::new();
-        let mut pacer = Pacer::new(&*self.context.clock);
         loop {
             self.outbox.take(&mut out);
             if out.is_empty() {
                 self.outbox.filled.notified().await;
-                let delay = || queueing_delay(&self.connection);
-                pacer.hold(delay, &self.outbox.filled, || self.outbox.expects_more()).await;
                 // Lets deferred answers that are ready now join the batch.
                 tokio::task::yield_now().await;
                 continue;
@@ -279,7 +275,6 @@ impl LaneServer {
                 return error.into();
             }
             out.clear();
-            pacer.note_write();
             self.outbox.drained.notify_one();
         }
     }
@@ -376,11 +371,6 @@ impl Outbox {
     fn put_one(&self, header: FrameHeader, answer: &[u8]) {
         encode_frame(header, answer, &mut self.lock());
         self.filled.notify_one();
-    }
-
-    /// Returns whether the next packet is likely to grow: it has room, and answers are pending.
-    fn expects_more(&self) -> bool {
-        self.pending.load(Ordering::Relaxed) > 0 && self.lock().len() < FULL_PACKET
     }
 
     /// Moves the unsent answers to `out`, which must be empty.

@@ -23,7 +23,6 @@
 //! - `handshake_times`: the timeouts of handshakes under overload.
 //! - `pool`, `lane`, `in_flight`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
-//! - `pacing`: fuller packets under overload, on both sides.
 //! - `bulk`: bulk streams.
 //! - `stream`, `freshness`: whole messages on a stream, and the detection of stale ones.
 
@@ -55,7 +54,6 @@ mod freshness;
 mod handshake_times;
 mod in_flight;
 mod lane;
-mod pacing;
 mod pool;
 mod silence;
 mod stream;

@@ -38,7 +38,6 @@ use super::Context;
 use super::endpoint::{Dialer, OutgoingConnection, close};
 use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
-use super::pacing::{FULL_PACKET, Pacer, queueing_delay};
 use super::stream::ReadError;
 
 /// A lane without a call for this long is closed. The time is long because quiet rounds call each
@@ -68,13 +67,16 @@ const READ_SPACE_MIN: usize = 16 * 1024;
 /// The maximum number of yields while collecting calls for one packet.
 const GATHER_TURNS: usize = 8;
 
+/// The queued bytes at which calls are sent without waiting for more.
+const GATHER_BYTES: usize = 4 * 1024;
+
 /// A lane to one peer. Shared by its callers and its task.
 pub(super) struct Lane {
     node: NodeId,
     context: Arc<Context>,
     dialer: Arc<Dialer>,
     state: Mutex<State>,
-    /// Notified when the first call is queued, and when queued calls should be held no longer.
+    /// Notified when a call is queued.
     work: Notify,
     /// Notified when a call's deadline is before the next sweep.
     earlier_deadline: Notify,
@@ -183,14 +185,12 @@ impl Lane {
         }
         state.last_call = now;
         let first = state.waiting.is_empty();
-        let was_held = state.expects_more();
         state.push(call);
-        let released = was_held && !state.expects_more();
         drop(state);
         if start {
             self.context.tasks.spawn("peer lane", Arc::clone(self).run());
         } else {
-            if first || released {
+            if first {
                 self.work.notify_one();
             }
             if earlier_deadline {
@@ -365,9 +365,6 @@ impl Lane {
             for (id, answer) in answers.drain(..) {
                 found.extend(state.in_flight.remove(id).map(|waiter| (waiter, answer)));
             }
-            if !state.waiting.is_empty() && !state.expects_more() {
-                self.work.notify_one();
-            }
         }
         for (waiter, answer) in found {
             let _caller_may_have_gone = waiter.send(Ok(answer));
@@ -380,12 +377,9 @@ impl Lane {
         mut send: SendStream,
     ) -> ReadError {
         let mut out = BytesMut::new();
-        let mut pacer = Pacer::new(&*self.context.clock);
         loop {
             if !self.encode_waiting(connection, &mut out) {
                 self.work.notified().await;
-                let expects_more = || self.lock().expects_more();
-                pacer.hold(|| queueing_delay(connection), &self.work, expects_more).await;
                 self.gather().await;
             }
             if !out.is_empty() {
@@ -397,7 +391,6 @@ impl Lane {
                     Err(_) => return ReadError::Stalled,
                 }
                 out.clear();
-                pacer.note_write();
             }
         }
     }
@@ -410,7 +403,7 @@ impl Lane {
             tokio::task::yield_now().await;
             let state = self.lock();
             let before = std::mem::replace(&mut calls, state.waiting.len());
-            if calls <= before || state.waiting_bytes >= FULL_PACKET {
+            if calls <= before || state.waiting_bytes >= GATHER_BYTES {
                 return;
             }
         }
@@ -519,12 +512,6 @@ impl State {
     /// enough not to matter.
     fn pending(&self) -> usize {
         self.waiting.len() + self.in_flight.len() + self.large + self.arriving
-    }
-
-    /// Returns whether the next packet is likely to grow: it has room, and other callers are
-    /// active. A lone caller sends nothing more until it has its answer.
-    const fn expects_more(&self) -> bool {
-        self.in_flight.len() > 0 && self.waiting_bytes < FULL_PACKET
     }
 
     fn push(&mut self, call: QueuedCall) {
