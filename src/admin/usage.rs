@@ -29,7 +29,7 @@ pub struct Coverage {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The number of named parts in a prefix.
+    /// The maximum number of parts in a prefix, not counting parts that are only an id.
     pub depth: u8,
     /// The nodes and the time.
     #[serde(flatten)]
@@ -74,9 +74,9 @@ pub struct HitRatioCurve {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CurvePoint {
-    /// The limit as a multiple of the actual one.
+    /// The assumed memory limit, as a multiple of the actual one.
     pub memory_factor: f64,
-    /// The limit, summed over the nodes.
+    /// The assumed memory limit, summed over the nodes.
     pub limit_bytes: u64,
     /// The hit ratio.
     pub hit_ratio: f64,

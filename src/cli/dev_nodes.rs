@@ -132,7 +132,7 @@ pub(super) struct DevNode {
     /// The node's stdin, which stays open as long as this process lives. The node exits when its
     /// stdin closes.
     _stdin: Option<tokio::process::ChildStdin>,
-    /// The tasks that forward its output. They end with the process.
+    /// The tasks that forward its output. They end when the node's process exits.
     logs: Vec<JoinHandle<()>>,
     /// Its last log lines, if the log is not printed.
     last_lines: LastLines,
@@ -177,7 +177,8 @@ impl Plan<'_> {
                 command.env_remove(variable);
             }
         }
-        // The service manager waits for `dev`, not for its nodes.
+        // Only `dev` itself may notify a service manager such as systemd, so its nodes must not
+        // inherit this variable.
         command.env_remove(service::NOTIFY_VARIABLE);
         // Do not inherit the secret and the password of another cluster.
         command.env_remove(CREDENTIALS_VARIABLE);

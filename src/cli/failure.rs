@@ -1,4 +1,4 @@
-//! The failures of verbs, and their exit codes.
+//! The failures of verbs (the program's subcommands), and their exit codes.
 
 /// The exit code for wrong arguments or settings.
 pub(super) const USAGE: u8 = 2;

@@ -1,4 +1,5 @@
-//! The command line. Each call runs one verb; data goes to stdout, and everything else to stderr.
+//! The command line. Each invocation runs one *verb* (subcommand); data goes to stdout, and
+//! everything else to stderr.
 //!
 //! A verb returns `Ok` or a [`Failure`], which determines the exit code.
 //!

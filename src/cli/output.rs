@@ -64,8 +64,8 @@ impl Output {
         write(format!("{lead}{}", self.text_of(page)).as_bytes())
     }
 
-    /// Prints an update of a page: on a cleared screen if stdout is a terminal, else as one line of
-    /// JSON.
+    /// Prints an update of a page: on a cleared screen if stdout is a terminal. Otherwise it is
+    /// printed as one line of JSON, whatever the format is.
     pub(super) fn redraw(self, lead: &str, page: &Page) -> Result<(), Failure> {
         if self.terminal {
             write(b"\x1b[2J\x1b[H")?;

@@ -93,7 +93,7 @@ impl Signals {
         let number = self.next().await;
         info!(signal = number, "signal received, pausing; another one after a second ends at once");
         stop.open();
-        // When a whole process group is stopped, its leader may get the signal twice.
+        // When a whole process group is terminated, its leader may get the signal twice.
         let _only_the_first_counts = timeout(ONE_SIGNAL, async {
             loop {
                 self.next().await;
@@ -111,8 +111,8 @@ pub(super) async fn one_signal() -> Result<u8, Failure> {
     Ok(Signals::new()?.next().await)
 }
 
-/// Waits until the parent of a throwaway node has exited, which closes stdin. Never returns if the
-/// node is not a throwaway one, or if stdin is not a pipe.
+/// Waits until the parent of a throwaway node (one that `dev` started) has exited, which closes
+/// stdin. Never returns if the node is not a throwaway one, or if stdin is not a pipe.
 async fn orphaned(throwaway: Option<&Path>) -> &Path {
     let Some(folder) = throwaway else {
         return std::future::pending().await;

@@ -163,7 +163,7 @@ impl ClusterState {
 
     /// Counts the `slots` of which no peer reports being the primary. Returns how many of them
     /// another node may still take over, and how many no node can take over. If either count is not
-    /// zero, requests a reconciler round to refresh the peers' reports.
+    /// zero, requests a round to refresh the peers' reports.
     pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
         for peer in self.ownership.reports().peers().values() {
@@ -218,7 +218,7 @@ impl ClusterState {
         self.peer_operations.total()
     }
 
-    /// Returns the progress as of the last reconciler round.
+    /// Returns the progress of this node's syncs and role changes, as of the last round.
     #[expect(deprecated, reason = "fills the alias")]
     pub fn progress(&self) -> Progress {
         let progress = self.ownership.progress();

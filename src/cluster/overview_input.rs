@@ -23,7 +23,7 @@ pub(super) struct MemberFigures {
     by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
     /// The number of times that this node's figures changed by more than the passing of time.
     own_changes: AtomicU64,
-    /// The holdings in the last scene.
+    /// The cached holdings of the last `Scene`, which is the input of the overview.
     holdings: Mutex<Option<Holdings>>,
 }
 
@@ -49,7 +49,8 @@ impl MemberFigures {
         by_node.insert(me, ReportedFigures { figures, at: now });
     }
 
-    /// Returns a counter that grows whenever this node's figures have news for its peers.
+    /// Returns a counter that grows whenever this node's figures change by more than the passing of
+    /// time, so that its peers need them again.
     pub(super) fn own_changes(&self) -> u64 {
         self.own_changes.load(Ordering::Relaxed)
     }
@@ -167,7 +168,8 @@ impl ClusterState {
         let Holdings { mut members, slots, reporting, .. } = self.holdings(&view);
         let now = self.clock.now();
         let wall = self.clock.wall();
-        // A member that answers sends its figures when they change, so only time has passed there.
+        // A member that answers sends its figures when they change. So its last figures are still
+        // valid, and only those that depend on the time, such as the uptime, must be advanced.
         let current = |(node, reported): (&NodeId, &ReportedFigures)| {
             let mut figures = reported.figures.clone();
             if reporting.contains(node) {
@@ -195,7 +197,7 @@ impl ClusterState {
         }
     }
 
-    /// Returns the activity of this node in its last completed span.
+    /// Returns the activity of this node in its last completed span (five-second interval).
     pub(crate) fn last_span(&self) -> Span {
         let by_node = lock(&self.figures.by_node);
         by_node.get(&self.options.me).map(|own| own.figures.last).unwrap_or_default()

@@ -1,10 +1,10 @@
 //! Bounds the memory of commands in flight, outside the store and the client buffers: a value that
 //! is being built, its record for the replicas, and a request or reply between two nodes.
 //!
-//! All of these share one budget, and reserve their bytes before they allocate
-//! them. Payloads that fit a lane are not counted, because lanes and replication queues have their
-//! own bounds. A command that gets no reservation is not executed. It waits where it can, and
-//! finally fails with `TRYAGAIN`.
+//! All of these share one budget, and reserve their bytes before they allocate them. Payloads that
+//! fit a lane (at most `LANE_PAYLOAD_MAX` bytes) are not counted, because lanes and replication
+//! queues have their own bounds. A command that gets no reservation is not executed. It waits for
+//! memory if waiting is possible, and fails with `TRYAGAIN` if none becomes free in time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -43,8 +43,9 @@ pub struct View {
     pub placement: Arc<Placement>,
     /// The number of times that the placement has changed.
     pub(super) changes: u64,
-    /// The placement once this node is on the ring, together with the other nodes of a mass join.
-    /// It equals `placement` unless this node is joining.
+    /// The placement that is expected once this node is on the ring. In a *mass join*, where more
+    /// than `SMALL_CLUSTER` nodes join at once, it includes the other joining nodes. It equals
+    /// `placement` unless this node is joining.
     pub target: Arc<Placement>,
     /// The members of `placement`, in its order.
     placed: Vec<Placed>,
@@ -85,9 +86,9 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 /// Returns the members with which a joining node expects to enter the ring, including itself.
 ///
 /// Usually that is the node alone, so that it has all its slots whichever node finishes first. In a
-/// mass join, each node would then follow most of the slots, only to drop them again, so all
-/// joining members are returned unless `alone` is set. If one of them becomes active before the
-/// others, it syncs its further slots as it would after a death.
+/// mass join, each node would then sync far more slots than it keeps, so all joining members are
+/// returned unless `alone` is set. If one of them becomes active before the others, it is assigned
+/// more slots than it has synced. It then syncs those as it would after the death of a member.
 fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
     let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
     let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
@@ -101,8 +102,9 @@ fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
 /// The cluster level from which nodes agree on custodians.
 const CUSTODY_LEVEL: u16 = 2;
 
-/// Assigns a custodian to each slot whose whole replica set is paused or dead. A slot whose whole
-/// set is dead gets none, because there is no copy to hand over.
+/// Assigns a custodian to each slot of which every replica set member is paused or dead, and at
+/// least one is paused. If all are dead, the slot gets no custodian, because there is no copy to
+/// hand over.
 fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =
@@ -135,8 +137,8 @@ impl View {
         Self::build_for_join(table, links, last, last.is_some_and(|last| last.joins_alone))
     }
 
-    /// Returns this view with a `target` that leaves out the other joining members. Views that are
-    /// built from it do so too.
+    /// Returns this view with a `target` that leaves out the other joining members. Later views
+    /// that are built from the result leave them out too.
     pub(super) fn without_other_joiners(&self, links: &BTreeMap<NodeId, Arc<Link>>) -> Self {
         Self::build_for_join(Arc::clone(&self.table), links, Some(self), true)
     }

@@ -11,7 +11,8 @@ use super::sequence::{ItemOrder, Location, MAIN, Sequence, SequenceShape};
 const BY_SCORE: SequenceShape =
     SequenceShape { layout: Layout::Ranked, tables: MAIN, order: ItemOrder::Positional };
 
-/// When more than 1/N of the members are removed, walking all of them is faster than finding each.
+/// When more than 1/N of the members are removed, walking all of them is faster than looking up
+/// each removed member. This constant is N.
 const BULK_REMOVAL_DIVISOR: usize = 32;
 
 /// Returns the shape of the index by name, which only a large sorted set has.
@@ -41,9 +42,9 @@ pub enum Bound<'a> {
     Score(f64),
     /// After all members of a score.
     BehindScore(f64),
-    /// Before a member, assuming that all scores are equal.
+    /// Before a member by name. Meaningful only if all members have the same score.
     Member(&'a [u8]),
-    /// After a member, assuming that all scores are equal.
+    /// After a member by name. Meaningful only if all members have the same score.
     BehindMember(&'a [u8]),
     /// After everything.
     End,
@@ -105,7 +106,8 @@ impl<'a> SortedRef<'a> {
         Some(self.by_score().position(self.locate(item.payload, member)))
     }
 
-    /// Returns the location at which a member with this score is or would be.
+    /// Returns the location (block and byte offset) at which a member with this score is or would
+    /// be.
     fn locate(self, score: &[u8], member: &[u8]) -> Location {
         // A big-endian integer compares like its bytes, without a call to `memcmp`.
         let number = |score: &[u8]| score.first_chunk().copied().map(u64::from_be_bytes);

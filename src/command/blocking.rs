@@ -1,7 +1,7 @@
 //! Argument handling for blocking commands, such as `BLPOP` and `XREAD BLOCK`.
 //!
-//! At the slot of their keys these commands never block: they return the available data, or null.
-//! The cluster then makes the client wait, and retries the command.
+//! When the primary of their slot executes them, these commands never block: they return the
+//! available data, or null. The cluster then makes the client wait, and retries the command.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -18,7 +18,8 @@ use crate::command::table::parse::{keys, streams};
 use crate::command::table::spec::{CommandSpec, Flags, Group};
 use crate::types::{BlocksRef, Kind};
 
-/// The first byte of a wait marker that names a consumer group. Other markers are entry ids.
+/// A *wait marker* says what a client that is blocked on a stream waits for. A marker that starts
+/// with this byte names a consumer group. Other markers are entry ids.
 const GROUP_MARKER: u8 = b'g';
 
 /// Returns the type of value that a command waits for, or `None` if it does not block.

@@ -9,7 +9,8 @@ use crate::resp::{Encoder, errors};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// The command or subcommand does not exist. Holds the whole reply, which quotes the client.
+    /// The command or subcommand does not exist. Holds the whole reply, which quotes the client's
+    /// input.
     #[error("{}", String::from_utf8_lossy(.0))]
     Unknown(Vec<u8>),
     /// The number of arguments is wrong. Holds the full name of the command.
@@ -112,7 +113,8 @@ pub enum CommandError {
     /// The reply exceeds the client's remaining output limit. Redis closes the connection instead.
     #[error("{}", errors::REPLY_TOO_LONG)]
     ReplyTooLong,
-    /// A command that does not run at a slot was executed at one: a peer sent an invalid request.
+    /// A peer sent an invalid request: an operation on a slot, with a command that cannot run as
+    /// such an operation.
     #[error("ERR this command does not run at a slot")]
     NotAtASlot,
 }

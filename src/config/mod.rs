@@ -87,9 +87,9 @@ pub struct Config {
 /// The settings that a reload changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reloaded {
-    /// Keys whose new value applies immediately.
+    /// The names of the settings whose new value applies immediately.
     pub changed: Vec<&'static str>,
-    /// Keys whose new value applies at the next start.
+    /// The names of the settings whose new value applies at the next start.
     pub waiting: Vec<&'static str>,
 }
 
@@ -320,9 +320,9 @@ pub struct GossipConfig {
 /// A set of gossip timings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GossipProfile {
-    /// Nodes within a millisecond or so.
+    /// Nodes with a network delay of about a millisecond or less.
     Lan,
-    /// Nodes up to some hundred milliseconds apart.
+    /// Nodes with a network delay of up to a few hundred milliseconds.
     Wan,
 }
 
@@ -338,7 +338,7 @@ pub struct PeerConfig {
     /// `peer.lanes`: the number of shard threads that keep their own connection to each peer; 0
     /// selects the default of 4.
     pub lanes: usize,
-    /// `peer.max_mtu`: the ceiling of MTU discovery; 0 = none.
+    /// `peer.max_mtu`: the ceiling of MTU discovery; 0 = no ceiling.
     pub max_mtu: u16,
     /// `peer.disable_gso`.
     pub disable_gso: bool,

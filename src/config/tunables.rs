@@ -60,8 +60,8 @@ impl Tunables {
 
     /// Overrides one value. The error is the reason for the client, and nothing has changed then.
     ///
-    /// The memory limit can only be lowered, because a node's own setting reflects the size of its
-    /// host.
+    /// The memory limit cannot be set above the node's own `memory.limit`, because that setting
+    /// reflects the size of the node's host.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             NOTICES => self.notices = Notices::parse(value).ok_or(INVALID_NOTICES)?,

@@ -226,7 +226,8 @@ impl Kind {
     }
 }
 
-/// Refuses a secret that was given in place of its file: errors and logs show file names.
+/// Parses a path. Refuses a secret that was given in place of its file's name, because errors and
+/// logs show file names and would reveal it.
 fn parse_path(text: &str) -> Result<Value, String> {
     let is_cluster_secret = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     // The second form is the start of a PEM file in base64, as Kubernetes stores it.
@@ -237,7 +238,8 @@ fn parse_path(text: &str) -> Result<Value, String> {
     Ok(Value::Texts(vec![text.to_owned()]))
 }
 
-/// Refuses a glob pattern. Prefixes are matched literally, so a pattern would protect no key.
+/// Refuses a glob pattern. Prefixes are matched literally, so a pattern in `memory.protect`, for
+/// example, would protect no key from eviction.
 fn parse_prefix(text: &str) -> Result<String, String> {
     if text.ends_with('*') {
         return Err(format!("{text:?} is a pattern: write the prefix without `*`"));
@@ -287,8 +289,9 @@ fn parse_seed(text: &str) -> Result<String, String> {
     if text.contains(char::is_whitespace) {
         return Err(advise("separate seeds with commas"));
     }
-    // Refuse a bare IPv6 address only if its last group looks like a port. In all other cases, that
-    // group is taken as part of the address.
+    // Refuse a bare IPv6 address only if its last group looks like a port: it is the default seed
+    // port, or a number after the loopback address. In all other cases, that group is taken as part
+    // of the address.
     if let Some((host, port)) = text.rsplit_once(':')
         && host.parse::<std::net::Ipv6Addr>().is_ok_and(|host| {
             port.parse::<u16>().is_ok_and(|port| port == SEED_PORT || host.is_loopback())

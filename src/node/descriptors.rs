@@ -23,7 +23,8 @@ const ADMIN_MIN: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Descriptors {
     pub(super) clients: usize,
-    /// The limit for TCP. The Unix socket allows as many again.
+    /// The limit of admin connections over TCP. The admin Unix socket has a separate limit of the
+    /// same size.
     pub(super) admin: usize,
 }
 

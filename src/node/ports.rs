@@ -144,8 +144,9 @@ impl Ports {
         })
     }
 
-    /// Finds this host's addresses, if any address in `wanted` is unspecified. The routes to the
-    /// seeds count first, then those to the last known members.
+    /// Finds this host's addresses, if any address in `wanted` is unspecified (a wildcard). The
+    /// source addresses of the routes to the seeds are preferred, then those of the routes to the
+    /// last known members.
     async fn routes(&self, config: &Config, known: &[SocketAddr], wanted: &[SocketAddr]) -> Routes {
         let mut routes = Routes::default();
         let lacks = |seeds: HostAddresses| wanted.iter().any(|address| seeds.lacks(*address));

@@ -10,8 +10,8 @@ use crate::types::level::FIRST_LEVEL;
 use super::NodeState;
 use super::ports::{is_reachable, optional_ports};
 
-/// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if its
-/// current addresses are not known yet.
+/// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if the
+/// peer's current addresses are not known yet.
 fn sentinel_node(member: &MemberInfo) -> Option<SentinelNode> {
     let meta = member.meta.as_ref()?;
     let reachable = |address: Option<SocketAddr>| address.filter(|it| is_reachable(*it, meta.peer));

@@ -29,8 +29,8 @@ impl History {
         for member in &scene.members {
             let Some(figures) = &member.figures else { continue };
             let last = figures.last;
-            // A node's clock may be wrong until the node has compared it with those of the other
-            // members.
+            // Ignore spans that are already added, too old, or not finished yet. A node's clock may
+            // be wrong until the node has compared it with those of the other members.
             let is_known = self.added.get(&member.node).is_some_and(|added| *added >= last.number);
             if is_known || last.number < oldest || last.number >= oldest + SPANS {
                 continue;
@@ -64,8 +64,8 @@ impl History {
         }
     }
 
-    /// Returns the finished spans, oldest first, with `None` where no node reported. The latest one
-    /// is omitted, because some nodes have not reported it yet.
+    /// Returns the finished spans, oldest first, with `None` where no node reported. The most
+    /// recently finished span is omitted, because some nodes have not reported it yet.
     pub(super) fn of_all(&self, now: WallMillis) -> Vec<Option<Span>> {
         let end = Span::number_at(now).saturating_sub(1);
         let find = |number| {

@@ -1,7 +1,7 @@
 //! Files that a node could not use. They are renamed, so that the next write does not replace them.
 //!
-//! The file `name` becomes `name-unused-1`, or takes the next free number. Only an operator removes
-//! such a file.
+//! The file `name` becomes `name-unused-1`, or takes the next free number. The node never removes
+//! such a file; that is left to the operator.
 
 use std::io;
 

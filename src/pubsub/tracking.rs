@@ -5,8 +5,9 @@
 //! invalidation to its clients and ends the tracking. In broadcast mode, the keys of the events
 //! that arrive together are sent in one message for each prefix.
 //!
-//! If a write carries a client's tag, its event causes no invalidation for that client. The client
-//! has already received one with the reply, or does not want one (`NOLOOP`).
+//! A write can carry a *tag*, a number that identifies the client that made it. Its event then
+//! causes no invalidation for that client. The client has already received one with the write's
+//! reply, or does not want one (`NOLOOP`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -222,7 +223,7 @@ impl TrackingTable {
         lock(&self.state).send_broadcasts(redirect);
     }
 
-    /// Invalidates keys at one client, as far as it tracks them.
+    /// Sends one client invalidations for those of `names` that it tracks.
     pub(super) fn invalidate_at(
         &self,
         client: u64,
@@ -278,7 +279,8 @@ impl TrackingState {
         self.bytes = self.bytes.saturating_sub(name.len() + ENTRY_OVERHEAD * (clients.len() + 1));
         for client in clients {
             match self.clients.get_mut(&client) {
-                // The writer may have read the key again since its write.
+                // Keep tracking the key for the writer, which may have read it again since its
+                // write.
                 Some(keeper) if keeper.is(writer) => {
                     self.keys.insert(name.clone(), BTreeSet::from([client]));
                     self.bytes += name.len() + 2 * ENTRY_OVERHEAD;

@@ -44,10 +44,10 @@ pub struct KeyHead<'a> {
     pub kind: ValueKind,
     /// The number of the value's encoding.
     pub type_byte: u8,
-    /// The offset at which the encoded value starts. The value ends with the step that yields
-    /// `KeyEnd`.
+    /// The offset at which the encoded value starts. The value ends at the reader's offset after
+    /// the `read` call that yields `KeyEnd`.
     pub value_offset: u64,
-    /// Whether modules have attached metadata to the key. It is skipped.
+    /// Whether modules have attached metadata to the key. The metadata is skipped.
     pub has_metadata: bool,
 }
 
@@ -104,7 +104,8 @@ impl FileReader {
         self.version
     }
 
-    /// Reads one step from the start of `input`, and calls `visit` for each of its records.
+    /// Reads one *step* from the start of `input`: the next piece of the file that must be decoded
+    /// as a whole. Calls `visit` for each record in that piece.
     pub fn read(&mut self, input: &[u8], visit: &mut dyn FnMut(Record<'_>)) -> Result<Step, Error> {
         let mut cursor = Input::new(input, STRING_MAX);
         match self.step(&mut cursor, visit) {

@@ -18,8 +18,9 @@ pub(super) struct Input<'a> {
     expansion_left: usize,
 }
 
-/// A string as it is stored. It is decoded only when the whole step has arrived, so that a step
-/// that is repeated with more input does not decompress it again.
+/// A string as it is stored. The reader works in steps, and repeats a step whose input was
+/// incomplete. A string is decoded only when the step's whole input has arrived, so that it is not
+/// decompressed again at each repetition.
 #[derive(Clone, Copy)]
 pub(super) enum Stored<'a> {
     Plain(&'a [u8]),

@@ -21,7 +21,7 @@ pub fn seal_payload(body: &mut Vec<u8>, version: u16) {
     body.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// Returns the payload of `FUNCTION DUMP` for libraries, in the version of Redis 7.0.
+/// Returns the payload of `FUNCTION DUMP` for libraries, in the format version of Redis 7.0.
 pub fn libraries_payload<'s>(sources: impl Iterator<Item = &'s [u8]>) -> Vec<u8> {
     let mut body = Vec::new();
     for source in sources {

@@ -3,8 +3,8 @@
 //! Only this file uses the `hashring` crate. A virtual node is hashed by one write of fixed
 //! little-endian bytes, because derived `Hash` implementations may vary with the compiler and the
 //! machine, which would move the points. The crate's ring is built once, in node id order so that
-//! ties resolve identically everywhere. It is then flattened, because its own replica search copies
-//! the whole ring and repeats nodes.
+//! ties resolve identically everywhere. That ring is then copied into a plain list, because the
+//! crate's replica search copies the whole ring and repeats nodes.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 

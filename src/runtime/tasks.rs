@@ -134,7 +134,8 @@ impl Stop {
         }
     }
 
-    /// Sleeps for `span`. Returns `false` immediately if the group is asked to stop.
+    /// Sleeps for `span`. Returns `false` as soon as the group is asked to stop, and `true` after
+    /// the full time.
     pub async fn sleep(&mut self, span: Duration) -> bool {
         tokio::select! {
             biased;
@@ -308,7 +309,7 @@ pub(crate) async fn requeue() {
 
 /// Locks a mutex, ignoring poisoning.
 ///
-/// The process ends on a panic in a core task, so a poisoned lock is only ever seen in tests.
+/// A panic aborts the program (`panic = "abort"`), so a poisoned lock is only ever seen in tests.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -20,7 +20,8 @@ use super::shard::Shard;
 /// The progress of a collection that is arriving.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
-    /// The collection's index among the values that are stored outside the pages.
+    /// The collection's index among the values that are allocated separately from the shard's
+    /// buffers of entries.
     number: u32,
     version: Version,
     /// The number of blocks received.
@@ -31,8 +32,8 @@ pub(super) struct Arrival {
 
 impl Shard {
     /// Merges a part. Returns `false` if it does not continue the earlier parts, or if the
-    /// collection is larger than the whole store. For a last part, `true` means that its version or
-    /// a higher one is stored.
+    /// collection is larger than the whole memory budget. For a last part, `true` means that the
+    /// store has the part's version of the key or a higher one.
     pub fn merge_part(&mut self, slot: Slot, part: &PartRef<'_>, now: WallMillis) -> bool {
         let record = &part.record;
         let first = part.first as usize;

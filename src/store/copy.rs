@@ -19,7 +19,8 @@
 //! A slot that starts empty while members are dead goes directly from *out of sync* to *primary*.
 //!
 //! Each transition is a method below, documented with its source and target states. It does nothing
-//! in any other state. No other code can change the state.
+//! in any other state. A transition from *out of sync* also applies to a stale copy. No other code
+//! can change the state.
 
 use crate::types::{NodeId, Term};
 
@@ -52,7 +53,8 @@ pub struct SlotCopy {
     highest_seen: Term,
     successor: Option<Box<NodeId>>,
     claimed: Moment,
-    /// Whether this node has promised a claimant to accept no more writes under the current term.
+    /// Whether this node has promised a node that claims the slot to accept no more writes under
+    /// the current term.
     has_promised: bool,
     is_doubtful: bool,
     as_of: u64,
@@ -139,8 +141,8 @@ impl SlotCopy {
         self.successor.as_deref().copied()
     }
 
-    /// Returns the clock up to which an out-of-sync copy should have every write; 0 if there is
-    /// none.
+    /// Returns the clock up to which an out-of-sync copy should have every write; 0 if no such
+    /// clock is known.
     pub const fn as_of(&self) -> u64 {
         self.as_of
     }
@@ -231,8 +233,8 @@ impl SlotCopy {
         may_take
     }
 
-    /// *Primary* → *in sync*: the role passes to `to`. The same node may ask twice. Returns whether
-    /// the role is granted to `to`.
+    /// *Primary* → *in sync*: the role passes to `to`. A repeated request by the same node succeeds
+    /// again. Returns whether the role is granted to `to`.
     pub fn hand_over(&mut self, to: NodeId) -> bool {
         let is_given = self.is_primary() || self.successor() == Some(to);
         if is_given {
@@ -276,8 +278,9 @@ impl SlotCopy {
         was_primary
     }
 
-    /// *Fenced* → *in sync*, or *stale* if a term overrules the copy's own. `highest` is the
-    /// highest term that the other nodes reported. Returns whether the copy became stale.
+    /// *Fenced* → *in sync*, or *stale* if `overruled_by` is set. That is a term that prevails over
+    /// the copy's own: more in-sync copies follow it, or as many do and it is higher. `highest` is
+    /// the highest term that the other nodes reported. Returns whether the copy became stale.
     pub fn end_fence(&mut self, highest: Term, overruled_by: Option<Term>) -> bool {
         if !self.is_fenced() {
             return false;
@@ -291,8 +294,8 @@ impl SlotCopy {
         overruled_by.is_some()
     }
 
-    /// Returns whether a copy under `term` has the same data as this one: both have had the same
-    /// number of writes from the same primary.
+    /// Returns whether a copy under `term` with the write count `writes` has the same data as this
+    /// one: both have had the same number of writes from the same primary.
     pub const fn goes_on_as(&self, term: Term, writes: u32) -> bool {
         term.node == self.term.node && writes == self.writes
     }

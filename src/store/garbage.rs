@@ -1,9 +1,10 @@
 //! Data detached by a flush or by dropping a slot, freed in bounded steps.
 //!
-//! The entries of a detached table are still in the pages, where they count as live until a step
-//! marks them dead. Until all are marked, nothing may walk the shard's pages: the expiry sweep,
-//! cleaning and tombstone removal wait, and eviction frees garbage first. If the shard has no other
-//! entries, its pages are freed without being read.
+//! A slot's *table* indexes its entries, which are stored in the shard's buffers, the *pages*. The
+//! entries of a detached table are still in the pages, where they count as live until a step marks
+//! them dead. Until all are marked, no code is allowed to iterate over the shard's pages. So the
+//! expiry sweep, page compaction and tombstone removal wait, and eviction frees garbage first. If
+//! the shard has no other entries, its pages are freed without being read.
 
 use std::mem;
 
@@ -27,12 +28,13 @@ const FREE_STEP: usize = 16;
 pub(super) struct Garbage {
     /// Tables whose entries are still in the pages.
     tables: Vec<SlotTable>,
-    /// The entries of the part that is being freed.
+    /// The entries that are being marked dead. They are taken from `tables`, one part of a table at
+    /// a time.
     handles: Vec<Handle>,
     /// Tables whose pages have been discarded.
     dead_tables: Vec<SlotTable>,
     pages: Vec<Extent>,
-    /// Outside values.
+    /// The allocations of large values, which are stored outside the pages.
     values: Vec<Extent>,
     /// Bytes charged for `pages` and `values`.
     allocated: usize,
@@ -77,7 +79,8 @@ impl Shard {
         self.charge();
     }
 
-    /// Discards all pages without reading them. No entry may be in a slot's table.
+    /// Discards all pages without reading them. The caller must ensure that the tables of all the
+    /// shard's slots are empty.
     fn discard_pages(&mut self) {
         let fresh = Log::new(&self.budget);
         let (pages, values) = mem::replace(&mut self.log, fresh).into_parts();

@@ -1,4 +1,5 @@
-//! The four-byte reference from a table to an entry.
+//! The four-byte reference from a slot's hash table to an entry in one of the shard's buffers,
+//! which are called *pages*.
 
 /// Bits of a handle that hold the offset within a page.
 const OFFSET_BITS: u32 = 16;

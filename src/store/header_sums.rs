@@ -1,5 +1,6 @@
-//! The sums over the slot headers of a shard. They are kept until a header changes, so that an idle
-//! node does not visit 16,384 headers for each of its periodic tasks.
+//! The sums over the slot headers of a shard. A slot's *header* holds its key counts and the state
+//! of its copy. The sums are cached until a header changes, so that an idle node does not visit
+//! 16,384 headers for each of its periodic tasks.
 
 use crate::types::{Db, SlotSet};
 
@@ -16,7 +17,7 @@ pub(super) struct HeaderSums {
     pub(super) tombstones: u64,
     /// The keys in the slots of which this node is the primary.
     served: KeyCounts,
-    /// Whether any of those slots has a ledger.
+    /// Whether any slot of which this node is the primary has a ledger.
     serves_ledger: bool,
 }
 

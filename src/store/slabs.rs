@@ -35,12 +35,12 @@ const STANDALONE: u32 = u32::MAX;
 const SYSTEM_PAGE: usize = 4096;
 /// Free space that is tolerated before a slab is evacuated, in quarters of a slab.
 const SLACK_QUARTERS: usize = 5;
-/// Additional free space that is tolerated: 1/N of all slabs.
+/// Additional free space that is tolerated: 1/N of the total size of all slabs.
 const SLACK_DIVISOR: usize = 16;
 /// The number of slabs considered for evacuation.
 const CANDIDATES: usize = 4;
-/// A slab is evacuated regardless of the others if it uses at most 1/N of its resident bytes, after
-/// [`RESIDENT_SLACK`] is subtracted from them.
+/// A slab is evacuated regardless of the other slabs if its bytes in use are at most 1/N of the
+/// following: its resident bytes minus [`RESIDENT_SLACK`].
 const UNUSED_DIVISOR: usize = 4;
 /// Resident free bytes that are tolerated in every slab.
 const RESIDENT_SLACK: usize = STORE_SLAB / 8;
@@ -102,7 +102,8 @@ struct Slab {
 }
 
 impl Slab {
-    /// Returns whether the slab is allocated, rather than a vacant number.
+    /// Returns whether the slab is allocated. If not, it is a placeholder whose index can be
+    /// reused.
     fn has_memory(&self) -> bool {
         self.extents > 0 || !self.free.is_empty()
     }
@@ -131,7 +132,8 @@ struct Slabs {
     blocks: BTreeSet<Block>,
     /// The slab that is being evacuated. Nothing is allocated from it.
     evacuating: Option<u32>,
-    /// The number of slabs that may still be evacuated because the store has shrunk.
+    /// The number of evacuations that are left in the current *packing*: a series of extra
+    /// evacuations after the store has shrunk.
     packs_left: usize,
 }
 
@@ -231,8 +233,8 @@ impl Slabs {
         candidates.find(|(index, slab)| self.can_evacuate(*index, slab)).map(|(index, _)| index)
     }
 
-    /// Returns whether evacuating a slab frees memory: it is fragmented, or its contents fit into
-    /// the other slabs.
+    /// Returns whether evacuating a slab frees memory: the slab is fragmented, or its contents fit
+    /// into the other slabs.
     fn can_evacuate(&self, index: u32, slab: &Slab) -> bool {
         if slab.is_scattered() {
             return true;
@@ -320,8 +322,8 @@ impl SlabPool {
         slabs.evacuating
     }
 
-    /// Returns unused slabs to the system. Each takes milliseconds, so the caller must hold no
-    /// lock.
+    /// Returns unused slabs to the system. Freeing a slab takes milliseconds, so the caller must
+    /// hold no lock.
     pub(super) fn release(&self) {
         let empty = self.lock().take_empty();
         drop(empty);

@@ -1,5 +1,5 @@
-//! The TLS configuration between nodes: TLS 1.3 with ring, mutual authentication, and no
-//! resumption.
+//! The TLS configuration between nodes: TLS 1.3 with the `ring` crate, mutual authentication, and
+//! no resumption.
 //!
 //! A resumed session presents no certificate, and saves no measurable time. So tickets are neither
 //! sent nor stored. The clock is injected, so that a simulation is reproducible.
@@ -61,8 +61,9 @@ impl TimeProvider for NodeTime {
     }
 }
 
-/// Returns a provider with ring's TLS 1.3 suites. AES-128 comes first, because it is the cheapest.
-/// In measurements, bulk transfer costs 1.45 times as much CPU with `ChaCha20` as with AES-128.
+/// Returns a provider with the TLS 1.3 suites of the `ring` crate. AES-128 comes first, because it
+/// is the cheapest. In measurements, bulk transfer costs 1.45 times as much CPU with `ChaCha20` as
+/// with AES-128.
 fn suites() -> Arc<CryptoProvider> {
     use provider::cipher_suite::{
         TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,

@@ -20,7 +20,8 @@ fn fingerprint(stored_key: &[u8]) -> Fingerprint {
     [a, b, c, d]
 }
 
-/// Returns the start of a ledger whose intents write these stored keys.
+/// Returns the start of a ledger whose intents write these stored keys. A *stored key* is a
+/// database byte followed by the key's name.
 pub(crate) fn encode<'a>(stored_keys: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut index: Vec<Fingerprint> = stored_keys.map(fingerprint).collect();
     index.sort_unstable();

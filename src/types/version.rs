@@ -44,7 +44,7 @@ impl Term {
 pub struct Version {
     /// Counter of the term under which the write was stamped.
     pub term: u16,
-    /// Hybrid clock: 48 bits.
+    /// The hybrid logical clock of the write: 48 bits.
     pub clock: u64,
     /// Tag of the node that stamped it.
     pub origin: u32,

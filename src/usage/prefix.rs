@@ -1,10 +1,12 @@
 //! Folds the name of a key into a prefix that says what kind of key it is, but not which one.
 //!
-//! Separators divide a name into *parts*, and delimiters divide a part into *words*. A part is kept
-//! up to its first word that looks like an id, which becomes `*`. A prefix therefore consists of
-//! letters, digits and a few punctuation marks, and never of markup or control characters.
+//! Separators such as `:` divide a name into *parts*, and delimiters such as `_` divide a part into
+//! *words*. A part is kept up to its first word that looks like an id, which becomes `*`. A prefix
+//! therefore consists of letters, digits and a few punctuation marks, and never of markup or
+//! control characters.
 
-/// The highest number of named parts in a prefix.
+/// The highest number of *named* parts in a prefix: parts that still contain a letter after
+/// folding.
 pub(crate) const DEPTH_MAX: u8 = 4;
 
 const SEPARATORS: &[u8] = b":/|#";
@@ -19,8 +21,8 @@ const WORD_WITH_DIGITS_MAX: usize = 7;
 const DIGITS_MAX: usize = 2;
 const CONSONANT_RUN_MAX: usize = 5;
 
-/// Writes the prefix of `name` with up to `depth` named parts to `out`. It is empty if the name has
-/// no prefix.
+/// Writes the prefix of `name` with up to `depth` named parts to `out`. `out` is left empty if the
+/// name has no prefix.
 pub(super) fn fold(name: &[u8], depth: u8, out: &mut String) {
     out.clear();
     let examined = &name[..name.len().min(EXAMINED_MAX)];

@@ -1,5 +1,5 @@
-//! Encoded commands on their way to the cluster, grouped into the writes that succeed or fail as
-//! one.
+//! Encoded commands on their way to the cluster, grouped into *writes*. The commands of one write
+//! are counted as one success or one failure.
 
 use std::fmt;
 use std::ops::Range;
@@ -17,7 +17,8 @@ const BATCH_WRITES: usize = 8192;
 /// The number of bytes of a key that a message shows.
 const NAME_SHOWN: usize = 200;
 
-/// A key of the source. Its database may be one that the cluster lacks.
+/// A key of the source, the Redis or the file that is imported. Its database may be one that the
+/// cluster lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SourceKey {
     pub(super) db: u64,

@@ -1,8 +1,9 @@
-//! Applies the writes that a source sends on its replication link, until the import is stopped.
+//! Applies the writes that the source, the Redis being imported, sends on its replication link,
+//! until the import is stopped.
 //!
 //! Commands go to the cluster in order, and each at most once. If a command fails, is unknown to
-//! Chickadee, or has an unknown outcome, its keys are fetched from the source instead (see
-//! `stale`).
+//! Chickadee, or has an unknown outcome, its keys are marked *stale*: their whole values are
+//! fetched from the source instead (see `stale`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -39,8 +40,8 @@ const SAMPLES_MAX: usize = 3600;
 /// The reply to `PTTL` for a key without an expiry.
 const NO_EXPIRY: Reply = Reply::Integer(-1);
 
-/// The state of applying the writes of one master of the source. It is unrelated to the follower of
-/// a slot.
+/// The state of applying the writes of one master of the source. This type is unrelated to a slot's
+/// *follower* in the cluster's own replication.
 pub(super) struct Follower<'a> {
     job: Job<'a>,
     master: &'a Master,
@@ -56,8 +57,8 @@ pub(super) struct Follower<'a> {
     /// The keys that the queued commands modify without overwriting them. If such a key has already
     /// expired in the cluster, its command may create it again, without an expiry.
     modified: BTreeSet<SourceKey>,
-    /// The modified keys that had no expiry in the cluster after their command. The source must
-    /// confirm that they have no expiry there either.
+    /// The modified keys that had no expiry in the cluster after their command. Each must still be
+    /// checked: it is correct only if it has no expiry at the source either.
     persistent: Vec<SourceKey>,
     /// Whether the import has reached a sampled offset of the source. Until then, the age of the
     /// writes is unknown.
@@ -341,7 +342,7 @@ impl<'a> Follower<'a> {
 
     async fn fetch_stale(&mut self) -> Result<(), Failure> {
         let mut due = self.stale.due();
-        // A transaction in a Redis Cluster must keep to one slot.
+        // Each group is fetched in one transaction, which a Redis Cluster limits to one slot.
         let is_cluster = self.master.slots.is_some();
         let slot = |key: &SourceKey| is_cluster.then(|| slot_of(&key.name));
         due.sort_by_key(slot);

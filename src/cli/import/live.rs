@@ -43,7 +43,8 @@ pub(super) async fn import(
     if let Some(failure) = first_failure.into_inner() {
         return Err(failure);
     }
-    // The masters are read independently, so a key that moved between two may have been missed.
+    // The masters are read independently, so a key that moved from one master to another may have
+    // been missed.
     if is_cluster {
         let later = source.masters().await?;
         if !masters.iter().map(|it| &it.slots).eq(later.iter().map(|it| &it.slots)) {

@@ -1,4 +1,5 @@
-//! Ordinary commands to a live source: its masters, its keys and their values.
+//! Queries a running source (the Redis being imported) with ordinary commands, for its masters, its
+//! keys and their values.
 
 use std::fmt::Display;
 use std::io;
@@ -303,7 +304,7 @@ fn split_by_size<'k, K>(keys: &'k [K], sizes: &[Reply], count_max: usize) -> Vec
     portions
 }
 
-/// Reads the replies for a group of keys. Expiries count from `origin`.
+/// Reads the replies for a group of keys. The expiry replies are milliseconds after `origin`.
 fn read_group(keys: &[SourceKey], replies: Vec<Reply>, origin: WallMillis) -> FetchedGroup {
     let mut replies = replies.into_iter();
     let mut db = 0;

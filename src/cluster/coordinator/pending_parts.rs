@@ -1,4 +1,5 @@
-//! The parts of a split command that are in flight, alone or in bundles.
+//! The parts in flight of a command that was split by slot, such as `MGET`. A part is sent alone or
+//! in a bundle.
 
 use std::mem;
 
@@ -16,7 +17,8 @@ use super::split::Positions;
 #[derive(Default)]
 pub(super) struct PendingParts {
     calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
-    /// The parts that were added to a bundle, and where their values belong.
+    /// The parts that were added to a bundle, each with the positions of its values in the merged
+    /// reply.
     bundled: Vec<(BundlePosition, Positions)>,
     count: usize,
 }

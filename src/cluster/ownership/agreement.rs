@@ -1,8 +1,8 @@
 //! Checks the health of all members, using a fresh slot report from each.
 //!
 //! The requests use the peer connections, where no node can answer for another. A member's other
-//! addresses are ambiguous: on the host that runs the check, such an address may refer to that host
-//! itself.
+//! addresses are not used, because they may reach the wrong node: a loopback address, for example,
+//! refers to the host that runs the check.
 
 use std::collections::BTreeMap;
 

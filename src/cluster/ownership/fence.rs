@@ -74,7 +74,8 @@ struct FenceState {
     /// The number of fences so far. A fence can only be lifted by answers to requests that were
     /// sent after it was set.
     count: u64,
-    /// The number of threads that are dropping roles. No fence is lifted before all are done.
+    /// The number of threads that are dropping roles. A fence must not be lifted before all are
+    /// done.
     dropping: usize,
 }
 
@@ -116,7 +117,8 @@ impl Fence {
         state.dropping -= 1;
     }
 
-    /// Returns the number of the latest fence, once all roles are dropped.
+    /// Returns the sequence number of the latest fence, or `None` while roles are still being
+    /// dropped.
     pub(super) fn dropped(&self) -> Option<u64> {
         let state = lock(&self.state);
         (state.dropping == 0).then_some(state.count)
@@ -201,7 +203,8 @@ impl ClusterState {
             debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
         });
         self.ownership.fence.finish_dropping();
-        // Once a role is dropped, every write made under it is already in its queue.
+        // Once a role is dropped, every write made under it is already in a replication queue, so
+        // this call misses none of them.
         self.replication.disown_queued_writes();
         self.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
         self.metrics.cluster.fences.increment(1);

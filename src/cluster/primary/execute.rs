@@ -1,5 +1,6 @@
 //! Executes an operation at this node, under the lock of the slot's store shard. One critical
-//! section checks the primary role, and stamps, applies and queues the writes for the replicas.
+//! section checks the primary role, gives the writes their versions, applies them, and queues them
+//! for the replicas.
 
 use crate::cluster::ClusterState;
 use crate::cluster::coordinator::call::proto_of;
@@ -31,10 +32,11 @@ pub(in crate::cluster) enum ExecutionResult {
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the memory that it needs.
     MemoryBusy,
-    /// Not executed: a script that is too slow for a client thread, or keeps conflicting with
+    /// Not executed: a script that is too slow for a shard thread, or keeps conflicting with
     /// writes.
     Long,
-    /// Not executed: it has to wait in the slot's queue, for a transaction or a woken client.
+    /// Not executed: it has to wait in the slot's queue for key locks. Either a transaction holds
+    /// its keys, or it would take an item for which a blocked client has been woken.
     Locked,
 }
 
@@ -234,7 +236,8 @@ impl ClusterState {
         // A replica has no queue for locks. It refuses a read, which then waits for the next
         // primary.
         let is_primary = header.copy.is_primary();
-        // This command may bypass the slot's queue, because the queue may be waiting for it. That
+        // While clients are blocked, a blocking write such as `BLPOP` is allowed to bypass the
+        // slot's queue, because the queued commands may be waiting for it to take its item. That
         // reorders nothing, because its client has no other command in flight.
         let passes_queue =
             row.flags.has(Flags::BLOCKING.with(Flags::WRITE)) && self.waits.has_waiters();

@@ -14,7 +14,7 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::lock;
 use crate::types::NodeId;
 
-/// The number of consecutive failures after which the next sync still starts at once.
+/// The most consecutive failures that cause no delay of the next sync.
 const FAILURES_WITHOUT_DELAY: u32 = 2;
 /// The first delay in milliseconds. It doubles with each further failure.
 const DELAY_MIN_MILLIS: u64 = 200;
@@ -58,7 +58,7 @@ impl SyncAdmission {
         self.sending.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Records whether a sync from `source` ran to its end.
+    /// Records whether a sync from `source` completed, as opposed to failing.
     pub(super) fn record(&self, source: NodeId, has_ended: bool) {
         let mut failures = lock(&self.failures);
         if has_ended {

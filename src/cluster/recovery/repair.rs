@@ -69,7 +69,7 @@ pub(in crate::cluster) struct Difference {
     pub(in crate::cluster) absent: Vec<(u64, Version)>,
 }
 
-/// Repairs until the group stops.
+/// Runs repairs until the task group stops.
 pub(in crate::cluster) async fn run(cache: ClusterHandle, stop: Stop) {
     tokio::select! {
         biased;
@@ -191,8 +191,8 @@ impl ClusterHandle {
                 && repairs.len() < REPAIRS_AT_ONCE
                 && let Some((slot, digest, term)) = theirs.next()
             {
-                // Give up the role now. Otherwise this node would learn of the higher term only
-                // with the next write.
+                // If the replica knows a higher term, give up the role now. Otherwise this node
+                // would learn of the higher term only with the next write.
                 shared.deposed(slot, term, None);
                 let Some(own) = self.assert_term(link, slot, term) else { continue };
                 if own == digest {
@@ -219,9 +219,10 @@ impl ClusterHandle {
     /// Sends the current term to a replica that follows a lower one. Returns the slot's digest if
     /// this node is its primary.
     ///
-    /// If both terms have the same counter, this node takes the next term and sends it to all
-    /// replicas, unless the replica acts as the primary too. A replica does not switch between
-    /// terms with the same counter until something is written.
+    /// If the replica's term is lower but has the same counter, sending the current term is not
+    /// enough: a replica does not switch between such terms until something is written. So this
+    /// node takes the next term and sends it to all replicas, unless that replica reports itself as
+    /// the primary too.
     fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
         let acts_too = self.shared.ownership.reports().last_primary(link.node).contains(slot);
         let mut shard = self.shared.store.lock(slot);
@@ -396,7 +397,7 @@ impl ClusterHandle {
                 return false;
             }
             let mut group = build(&shard, copy.term());
-            // The slot stays dirty, and the next round continues in a second.
+            // Without memory, the slot stays dirty, and its repair is tried again in a second.
             let Ok(permit) = shared.transient_memory.reserve_if_large(group.bytes()) else {
                 return false;
             };

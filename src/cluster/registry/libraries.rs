@@ -1,7 +1,7 @@
 //! The function libraries in the registry, indexed by name and by function.
 //!
-//! The value of a library's entry is the list of its functions in postcard, followed by its code.
-//! So no node runs Lua in order to learn of a library.
+//! The value of a library's entry is the list of its functions, encoded with `postcard`, followed
+//! by its code. So a node that receives a library knows its functions without running Lua.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,8 +67,8 @@ pub(in crate::cluster) enum InstallPolicy {
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Libraries {
     by_name: BTreeMap<String, Arc<FunctionLibrary>>,
-    /// The library of each function, by its name in lower case. If libraries that were loaded at
-    /// the same time register the same name, the library whose name sorts first wins.
+    /// The library of each function, by the function's name in lower case. If libraries that were
+    /// loaded at the same time register the same name, the library whose name sorts first wins.
     by_function: BTreeMap<Vec<u8>, (Arc<FunctionLibrary>, usize)>,
     deleted: BTreeSet<String>,
 }

@@ -27,7 +27,8 @@ use super::quorum::UnappliedGroup;
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
-    /// Sends a group to one replica. Called under the slot's shard lock.
+    /// Sends a group (the encoded effects of one operation on one slot) to one replica. Called
+    /// under the slot's shard lock.
     pub(in crate::cluster) fn replicate_to(&self, link: &Arc<Link>, outgoing: OutgoingGroup<'_>) {
         let mut to_drive = ToDrive::new();
         queue_for(&self.shared.store, link, outgoing, &mut to_drive);
@@ -94,8 +95,8 @@ impl ClusterHandle {
     async fn deliver(&self, link: &Arc<Link>, message: &Message) {
         let shared = &self.shared;
         let timeout = self.shared.options.call_timeout;
-        // A paused peer without a connection has exited. That must be detected while the
-        // coordinators of these writes are still waiting.
+        // A paused peer without a connection has exited. Use a shorter timeout for a paused peer,
+        // to detect that while the coordinators of these writes are still waiting.
         let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
         let mut budget = if is_paused() { timeout / 4 } else { timeout };
         let started = shared.clock.now();
@@ -204,7 +205,7 @@ fn full_values<'i>(
         let op = match shard.find(slot, key).map(EntryRef::record) {
             // The key has been evicted in the meantime.
             None => ReplicationOp::Evicted { key, version },
-            // The value follows in parts, if the replica lacks this version.
+            // Only name the version. If the replica lacks it, the value is sent later, in parts.
             Some(record) if is_large(record.body) => ReplicationOp::Part(PartRef::naming(record)),
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>
@@ -227,7 +228,8 @@ impl ClusterState {
     fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
         let metrics = &self.metrics.cluster;
         let node = link.node;
-        // The `Equal` that ends a repair may follow the write with the gap in the same message.
+        // A repair ends with an `Equal` item. That item may be later in the same message as the
+        // write that the replica answered with `Gap`.
         let is_repaired = |slot: Slot, behind: usize| {
             let mut rest = replication::items(items).flatten().skip(behind);
             rest.any(|item| item.slot == slot && item.op == ReplicationOp::Equal)
@@ -242,8 +244,8 @@ impl ClusterState {
                 ApplyOutcome::Unwanted => forget_follower(&self.store, node, item.slot),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
                 ApplyOutcome::Gap if !link.dirty_slots().contains(item.slot) => {
-                    // The gap is expected if the dirty slots changed meanwhile, or a repair ends
-                    // here.
+                    // The gap is expected if the dirty slots changed meanwhile, or if a repair ends
+                    // in this message.
                     if link.dirty_slots().changes() == missed && !is_repaired(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica missed a write");
                         metrics.replicated_gaps.increment(1);

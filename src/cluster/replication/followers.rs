@@ -3,7 +3,7 @@
 //!
 //! A former replica may have acknowledged a write that is still in flight to a new replica. So it
 //! keeps its copy and receives every write until the replica set has all data. The primary then
-//! dismisses it.
+//! *dismisses* it: tells it to drop its copy.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,8 @@ impl ClusterState {
             }
             held.iter()
                 .for_each(|slot| self.replication.follow_former_replica(&self.store, *node, slot));
-            // A node with another placement may consider itself a member of the set.
+            // Do not dismiss a node with another placement: it may consider itself a member of the
+            // replica set.
             if peer.report.placement != view.placement.id().get() {
                 continue;
             }
@@ -69,7 +70,8 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// Keeps a former replica up to date, because the slot's next claimant may merge its copy.
+    /// Keeps a former replica up to date, because the next node that claims the slot may merge the
+    /// former replica's copy.
     fn follow_former_replica(&self, store: &Store, node: NodeId, slot: Slot) {
         let Some(link) = self.link(node) else { return };
         let mut shard = store.lock(slot);
@@ -103,7 +105,8 @@ impl Replication {
             return SlotSet::new();
         }
         let indexes = 0..store.shards();
-        // A write that started under the previous placement is queued once its lock is released.
+        // Take each shard lock once, to wait for writes that started under the previous placement:
+        // such a write is in the queues by the time that it releases its lock.
         indexes.clone().for_each(|index| drop(store.lock_shard(index)));
         let links = self.links.load();
         let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
@@ -117,7 +120,8 @@ impl Replication {
         };
         let mut lacks_nothing = |slot: &Slot| {
             let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);
-            // Do not short-circuit: the first call for a node records the end of its queue.
+            // Do not short-circuit: the first call for a node records the current ends of that
+            // node's queues, with which later calls compare.
             set.chain([former]).map(|node| has_all(node, *slot)).filter(|has| !has).count() == 0
         };
         slots.iter().filter(|slot| lacks_nothing(slot)).collect()

@@ -1,4 +1,5 @@
-//! The set of links: one for each other member, replaced as a whole when the members change.
+//! The set of links. A *link* holds the replication queues and state for one other member. The set
+//! is replaced as a whole when the members change.
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ impl Replication {
         self.links.load().get(&node).map_or(0, |link| link.health.answers())
     }
 
-    /// Marks the outcome of all queued writes as unknown: this node has dropped its roles.
+    /// Marks the outcome of all queued writes as unknown. Called after this node has dropped its
+    /// primary roles.
     pub(in crate::cluster) fn disown_queued_writes(&self) {
         for link in self.links.load().values() {
             link.disown();

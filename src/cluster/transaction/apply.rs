@@ -16,7 +16,8 @@ use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, 
 
 use super::locks::Access;
 
-/// Blocks that a collection gains at once when it outgrows a single block.
+/// The most blocks that a collection gains at once, which happens when it outgrows a single block.
+/// A splice further beyond the collection's end is invalid.
 const BLOCKS_AHEAD_MAX: usize = 8;
 /// Bytes that an entry takes apart from its key and value, at most.
 const ENTRY_OVERHEAD: usize = 160;
@@ -25,7 +26,7 @@ const ENTRY_OVERHEAD: usize = 160;
 #[derive(Clone, Copy)]
 pub(super) enum LedgerUpdate<'a> {
     Keep,
-    /// An encoded ledger; `None` if no record is left.
+    /// An encoded ledger; `None` if the ledger has no intent or commit record left.
     Replace(Option<&'a [u8]>),
 }
 
@@ -35,7 +36,8 @@ fn room_for(writes: &Writes<'_>) -> usize {
     writes.effects.0.len() + keys.sum::<usize>()
 }
 
-/// Returns whether the effects on a key can be applied to its current value.
+/// Returns whether a transaction's changes (*effects*) to a key can be applied to its current
+/// value.
 pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> bool {
     let entry = shard.find(slot, written.key.0);
     if written.needs_base {
@@ -55,7 +57,8 @@ fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool])
         keyspace.select(db);
         keyspace.begins(row.id);
         match apply_change(keyspace, name, change) {
-            // An absent key needs no tombstone for the transaction to be complete.
+            // `TooManyTombstones` only refuses the deletion of a key that is already absent. The
+            // transaction is complete without that tombstone.
             Ok(()) | Err(CommandError::TooManyTombstones) => {}
             Err(error) => tracing::error!(%error, "a write of a transaction was not applied"),
         }
@@ -128,8 +131,9 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Updates the ledger and applies writes, as one group for the replicas. Nothing is refused
-    /// for lack of memory. Returns the acknowledgements to wait for.
+    /// Updates the ledger and applies writes, as one group, which each replica applies atomically.
+    /// This function never refuses a write for lack of memory. Returns the acknowledgements to wait
+    /// for.
     pub(super) fn write_group(
         &self,
         shard: &mut Shard,

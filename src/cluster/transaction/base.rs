@@ -2,7 +2,8 @@
 //!
 //! A small value is copied whole. The blocks of a large one are loaded when a command reads them:
 //! from this node's store if that has the same version, or else from the primary. Until a block has
-//! arrived it reads as empty and is noted as missing, which invalidates the current run.
+//! arrived it reads as empty and is noted as missing, which invalidates the current run of the
+//! transaction's commands.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -21,8 +22,8 @@ use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMil
 const SMALL_MAX: usize = 4 * 1024;
 /// The maximum bytes of a larger value that are sent in the response that grants its lock.
 const PREFIX_MAX: usize = 12 * 1024;
-/// The blocks at the start of a large collection that hold its tables. Every command reads some of
-/// them.
+/// The blocks at the start of a large collection that hold its tables, which index the other
+/// blocks. Every command reads some of them.
 const TABLE_BLOCKS: usize = 7;
 /// The number of blocks whose cache cells are allocated together.
 const PAGE: usize = 64;
@@ -49,7 +50,7 @@ pub(super) enum Prefetch {
 pub(in crate::cluster) struct BaseValue {
     version: Version,
     head: Option<ValueHead>,
-    /// The blocks that are loaded on demand; `None` if the head has all blocks.
+    /// The blocks that are loaded on demand; `None` if `head` already has all blocks.
     rest: Option<Box<LazyBlocks>>,
 }
 
@@ -128,7 +129,8 @@ impl BaseValue {
         Self { version, head, rest }
     }
 
-    /// Returns the base of a write that replaces whatever is stored.
+    /// Returns a placeholder for a key that was not read, because the write replaces whatever is
+    /// stored.
     pub(super) const fn unknown() -> Self {
         Self { version: Version::MAX, head: None, rest: None }
     }
@@ -171,8 +173,9 @@ impl BaseValue {
         self.rest.as_ref().is_some_and(|rest| !lock(&rest.missing).is_empty())
     }
 
-    /// Returns the numbers of the blocks to fetch next. A program that keeps missing blocks is
-    /// probably scanning the value, so each further fetch covers four times as many neighbours.
+    /// Returns the numbers of the blocks to fetch next. A script or command that keeps reading
+    /// absent blocks is probably scanning the value, so each further fetch covers four times as
+    /// many neighbours.
     pub(super) fn take_wanted(&self) -> Vec<u32> {
         let Some(rest) = &self.rest else { return Vec::new() };
         let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);

@@ -1,7 +1,8 @@
 //! Sends the requests of a transaction to the primaries of their slots.
 //!
-//! The requests for one node travel together, and all nodes are asked at once. A call that fails is
-//! reported like a response: `NotPrimary` if it was certainly not executed, else `Unconfirmed`.
+//! A *round* is the requests of one step of the transaction. The requests for one node travel
+//! together, and all nodes are asked at once. A call that fails is reported like a response:
+//! `NotPrimary` if it was certainly not executed, else `Unconfirmed`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -200,8 +201,8 @@ impl<'c> Messenger<'c> {
         Self { cache, redirects: BTreeMap::new() }
     }
 
-    /// Returns the node to ask for each slot. If a primary does not answer, the next replica is
-    /// asked to take over first, as for any write.
+    /// Returns the node to ask for each slot. If a primary does not answer, this first asks the
+    /// next replica to take over, as for any write.
     pub(super) async fn locate(&mut self, slots: &[Slot]) -> Vec<NodeId> {
         let cache = self.cache;
         let view = self.cache.view();
@@ -213,7 +214,8 @@ impl<'c> Messenger<'c> {
                 continue;
             }
             let target = cache.route_to_primary(&view, *slot);
-            // Without any candidate this node answers `NotPrimary` itself.
+            // If there is no node to route to, the request goes to this node, which answers
+            // `NotPrimary`.
             let node = target.node.unwrap_or(view.me);
             if target.failover && !requests.contains(&node) {
                 requests.push(node);

@@ -1,4 +1,4 @@
-//! Tests of the protocol on nodes in memory, with faults at exact messages.
+//! Tests of the transaction protocol on nodes in memory, with faults injected at chosen messages.
 //!
 //! Each scenario returns whether the transaction was atomic. The transaction must be atomic
 //! normally, and must not be atomic when the rule under test is broken on purpose.
@@ -152,7 +152,7 @@ impl Cluster {
                 .find(|key| fits(slot_of(key.as_bytes())))
                 .unwrap()
         };
-        // Of two equal writes, the higher slot is the home.
+        // If two slots have writes of about the same size, the higher slot becomes the home.
         let home = key_at(HOME, Slot::LAST);
         let keys = [home.clone(), key_at(PARTICIPANT, slot_of(home.as_bytes()))];
         let cluster = Self { nodes, filter, keys };
@@ -283,7 +283,8 @@ async fn a_commit_arrives_without_its_locks(cluster: Cluster) -> bool {
     cluster.has_values(["7", ""]).await
 }
 
-/// A participant inherits its intent and asks for the outcome while the commit is in flight.
+/// A participant's replica takes over the slot with its intent, and asks for the outcome while the
+/// commit is in flight.
 async fn a_commit_arrives_behind_a_resolve(cluster: Cluster) -> bool {
     cluster
         .filter(|_, _, it| if is_commit(it) { Fate::Delayed(7 * MOMENT) } else { Fate::Delivered });
@@ -292,7 +293,7 @@ async fn a_commit_arrives_behind_a_resolve(cluster: Cluster) -> bool {
     cluster.has_values(["", ""]).await
 }
 
-/// The home has the only copy of the commit record when it is replaced.
+/// The home's primary has the only copy of the commit record when its replica takes over.
 async fn the_commit_record_is_not_replicated(cluster: Cluster) -> bool {
     cluster.filter(|from, to, _| lost_if((from, to) == (HOME, HOME + TO_REPLICA)));
     cluster.increment_and_crash(MOMENT).await;
@@ -346,7 +347,7 @@ async fn a_transaction_passes_between_the_parts_of_a_read(cluster: Cluster) -> b
     read.await == "*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
 }
 
-/// Two transactions each get the slot of their own node first.
+/// Each of two transactions first locks the slot whose primary is its own coordinator.
 async fn two_transactions_lock_in_opposite_order(cluster: Cluster) -> bool {
     let script = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
     let [one, other] =

@@ -46,7 +46,7 @@ pub(in crate::command) struct Point {
 fn cell(value: f64, axis: Axis, steps: u32) -> u64 {
     let Axis { lowest, highest } = axis;
     let cells = 2_f64.powi(i32::try_from(steps).unwrap_or(0));
-    // The highest value has a cell of its own, as in Redis.
+    // As in Redis, the upper limit of the axis maps to an extra cell after the last regular one.
     ((value - lowest) / (highest - lowest) * cells) as u64
 }
 

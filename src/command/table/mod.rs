@@ -1,11 +1,11 @@
-//! The command table: the only place that names a command. Each row is a [`CommandSpec`].
+//! The command table: the only place that declares a command. Each row is a [`CommandSpec`].
 //!
 //! Names, arities, flags and key positions are those of Redis 7.0, and tests compare them with it.
 //! Client libraries that route by `COMMAND` therefore behave as they do with Redis.
 //!
 //! A command's number travels between nodes, so it never changes. A new command takes an unused
-//! number in the range of its cluster level, which begins at 1000 for level 2. The internal
-//! commands at the end of [`Id`] have numbers too.
+//! number in the range of the cluster level that introduces it. The range of level 2 begins at
+//! 1000. The internal commands at the end of [`Id`] have numbers too.
 //!
 //! # The columns of a row
 //!

@@ -15,8 +15,8 @@ use crate::membership::swim::{Member, Pong};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest, MembershipState};
 use crate::types::{ClusterFacts, Instant, MemberState, NodeId};
 
-/// The first delay before missing metadata is fetched. It doubles on each try, up to
-/// [`FETCH_LAST`].
+/// The first delay before a member's missing metadata, such as its name and addresses, is fetched.
+/// It doubles on each try, up to [`FETCH_LAST`].
 pub(super) const FETCH_FIRST: Duration = Duration::from_millis(50);
 const FETCH_LAST: Duration = Duration::from_secs(5);
 
@@ -121,7 +121,7 @@ impl MembershipTask {
         }
     }
 
-    /// Returns the callable members that match `wanted`, in random order.
+    /// Returns the members that match `wanted` and whose address is known, in random order.
     pub(super) fn shuffled(&self, wanted: impl Fn(&Member) -> bool) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self
             .core

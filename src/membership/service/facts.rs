@@ -33,7 +33,7 @@ pub(crate) enum FactsError {
     Stopping,
 }
 
-/// A change of the facts. `None` leaves a fact unchanged. The name never changes.
+/// A change of the facts. `None` leaves a fact unchanged. The cluster's name cannot be changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FactsChange {
     /// Copies of each slot, 1 to 8.

@@ -1,4 +1,5 @@
-//! The task that owns the membership core, the metadata and the cluster facts.
+//! The task that owns the SWIM state machine (the *core*), the members' metadata and the cluster
+//! facts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -138,9 +139,10 @@ pub(super) struct MembershipTask {
     pub(super) changed: bool,
     /// The start time of this task.
     pub(super) started: Instant,
-    /// The generation at startup. A renewed generation is higher.
+    /// The generation at startup. The node takes a higher one if other members declare it dead
+    /// while it is running.
     pub(super) first_generation: Generation,
-    /// The wall clock at the origin of the monotonic one.
+    /// The wall time at which the monotonic clock was zero.
     pub(super) wall_origin: WallMillis,
     pub(super) socket_pause: Option<Instant>,
     pub(super) parts: MembersParts,
@@ -342,7 +344,8 @@ impl MembershipTask {
             }
             Outcome::Successor { at, node } => self.handle_successor(now, at, node),
             Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
-            // An older release does not know the request. The next push-pull tries again.
+            // A failed exchange of key rings is ignored: the peer may run an older release that
+            // does not know the request. The next push-pull tries again.
             Outcome::Keys(Ok(_) | Err(_)) | Outcome::Done => {}
         }
     }
@@ -436,8 +439,9 @@ impl MembershipTask {
     }
 
     /// Takes all pending events and datagrams from the SWIM core, and publishes any changes. A new
-    /// generation is persisted before the first datagram is sent under that generation. Until then
-    /// the others consider this node dead, so the node need not send anything.
+    /// generation is persisted before the first datagram is sent under that generation. Waiting for
+    /// that write does no harm: the other members consider this node dead until they learn of the
+    /// new generation.
     async fn drain_core(&mut self) {
         loop {
             while let Some(event) = self.core.poll_event() {

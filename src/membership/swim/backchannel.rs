@@ -1,7 +1,8 @@
 //! The state through which foca's codec and broadcast handler report to the engine.
 //!
-//! foca owns the codec and the handler, and gives no access to them. So they share this record with
-//! the engine. The lock is never contended, because one owner drives both foca and the engine.
+//! The *engine* is this project's code that drives foca, the SWIM library. foca owns the codec and
+//! the handler, and gives no access to them. So the codec and the handler share this state with the
+//! engine. The lock is never contended, because one owner drives both foca and the engine.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +18,7 @@ use crate::types::{Generation, Identity, NodeId};
 pub(super) enum ProbeAnswer {
     /// By gossip, directly or through another member.
     Gossip,
-    /// Over QUIC.
+    /// By the fallback ping over QUIC.
     Fallback,
     /// Not at all.
     Never,

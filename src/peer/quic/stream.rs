@@ -1,8 +1,9 @@
 //! Reading and writing whole messages on a QUIC stream.
 //!
-//! No memory is allocated for the length that a peer declares: memory grows with the bytes
-//! received. A payload that is larger than a lane's frame can take long, so no budget limits its
-//! transfer. It fails only if no byte moves for [`TRANSFER_STALL`].
+//! Memory is not allocated in advance for the payload length that a peer declares: memory grows
+//! with the bytes received. A payload that is larger than a lane's frame can take long, so the
+//! call's timeout (its *budget*) does not apply to the transfer. It fails only if no byte moves for
+//! [`TRANSFER_STALL`].
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -77,7 +78,8 @@ pub(super) async fn write(send: &mut SendStream, bytes: Bytes) -> Result<(), Rea
     Ok(send.write_chunk(bytes).await?)
 }
 
-/// Reads one hello or acknowledgement, without its length.
+/// Reads one handshake message: a hello or its acknowledgement. Returns it without its length
+/// prefix.
 pub(super) async fn read_hello(recv: &mut RecvStream) -> Result<Vec<u8>, ReadError> {
     let mut length = [0; hello::LENGTH_LEN];
     recv.read_exact(&mut length).await?;

@@ -18,7 +18,7 @@ use crate::types::WallMillis;
 /// The size of a file header in bytes.
 pub(crate) const HEADER_LEN: usize = 9;
 
-/// The latest field expiry that Redis loads, in the year 10889.
+/// The highest expiry time of a field that Redis accepts, which is in the year 10889.
 const FIELD_EXPIRY_MAX: u64 = (1 << 48) - 1;
 
 /// A variant of the format. They differ only in hashes whose fields expire.
@@ -51,7 +51,7 @@ impl Dialect {
         }
     }
 
-    /// Returns the type of a hash.
+    /// Returns the type byte with which this dialect stores a hash.
     pub(crate) const fn hash_type(self) -> u8 {
         match self {
             Self::Common => TYPE_HASH,

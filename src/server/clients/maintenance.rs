@@ -3,9 +3,9 @@
 //! connection.
 //!
 //! The notification is `MOVING`, with a sequence number, a time in seconds and an address. A client
-//! that is sent to an unreachable address does not fall back, so an address is sent only if
-//! `client.moving_address` allows it. Otherwise the client reconnects to the address that it
-//! already uses.
+//! that is sent to an unreachable address does not return to its previous one, so an address is
+//! sent only if `client.moving_address` allows it. Otherwise the client reconnects to the address
+//! that it already uses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,7 +69,8 @@ impl Endpoint {
 
     /// Returns whether a client at `client` may be sent to `node`.
     fn allows(self, client: IpAddr, node: IpAddr) -> bool {
-        // Client libraries misread an IPv6 address, and a client on IPv6 may have no other route.
+        // Both sides must use IPv4: client libraries misread an IPv6 address, and a client on IPv6
+        // may have no route to an IPv4 address.
         let (IpAddr::V4(client), IpAddr::V4(node)) = (client.to_canonical(), node) else {
             return false;
         };

@@ -43,7 +43,8 @@ impl Subscriptions {
         })
     }
 
-    /// Returns the subscription count that a confirmation of this kind reports.
+    /// Returns the subscription count for the reply to a subscribe or unsubscribe command of this
+    /// kind.
     pub(in crate::server) fn reported_count(&self, kind: ChannelKind) -> usize {
         let [plain, patterns, shard] = self.counts();
         if kind == ChannelKind::Shard { shard } else { plain + patterns }

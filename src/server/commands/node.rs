@@ -79,7 +79,8 @@ fn execute(
             Ok(())
         }
         (Id::Role, _) => {
-            // Report a master without replicas in the Redis sense.
+            // Report a master with an empty list of replicas: no Redis replica is attached to a
+            // node.
             reply.array(3);
             reply.bulk("master");
             reply.integer(0);
@@ -107,7 +108,7 @@ fn is_diagnostic(row: &CommandSpec) -> bool {
     families.iter().any(|family| row.name.starts_with(family))
 }
 
-/// Runs `LOLWUT`. Every version has the same picture.
+/// Runs `LOLWUT`. The picture is the same for every value of the `VERSION` option.
 fn lolwut(options: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
     const BIRD: &str = "   ,#.\n <(o#)\n  (  \\\\__\n   `--,--'\n ----^^----\n";
     if let [option, version, ..] = options

@@ -57,7 +57,8 @@ impl SentinelNode {
         Some(NodeAddress { id: self.id, address: address? })
     }
 
-    /// Returns its address as a sentinel, which is of the same kind as `entrance`.
+    /// Returns its address as a sentinel: that of its listener of the same kind as `entrance` (TLS
+    /// or plain, Sentinel port or client port).
     fn as_sentinel(&self, entrance: ListenerKind) -> Option<NodeAddress> {
         let ports = self.ports?;
         let address = match entrance {

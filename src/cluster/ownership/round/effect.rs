@@ -49,7 +49,7 @@ pub(in crate::cluster) enum Effect {
     /// Find the slots in which this node's digest differs from the given node's, for
     /// `handle_differing_slots`.
     CompareDigests(NodeId, Vec<(Slot, u64)>),
-    /// Ask the reconciler for another round.
+    /// Ask the task that runs the rounds for another one.
     RequestRound,
     /// Become the primary of the claimed slots, for `handle_roles_taken`.
     TakeRoles(Box<ClaimedRoles>),
@@ -86,11 +86,12 @@ pub(in crate::cluster) struct RoundPlan {
 pub(in crate::cluster) struct PlanStart {
     /// The replication queues that have something to send.
     pub(in crate::cluster) to_drive: ToDrive,
-    /// Whether former replicas still wait for writes.
+    /// Whether nodes that left a replica set must still keep their copies, until queued writes or
+    /// repairs complete.
     pub(in crate::cluster) is_settling: bool,
     /// The handovers that are now registered as pending.
     pub(in crate::cluster) handovers: Vec<(NodeId, Arc<SlotSet>)>,
-    /// Whether this node turns active.
+    /// Whether this node should now announce the phase *active*.
     pub(in crate::cluster) turns_active: bool,
     /// The attempt to take the slots that have no primary.
     pub(in crate::cluster) attempt: ClaimAttempt,

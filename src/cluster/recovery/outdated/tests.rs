@@ -25,7 +25,8 @@ fn serving(report: SlotReport) -> SlotReport {
     SlotReport { in_sync: SlotSet::full(), kept_slots: SlotSet::new(), ..report }
 }
 
-/// Decides on a node with two former members, given the reports that have arrived.
+/// Decides on the snapshot of a node that had two peers before its restart, given the reports that
+/// have arrived.
 fn fate_at(now: WallMillis, reports: &[SlotReport], is_overdue: bool) -> Option<SnapshotFate> {
     let peer = |report: &SlotReport| PeerReport {
         report: report.clone(),

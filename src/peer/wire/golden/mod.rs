@@ -1,6 +1,7 @@
 //! Pins the bytes of everything that travels between nodes over QUIC (see `crate::golden`).
 //!
-//! Neighbouring fields of a sample have different values, so that swapped fields show.
+//! Neighbouring fields of a sample have different values, so that a test fails if two fields are
+//! swapped.
 
 mod items;
 mod members;

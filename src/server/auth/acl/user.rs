@@ -17,7 +17,7 @@ pub(in crate::server) const DEFAULT: &str = "default";
 pub(crate) struct User {
     pub(super) name: Arc<str>,
     pub(super) is_on: bool,
-    /// Whether any password is accepted.
+    /// Whether every password is accepted (`nopass`).
     pub(super) needs_no_password: bool,
     pub(in crate::server) passwords: Vec<PasswordHash>,
     /// The rules outside parentheses.
