@@ -26,15 +26,16 @@ pub enum Rule {
     Tombstones,
     /// Writes that a replica missed are sent to it again.
     DirtyBits,
-    /// A former replica keeps a slot until every member of its set has it.
+    /// A former replica keeps a slot until every member of the slot's replica set has it.
     FormerReplicaKeeps,
     /// A copy that survived a restart is verified before it counts as in sync.
     RestoredIsVerified,
-    /// Before a node takes a slot that has no primary, it catches up with the slot's highest term.
+    /// Before a node takes a slot that has no primary, it asks the members for the terms of their
+    /// copies, and catches up with the copies of the highest term.
     HighestTerm,
     /// Commands of one connection on one slot run in order.
     CommandOrder,
-    /// A step of the system clock does not move the node clock.
+    /// A jump of the system clock does not make the node's own clock jump.
     NodeClock,
     /// The effects of one operation reach a replica atomically.
     Groups,
@@ -42,7 +43,8 @@ pub enum Rule {
     InvalidateAfterGap,
     /// A change is applied only to the base version that it names.
     Bases,
-    /// A change is also applied to the parts of a value that have arrived so far.
+    /// While a large value is transferred in parts, a change to it is also applied to the parts
+    /// that have arrived so far.
     PartsFollowChanges,
     /// A write wakes the clients that are blocked on its key.
     WakeBlocked,
@@ -67,16 +69,16 @@ pub enum Rule {
     RecordIsAcknowledged,
     /// A transaction whose commit was not answered is not repeated.
     CommitOnce,
-    /// Reads wait for intents.
+    /// A read of a key that has an intent waits until the intent is applied or discarded.
     ReadsWait,
-    /// Writes wait for locks and intents.
+    /// A write to a key that has a lock or an intent waits until that is gone.
     WritesWait,
     /// A read over several slots is repeated under locks if a ledger changed meanwhile.
     MgetAge,
     /// A transaction waits only for slots with higher numbers than the slots in which it holds
     /// locks.
     WaitUpward,
-    /// Intents without a coordinator are resolved.
+    /// Intents whose coordinator has died are applied or discarded.
     Recovery,
 }
 

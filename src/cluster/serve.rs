@@ -86,7 +86,8 @@ impl PeerService {
             let Some(Request::Run(run)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            // The client has already received an unknown outcome, so the write must not run now.
+            // The coordinator's call has timed out, and its client has received *outcome unknown*,
+            // so the write must not run now.
             if cache.shared.clock.now() >= deadline {
                 return Response::NotPrimary(None).encode();
             }
@@ -143,7 +144,7 @@ impl Serve for PeerService {
             return respond_now(&Response::Unsupported);
         };
         let shared = &self.cache.shared;
-        // A bundle counts its own operations.
+        // The operations of a bundle are counted in `execute_bundle`.
         if matches!(decoded, Request::Run(_) | Request::RunLong(_) | Request::Round(_)) {
             shared.peer_operations.add(1);
         }

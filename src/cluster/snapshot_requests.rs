@@ -1,7 +1,8 @@
 //! Snapshots on request, for `SAVE` and `BGSAVE`.
 //!
 //! A request gets a ticket. The node writes one snapshot for all tickets that were issued before
-//! the snapshot began, and reports the result here. A coordinator polls each node with its ticket.
+//! the snapshot began, and records the result with `SnapshotRequests::finish`. A coordinator polls
+//! each node with its ticket.
 
 use std::time::Duration;
 

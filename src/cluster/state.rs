@@ -63,7 +63,7 @@ pub struct ClusterOptions {
     pub op_timeout: Duration,
     /// Bytes per second that a sync may send; 0 for unlimited.
     pub sync_rate: ByteSize,
-    /// The time between two repair rounds over all slots.
+    /// The time between two periodic repairs of all slots.
     pub repair_interval: Duration,
     /// The largest value that a command may build, in bytes.
     pub max_value: ByteSize,
@@ -128,7 +128,7 @@ pub struct ClusterState {
     pub(super) events: EventLog,
     /// The clients that are blocked on keys of which this node is the primary.
     pub(super) waits: Arc<WaitQueues>,
-    /// The hashes that have fields with an expiry time.
+    /// The keys of type hash that have fields with an expiry time.
     pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
     /// The count of operations received from other nodes.
@@ -136,7 +136,7 @@ pub struct ClusterState {
     pub(super) usage: UsageRecorder,
     pub(super) missed_deletions: MissedDeletions,
     pub(super) clocks: Clocks,
-    /// The figures that each member last reported.
+    /// The statistics that each member last reported, such as its memory use and key count.
     pub(super) figures: MemberFigures,
 }
 

@@ -184,8 +184,9 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     assert!(!link.dirty_slots().all().contains(slot), "a node that was heard all the time is not");
 }
 
-/// Without the restart, a former replica could drop its copy while the repair of the new replica is
-/// still queued.
+/// `has_arrived` checks whether a queue was delivered up to a checkpoint. If it kept an old
+/// checkpoint, a former replica could drop its copy while the repair of the new replica is still
+/// queued.
 #[test]
 fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let link = Link::new(NodeId(1), 1);
@@ -282,7 +283,8 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
         shared.ownership.reports().record(node, Some(report), false);
     };
     let link = shared.replication.link(former).expect("it is known");
-    // Whether the primary is waiting, and whether it dismisses the former replica.
+    // Whether the primary is waiting, and whether it dismisses the former replica, that is, tells
+    // it to drop its copy.
     let round = || {
         let queued = link.queued_bytes();
         let peers = shared.ownership.reports().peers();
@@ -319,7 +321,8 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     assert!(!dismissed.store.lock(slot).header(slot).copy.is_in_sync());
 }
 
-/// The replica may have missed writes before the fence, while no write waited for it.
+/// Before it fenced itself, the replica may have been unreachable. Writes did not wait for it then,
+/// so it may have missed some.
 #[test]
 fn a_replica_that_was_fenced_is_repaired() {
     use Phase::Active;
@@ -336,8 +339,8 @@ fn a_replica_that_was_fenced_is_repaired() {
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
 }
 
-/// If it were answered at once, a fetch of many large values would exceed the call timeout on every
-/// retry.
+/// If it were answered in a single response, a fetch of many large values would exceed the call
+/// timeout on every retry.
 #[test]
 fn a_fetch_of_large_values_is_answered_in_parts() {
     use crate::types::{BodyRef, RecordRef, Version};
@@ -365,8 +368,8 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
     assert!(keys(&[7]).is_empty());
 }
 
-/// The repair records may be queued behind the writes that the handover waits for. The follower
-/// refuses them once it knows the next term.
+/// The repair records may be queued behind the writes that the handover waits for. The node under
+/// repair refuses those records once it knows the next term.
 #[tokio::test(start_paused = true)]
 async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     use Phase::Active;
@@ -404,8 +407,9 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     }
 }
 
-/// A node whose first handover request was lost sends another. The slots of the first request are
-/// taken back when it fails. If the second answer included them, they would have no primary.
+/// A node whose first handover request was lost sends another. When the first handover fails, the
+/// old primary takes its slots back. If the second answer still included them, they would have no
+/// primary.
 #[test]
 fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     use Phase::Active;
@@ -506,8 +510,8 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     assert_eq!(applied(&batch), Response::Unsupported);
 }
 
-/// Without this rule, one of three copies could acknowledge a write in flight after another node
-/// has taken over the slot without that write.
+/// Otherwise, with three copies, the answer of one replica could complete a write in flight after
+/// the other replica has taken over the slot without that write.
 #[test]
 fn a_fenced_node_acknowledges_no_write_in_flight() {
     use Phase::Active;
@@ -593,15 +597,16 @@ async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     let there: SlotSet = slots.iter().copied().filter(is_there).collect();
     assert!(there == done && done.len() == 99 && !damaged.is_some_and(|slot| done.contains(slot)));
 
-    // The records have a higher term than this node followed, so it chooses a term above theirs.
+    // The records have a higher term than this node's copy had, so this node chooses a term above
+    // that of the records.
     let slot = slots[0];
     shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     shared.take_free(slot, &mut shared.ownership.attempt());
     assert_eq!(shared.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
-/// Without the repair, a node that was synced under the hollow term would follow that term until
-/// the next periodic repair.
+/// Without the repair, a node that was synced under the hollow term would keep that term for its
+/// copy until the next periodic repair.
 #[test]
 fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     use Phase::Active;
@@ -680,8 +685,8 @@ async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
     }
 }
 
-/// The replica is the next primary. An earlier reply would acknowledge a write that only one node
-/// has.
+/// The replica would become the primary in a failover. A reply before it has all parts would
+/// acknowledge a write that only one node has.
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let other = NodeId(1);

@@ -184,7 +184,7 @@ impl<'b> HashMut<'b> {
         was_there
     }
 
-    /// Removes the expired fields in the leaf of `field`.
+    /// Removes the expired fields in the leaf that holds `field`, or would hold it.
     pub fn drop_ended(&mut self, field: &[u8]) {
         let view = self.view();
         if !view.is_timed() {

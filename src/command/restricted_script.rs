@@ -1,9 +1,10 @@
 //! Internal variants of the script commands, for users with limited rights.
 //!
-//! A script runs at the primary of its keys, which does not know the client. So the front end sends
-//! it under another command number, with the user's encoded rights in place of the command name. A
-//! release that would ignore the rights does not know that number, and refuses the request. Clients
-//! cannot invoke these variants by name, so they cannot supply rights of their own.
+//! A script runs at the primary of its keys, which does not know the client. So the client's node
+//! sends it under another command number, with the user's encoded rights in place of the command
+//! name. An older release cannot check the rights. It does not know that number, so it refuses the
+//! request instead of running the script unrestricted. Clients cannot invoke these variants by
+//! name, so they cannot supply rights of their own.
 
 use crate::command::table::spec::{CommandSpec, level_of};
 use crate::command::table::{Id, TABLE};

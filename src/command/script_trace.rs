@@ -1,8 +1,8 @@
 //! The commands that a script has run, as reported to its client's connection.
 //!
 //! The connection needs them for `MONITOR`, `INFO` and client-side caching, and asks for them with
-//! an [`Annotation`]. The trace precedes the script's reply: `|`, then the encoded trace. No reply
-//! begins with that byte.
+//! an [`Annotation`], a suffix of the command's name. The trace precedes the script's reply: `|`,
+//! then the encoded trace. No reply begins with that byte.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use crate::types::Db;
 pub(crate) const TRACED_BYTES_MAX: usize = 64 * 1024;
 
 const MARKER: u8 = b'|';
-/// The size of an argument apart from its text, in bytes.
+/// The bytes that each argument counts towards the size limit, in addition to its length.
 const ARGUMENT_OVERHEAD: usize = 24;
 
 /// The numbers of keys that reads have found, and not found.

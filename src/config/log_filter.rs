@@ -49,8 +49,8 @@ pub fn parse(text: &str) -> Result<Targets, String> {
     directives.join(",").parse().map_err(|error| wrong(&error))
 }
 
-/// Returns a directive. If its target is the old name of a module, copies of the directive for the
-/// current names follow it.
+/// Returns a list that begins with `directive`. If its target is the old name of a module, copies
+/// of the directive for the current names follow it.
 fn with_aliases(directive: String) -> Vec<String> {
     let translate = |(old, new): &(&str, &str)| {
         let rest = directive.strip_prefix("chickadee::")?.strip_prefix(old)?;

@@ -77,7 +77,7 @@ pub enum Outcome {
     /// harm.
     Unknown,
     /// A write was refused because the memory budget is used up. A command that is not atomic, such
-    /// as an `MSET` over several slots, may have stored some of its writes.
+    /// as an `MSET` over several slots at cluster level 1, may have stored some of its writes.
     OutOfMemory,
     /// Any other failure, such as a syntax error or a value of the wrong type. A retry is unlikely
     /// to help.

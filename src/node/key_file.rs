@@ -3,7 +3,7 @@
 //!
 //! The file is encrypted with the cluster secret, and is ignored if it was written under another
 //! secret. Such a file stays in place, because the next start may have the right secret. It is set
-//! aside only when a new ring has to be written.
+//! aside (renamed, not deleted) only when a new ring has to be written.
 
 use std::sync::Arc;
 

@@ -188,7 +188,8 @@ fn run(
     inner.log_started();
 }
 
-/// Keeps the node file up to date: clock reservation, cluster facts, level and known members.
+/// Keeps the node file, which holds this node's state across restarts, up to date: the reserved
+/// upper bound of the hybrid clock, the cluster facts, the cluster level and the known members.
 async fn maintain_node_file(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     loop {
@@ -216,7 +217,8 @@ async fn bind_peers(port: &Executor, options: TransportOptions) -> Result<Arc<Tr
     Ok(Arc::new(bound?))
 }
 
-/// Gives each shard its own handle to the peers and a share of the incoming peer connections.
+/// Gives each shard thread its own handle to the peers and a share of the incoming peer
+/// connections.
 async fn serve_peers(
     shards: &[Executor],
     transport: &Arc<Transport>,
@@ -231,7 +233,7 @@ async fn serve_peers(
         let acceptor = transport.acceptor();
         let peers = match executor {
             Executor::Caller => transport.peers(number),
-            // Run on the shard's runtime, which must own the lanes that the shard dials.
+            // Run on the shard thread's runtime, which must own the lanes that this thread opens.
             there @ Executor::Thread(_) => there
                 .run("shard peers", async move { transport.peers(number + 1) })
                 .await
@@ -245,8 +247,8 @@ async fn serve_peers(
     Ok(handles)
 }
 
-/// Accepts clients once the cluster can serve them, and assigns them to the shards round-robin.
-/// Clients that connect earlier are rejected.
+/// Accepts clients once the cluster can serve them, and assigns them to the shard threads
+/// round-robin. Clients that connect earlier are rejected.
 fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, ListenerKind)>) {
     let front_ends: Vec<(Executor, Arc<FrontEnd>)> = inner
         .shards

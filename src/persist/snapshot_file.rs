@@ -19,7 +19,8 @@ use super::storage::{NewFile, Storage, StorageError};
 
 /// The file's name in the node's storage.
 pub(crate) const NAME: &str = "snapshot";
-/// The name of the last snapshot that the cluster's newer data superseded.
+/// The name to which a snapshot is renamed if it is not used because the cluster has newer data.
+/// Only the latest such file is kept.
 pub(crate) const SUPERSEDED_NAME: &str = "snapshot-superseded";
 
 const MAGIC: [u8; 8] = *b"CHKSNAP1";

@@ -1,8 +1,8 @@
-//! The numbers of the format.
+//! The version numbers, value types and opcodes of the RDB format.
 //!
 //! Redis and Valkey share them up to version 11. Types from 22 on and opcode 243 mean different
-//! things in the two. Neither server reuses a number, so this module also accepts versions that are
-//! newer than it knows, and fails only at an unknown type.
+//! things in the two. Neither server ever changes the meaning of one of its own numbers, so this
+//! module also accepts versions that are newer than it knows, and fails only at an unknown type.
 
 /// The maximum length of a string in a file, which is also Redis's default limit.
 pub const STRING_MAX: usize = 512 * 1024 * 1024;

@@ -1,4 +1,5 @@
-//! Reads the files that real servers wrote for `tests/rdb/record`, whole, in pieces and damaged.
+//! Tests that read RDB files whole, in pieces, and after damaging them. Real servers wrote the
+//! files, driven by `tests/rdb/record`.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 

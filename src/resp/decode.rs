@@ -157,7 +157,7 @@ pub struct RequestParser {
 enum ParserState {
     #[default]
     Nothing,
-    /// The first line does not end before this position.
+    /// The first line is incomplete. The bytes before this position contain no line end.
     Line(usize),
     /// A multibulk request whose first line was read.
     Multibulk(Multibulk),

@@ -13,7 +13,7 @@ use super::json_settings::{self as settings, Setting, Settings};
 const DEPTH_MAX: usize = 1_000;
 /// The maximum number of characters that are examined for a number.
 const NUMBER_MAX: usize = 400;
-/// The work units charged for a new instance.
+/// The units of work for which a script is charged when it calls `cjson.new`.
 const INSTANCE_WORK: usize = 200;
 
 const FUNCTIONS: [(&str, NativeFn); 10] = [

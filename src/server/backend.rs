@@ -1,5 +1,5 @@
-//! The interface from the front end to the cluster: commands on keys, and data for `INFO` and
-//! `CLUSTER`.
+//! The interface from the front end (the code that serves client connections) to the cluster:
+//! commands on keys, and data for `INFO` and `CLUSTER`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -73,7 +73,8 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Prefetches the entries of commands that are about to start, given the first key of each. It
-    /// may store their positions in `places`, for use in [`CommandCall`].
+    /// may store the positions of those keys in the store (slot and hash) in `places`, for use in
+    /// [`CommandCall`].
     fn prefetch(
         &self,
         db: Db,
@@ -214,7 +215,7 @@ pub struct ServerFacts {
     pub run_id: String,
     /// The time since the node started.
     pub uptime: Duration,
-    /// The address for plain clients.
+    /// The address for ordinary Redis clients, as opposed to Redis Cluster clients.
     pub client: SocketAddr,
     /// The address for cluster clients.
     pub cluster: SocketAddr,
@@ -272,6 +273,6 @@ pub struct DatabaseFacts {
     pub db: Db,
     /// The number of keys, including expired ones that have not been removed yet.
     pub keys: u64,
-    /// Keys that expire.
+    /// The number of keys that have an expiry time.
     pub expires: u64,
 }

@@ -158,8 +158,9 @@ mod tests {
 
     const REPLY: usize = 1 << 20;
 
-    /// Local replies to all waiting connections are built at the same moment. Connections that are
-    /// closed for the budget must release their memory before the next reply is built.
+    /// If many connections wait for commands that run on this node, all their replies can become
+    /// ready at the same moment. Connections that are closed for the budget must release their
+    /// memory before the next reply is built.
     #[tokio::test]
     async fn no_reply_is_built_before_closed_connections_release_their_memory() {
         let mut config = Config::on_loopback("n".parse().unwrap(), "unused").client;

@@ -1,7 +1,8 @@
 //! The TLS handshake of a client, after which its connection is served like any other.
 //!
-//! The number of concurrent handshakes is limited. A handshake counts only once the client's hello
-//! has arrived, and a stalled one can be displaced by a newer one.
+//! The number of concurrent handshakes is limited. A handshake counts towards the limit only once
+//! the client's hello has arrived. At the limit, a new handshake can *displace* an older one, whose
+//! connection is then closed.
 
 use std::io;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! A node's certificate proves cluster membership by the name `peer.<cluster>.chickadee`.
 //! Additional host names make it valid for the client ports too. The keys are ECDSA P-256, which
 //! every TLS client supports. An operator may also get a node's certificate from another authority,
-//! if the certificate has that name.
+//! if the certificate has the name `peer.<cluster>.chickadee`.
 
 use std::fmt;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 //! There are two kinds:
 //!
 //! - Derived from the secret. A certificate then identifies a single node.
-//! - Supplied by an operator (from `cert`, or another authority). A certificate then identifies
-//!   only the cluster, as `peer.<cluster>.chickadee`. The node id that its holder claims is
-//!   trusted, just as any node with the secret is trusted.
+//! - Supplied by an operator (issued by the `chickadee cert` command, or by another authority). A
+//!   certificate then identifies only the cluster, as `peer.<cluster>.chickadee`. The node id that
+//!   its holder claims is trusted, just as any node with the secret is trusted.
 
 use std::fmt;
 use std::path::Path;
@@ -156,7 +156,8 @@ impl Credentials {
         self.proof
     }
 
-    /// Returns the expiry of the node's certificate; `None` if it outlives the process.
+    /// Returns the expiry of the node's certificate; `None` for a derived certificate, which stays
+    /// valid for the life of the process.
     pub(crate) const fn end(&self) -> Option<WallMillis> {
         self.end
     }

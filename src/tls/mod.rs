@@ -1,8 +1,8 @@
 //! Trust between nodes, and TLS for clients.
 //!
 //! The cluster's certificate authority and all other keys are derived from one secret. An
-//! operator's own certificates may replace the derived ones. Clients are never shown a derived
-//! certificate.
+//! operator's own certificates may replace the derived ones. Derived certificates are used only
+//! between nodes, never on the client ports.
 //!
 //! ```text
 //! secret file ─► Secret ─HKDF─┬─► CA key           (bound to the cluster's name)

@@ -1,5 +1,5 @@
-//! Finds the lines of a PEM file that the parser skips without an error, or refuses without a
-//! position.
+//! Finds the lines of a PEM file that the PEM parser skips without an error, or rejects without
+//! naming the line.
 
 use memchr::memmem;
 
@@ -68,7 +68,7 @@ impl PemLayout {
 }
 
 /// Returns the lines with their numbers, without trailing blanks. A carriage return alone ends a
-/// line for the parser, but is not counted.
+/// line for the parser, but does not advance the line number.
 fn lines(bytes: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     (1..).zip(bytes.split(|byte| *byte == b'\n')).flat_map(|(number, line)| {
         line.split(|byte| *byte == b'\r').map(move |part| (number, part.trim_ascii_end()))

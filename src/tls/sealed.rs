@@ -1,8 +1,9 @@
 //! Encrypted, tamper-evident files that only a node with the secret can read.
 //!
 //! Layout: the marker, a 12-byte nonce, the AES-256-GCM ciphertext, and a 16-byte tag. The key is
-//! derived from the secret and the purpose. The marker and the cluster name are authenticated as
-//! associated data.
+//! derived from the secret, the cluster name and the marker, which is a fixed prefix that
+//! identifies the kind of file. The marker and the cluster name are authenticated as associated
+//! data.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use zeroize::Zeroizing;

@@ -11,7 +11,7 @@ use super::Slot;
 /// The first byte of a ledger's stored key. Other keys have their database number there.
 pub const LEDGER_PREFIX: u8 = u8::MAX;
 
-/// Returns the stored key of the entry that holds a slot's open transactions.
+/// Returns the stored key of a slot's ledger, the entry that holds its intents and commit records.
 pub const fn ledger_key(slot: Slot) -> [u8; 3] {
     let [low, high] = slot.get().to_le_bytes();
     [LEDGER_PREFIX, low, high]

@@ -1,5 +1,5 @@
-//! The handlers of actions, which are `POST` requests on the socket. A node that refuses an action
-//! responds with 409 and the reason.
+//! The handlers of actions, which are `POST` requests on the admin Unix socket. A node that refuses
+//! an action responds with 409 and the reason.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(super) const ACTIONS: [(&str, Action); 8] = [
     ("/v1/keys/remove", || post(remove_key)),
 ];
 
-/// Returns the read-only routes that are available only on the socket.
+/// Returns the read-only routes that are available only on the Unix socket, not over TCP.
 pub(super) fn private() -> Router<Arc<RouterState>> {
     Router::new()
         .route("/v1/keys", get(keys))

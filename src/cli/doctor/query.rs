@@ -24,8 +24,8 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most other members that are queried.
 const MEMBERS_QUERIED_MAX: usize = 64;
 
-/// Queries the node. If a flag names one, it must answer. Otherwise the admin addresses in the
-/// settings are tried, and `None` means that no node answers there.
+/// Queries the node. If a flag names a node, it is an error if that node does not answer. Otherwise
+/// the admin addresses in the settings are tried, and `None` means that no node answers there.
 pub(super) async fn node(common: &Common, config: &Config) -> Result<Option<NodeFacts>, Failure> {
     if common.names_a_node() {
         return facts(&AdminClient::for_query(common)?).await.map(Some);
@@ -111,7 +111,8 @@ async fn settings(admin_client: &AdminClient, status: &Status) -> Option<BTreeMa
     socket.get("/v1/settings").await.ok()
 }
 
-/// Reads the response to `path` from a node of any release.
+/// Reads the response to `path` from a node of any release. Fields that the response lacks are
+/// added to `gaps`.
 async fn read<T: DeserializeOwned>(
     admin_client: &AdminClient,
     path: &str,

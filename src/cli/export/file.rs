@@ -50,7 +50,8 @@ impl ExportFile {
         Ok(Self { file, target, temporary, written: 0, buffer: vec![0; HEADER_LEN] })
     }
 
-    /// Returns the end of the file, to append to. Call [`Self::spill`] afterwards.
+    /// Returns the buffer of bytes that are not written yet, to append to. Call [`Self::spill`]
+    /// afterwards.
     pub(super) const fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }

@@ -1,9 +1,9 @@
 //! The coordinator's side of blocking commands.
 //!
 //! A blocking command first runs like any other. If it finds no data, it joins the wait queues at
-//! the primary of its keys (`queues`), and runs again when it is woken. So only a client that is
-//! still connected ever takes an item. If the primary moves or dies, the client has to join again
-//! but keeps its position, which depends on the command's arrival time.
+//! the primary of its keys (`queues`), and runs again when it is woken. A wake-up removes no item,
+//! so only a client that is still connected ever takes one. If the primary moves or dies, the
+//! client has to join again but keeps its position, which depends on the command's arrival time.
 //!
 //! On the client port the keys may be in several slots. The command then tries one key after the
 //! other, and waits at all their slots. A stream read returns the entries of all its streams.
@@ -89,8 +89,8 @@ impl ClusterHandle {
         let from = out.len();
         let mut first: Option<BoxFuture<'static, Bytes>> = None;
         let is_over = until.is_some_and(|until| until <= shared.clock.now());
-        // A stream's last id changes over time, so references to it must be resolved before the
-        // first attempt.
+        // A stream's last id changes over time, so each `$` id must be replaced by the current id
+        // before the first attempt.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
             match self.resolve_slot(&call, out) {
@@ -283,7 +283,9 @@ impl BlockingCommand {
                 continue;
             }
             let is_stream = self.kind == Kind::Stream && !reply.starts_with(b"-");
-            // Entries of earlier streams that were delivered to a group must reach the consumer.
+            // An error is the whole reply only if no earlier stream had entries, or if `XREAD`
+            // finds a wrong type. Entries that were already delivered to a group must reach the
+            // consumer.
             let ends_all = row.id == Id::XRead && reply.starts_with(b"-WRONGTYPE");
             if !is_stream && (of_streams.is_empty() || ends_all) {
                 return reply;

@@ -22,7 +22,8 @@ impl ClusterHandle {
         self.peers.call(node, request.clone(), timeout + transfer)
     }
 
-    /// Records whether a node answered. `answers` is its answer count when the call was made.
+    /// Records whether a node answered. `answers` is the number of answers that this node had
+    /// received from it when the call was made.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
         // A node that answers other calls is alive. It may have left this call unanswered because
         // it is waiting for a dead replica's acknowledgement.

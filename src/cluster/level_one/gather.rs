@@ -18,8 +18,8 @@ use crate::limits::FAN_OUT_STEP;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
 
-/// The most bytes of values to process on a client thread. Larger inputs are processed on the
-/// script thread.
+/// The most bytes of values to process on the shard thread that serves the client. Larger inputs
+/// are processed on the script thread.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
 
 /// A value that is being fetched.

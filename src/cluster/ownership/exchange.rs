@@ -1,4 +1,5 @@
-//! The exchange of slot reports: in a full round a node requests those of all other members.
+//! The exchange of slot reports: in a full round a node requests those of all other members. (An
+//! idle cluster runs quiet rounds instead, which ask only two members.)
 
 use crate::cluster::ClusterState;
 use crate::cluster::view::View;
@@ -65,7 +66,7 @@ mod tests {
     use crate::types::Phase::Active;
 
     /// Without a new report, the primary would keep seeing an old placement in a leaving node's
-    /// report, and never dismiss that node.
+    /// report, and never tell that node to drop its copies.
     #[test]
     fn a_report_is_resent_when_only_the_placement_has_changed() {
         let shared = node(table(&[(0, Active), (1, Active)]));

@@ -93,9 +93,11 @@ pub(super) struct Ownership {
     claims: ClaimCounter,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
-    /// The placement that was current when this node's terms as primary began, or an older one.
+    /// The placement at the last call of `renew_terms`, or at the start. That function compares it
+    /// with the current placement, and starts a new term for each of this primary's slots whose
+    /// replica set has lost a node.
     term_placement: Mutex<Arc<Placement>>,
-    /// The result of the reconciler's last round.
+    /// The result of the last round. The *reconciler* is the task that runs the rounds.
     progress: Mutex<Progress>,
     pacing: Mutex<Pacing>,
     schedule: Mutex<RoundSchedule>,

@@ -43,7 +43,8 @@ impl ClusterState {
         self.metrics.cluster.sync_progress.set(ratio);
     }
 
-    /// Ends the warm restart once all copies are in sync. Returns whether this node becomes active.
+    /// Ends the warm restart once all copies are in sync. Returns whether this node should now
+    /// announce itself as active.
     pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> bool {
         if self.widen_target(view) {
             return false;

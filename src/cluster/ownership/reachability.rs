@@ -1,4 +1,4 @@
-//! Detects members that do not answer: failed calls raise the suspicion, and pings confirm it.
+//! Detects members that do not answer: a failed call is the first sign, and pings confirm it.
 //!
 //! A member is *unresponsive* when a call to it gets no answer, or when membership suspects it. Any
 //! answer ends that state. Routing skips an unresponsive member, and this node pings it at once,
@@ -65,7 +65,8 @@ impl Replication {
         if !witnesses.is_empty() {
             let first = rng.below(witnesses.len() as u64);
             witnesses.rotate_left(usize::try_from(first).unwrap_or_default());
-            // Other threads change the keys, and a sort panics if a key differs between two reads.
+            // Cache the sort keys: other threads change whether a member is answering, and a sort
+            // may panic if a sort key differs between two reads.
             witnesses.sort_by_cached_key(|other| !self.is_answering(view, *other));
             witnesses.truncate(PING_WITNESSES);
         }

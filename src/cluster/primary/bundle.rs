@@ -27,11 +27,12 @@ struct BundleAnswer {
     /// The transient memory of long replies. Each has its own permit. A shared permit could grow
     /// without bound, because a permit may exceed the limit while all other permits hold little.
     permits: Vec<MemoryPermit>,
-    /// Writes that await acknowledgements, and the numbers of their parts.
+    /// Writes that await acknowledgements, and in `numbers`, the position of each in the bundle and
+    /// the protocol of its reply.
     written: Vec<PendingWrite>,
     numbers: Vec<(usize, Proto)>,
-    /// Slots in which a command found its keys locked and could not be queued. Later commands must
-    /// not overtake it.
+    /// Slots in which a command found its keys locked and could not be queued. Later commands of
+    /// the bundle on such a slot are refused too, so that they do not overtake that command.
     refused: Vec<Slot>,
 }
 
@@ -139,7 +140,7 @@ impl BundleAnswer {
         }))
     }
 
-    /// Replaces the replies of the parts with the given numbers.
+    /// Replaces the replies of the operations at the given positions in the bundle.
     fn replace(&mut self, by: &[(usize, Bytes)]) {
         let mut out = vec![0; HEAD_MAX];
         for (number, part) in parts(self.out.get(HEAD_MAX..).unwrap_or_default()).enumerate() {

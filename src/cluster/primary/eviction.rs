@@ -2,9 +2,10 @@
 //!
 //! Before a write takes its lock, it evicts entries whose primary is this node. The keys of that
 //! write are *pinned*: they are not evicted for it. Each eviction reaches the replicas through the
-//! ordered queues. A node that receives more records than it has capacity for evicts in the same
-//! way. It drops replica entries in only two cases: it is well over its budget, or it would
-//! otherwise have to refuse a write.
+//! ordered queues. A node that receives more records than it has capacity for also evicts entries
+//! of the slots whose primary it is. On its own initiative, a node drops entries of slots that it
+//! holds as a replica in only two cases: it is well over its budget, or it would otherwise have to
+//! refuse a write.
 
 use crate::cluster::ClusterOptions;
 use crate::cluster::replication::group::Group;
@@ -20,7 +21,7 @@ use crate::types::{Event, Slot, WallMillis};
 
 /// The maximum overhead of an entry beyond its key and value, including tables.
 const ENTRY_OVERHEAD: usize = 160;
-/// The write size from which the replaced value counts as free memory.
+/// The write size, in bytes, from which the value that a write replaces counts as free memory.
 const REPLACES_MIN: usize = 16 * 1024;
 /// The number of eviction steps that maintenance takes between yields.
 const MAINTENANCE_STEPS: usize = 128;
@@ -110,7 +111,8 @@ fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> us
 }
 
 impl ClusterState {
-    /// Performs an operation's share of the eviction, if the store is full. No lock may be held.
+    /// Takes a few eviction steps before an operation, if the store is above its soft limit, so
+    /// that no single write pays for all of the eviction. No lock may be held.
     #[inline]
     pub(in crate::cluster) fn evict_ahead(
         &self,
@@ -167,8 +169,8 @@ impl ClusterState {
         Notifier { shared: self, to_drive, notices: Vec::new(), count: 0, now: None }
     }
 
-    /// Drops entries of replica slots while the node is far over its budget, except those that
-    /// `items` change. No lock may be held.
+    /// Drops entries of replica slots while the node is far over its budget, except those to which
+    /// `items` apply a partial change. No lock may be held.
     pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
         if !self.store.evicts() || !self.store.is_far_over() {
             return;
@@ -245,7 +247,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Brings the store back under its soft limit, a few steps at a time.
+    /// Brings the store back under its soft limit, the memory use at which eviction begins, a few
+    /// steps at a time.
     pub(in crate::cluster) async fn relieve(&self) {
         let shared = &self.shared;
         shared.store.balance();
@@ -264,8 +267,8 @@ impl ClusterHandle {
     }
 }
 
-/// Returns how much the table may grow for the operation's first key. Returns 0 if eviction can
-/// free that memory later.
+/// Returns the most bytes by which the slot's hash table may grow for the first key of one of the
+/// operation's commands. Returns 0 if eviction can free that memory later.
 fn table_growth(store: &Store, shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> usize {
     if store.evicts() {
         return 0;
@@ -359,8 +362,9 @@ mod tests {
         assert!(forgetful.count() > 1);
     }
 
-    /// Evicting the first item of a group to fit the second, which edits it, would leave half of
-    /// the group and force a resend of the full value.
+    /// A group is the replication items of one operation. Here the first item stores a value, and
+    /// the second edits it. Evicting the value to fit the edit would apply only half of the group,
+    /// and force a resend of the full value.
     #[test]
     fn a_replica_makes_no_room_within_a_group() {
         let shared = one_of_two();
@@ -427,7 +431,8 @@ mod tests {
         String::from_utf8(out).expect("it is text")
     }
 
-    /// A value must not be evicted to fit its own extension while the reply still counts it.
+    /// `APPEND` must not evict the value that it extends: the length in its reply would then
+    /// include bytes that are gone.
     #[test]
     fn append_does_not_evict_its_own_value() {
         let shared = one_of_two();

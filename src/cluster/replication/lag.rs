@@ -44,9 +44,9 @@ impl ClusterState {
         }
     }
 
-    /// Returns whether every member is alive, active and up to date, and no sync is running here. A
-    /// dead member counts even after its removal from the ring, because it may return with old
-    /// data.
+    /// Returns whether every member that has not left is alive, active and up to date, and no sync
+    /// is running here. A dead member makes the result `false` even after its removal from the
+    /// ring, because it may return with old data.
     pub(in crate::cluster) fn is_fully_replicated(&self) -> bool {
         let view = self.view.load();
         let links = self.replication.links.load();
@@ -98,7 +98,8 @@ impl ClusterState {
 
 impl Ownership {
     /// Returns whether every other member last reported all its assigned slots as in sync, and none
-    /// as doubtful. This node may become the primary of any of those slots.
+    /// as doubtful. All slots count, not only those whose primary is this node, because this node
+    /// may become the primary of any of them.
     fn are_all_in_sync(&self, view: &View) -> bool {
         view.peers().all(|node| self.reports().holds_all(node, view.placement.slots_of(node)))
     }

@@ -1,4 +1,5 @@
-//! Queues a slot's operations for its replicas, under the slot's lock.
+//! Queues a slot's changes for its replicas, under the lock of the slot's shard. They are queued in
+//! *groups*: a group is the changes of one operation, which a replica applies atomically.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use super::quorum::{AckCounter, PendingWrite};
 
 impl ClusterState {
     /// Returns the error that refuses a write before execution, if too few copies are available and
-    /// `cluster.acks_shortfall` forbids that.
+    /// `cluster.acks_shortfall` forbids writing with fewer.
     pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
         if self.options.acks_shortfall == AcksShortfall::Accept {
             return None;
@@ -112,7 +113,8 @@ pub(in crate::cluster) fn queue_for(
 }
 
 impl Replication {
-    /// Returns the links to the slot's followers that are outside its replica set.
+    /// Returns the links to the slot's followers. The slot's header may still list a node that has
+    /// since entered the replica set; such a node is left out.
     fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
         let all = shard.header(slot).followers.iter().copied();
         all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))

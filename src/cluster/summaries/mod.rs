@@ -1,5 +1,7 @@
 //! Exchanges summaries of subscriptions with peers, so that a message goes only to the nodes where
-//! someone may listen. `pubsub/summary` has the state and the rules.
+//! someone may listen. A publisher holds a lease on each peer's summary, and skips that peer for
+//! channels that the summary does not cover. A node sends the entries that it adds to its summary
+//! to the lease holders, in an *announcement*. `pubsub/summary` has the state and the rules.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -39,8 +41,8 @@ impl Summaries {
         Self { peers: Mutex::default(), skipped_until: Mutex::new(now + SUMMARY_LEASE_GRANTED) }
     }
 
-    /// Notes a change of the view. The members of a large cluster collect admissions, so they
-    /// publish to a new node only some time after it has joined.
+    /// Notes a change of the view. The members of a large cluster add new members in batches, up to
+    /// `JOIN_WINDOW_MAX` late, so they publish to a new node only some time after it has joined.
     pub(super) fn note_view(&self, last: &View, view: &View, now: Instant) {
         let has_joined = !last.table.formed && view.table.formed && view.phase == Phase::Joining;
         if has_joined && view.table.members.len() > SMALL_CLUSTER {
@@ -82,7 +84,8 @@ impl ClusterHandle {
         let shared = Arc::clone(&self.shared);
         tasks::spawn("renew leases", async move {
             while let Some((peer, answer)) = answers.next().await {
-                // Without a lease the peer gets every message, and those calls report its faults.
+                // Without a lease the peer gets every message, and those calls detect whether it is
+                // unresponsive. So a failure is not recorded here.
                 let update = match answer.as_deref().map(Response::decode) {
                     Ok(Some(Response::Summary(update))) => Some(update),
                     _ => None,
@@ -129,8 +132,8 @@ impl ClusterHandle {
         let clock = Arc::clone(&shared.clock);
         Some(Box::pin(async move {
             if let Some(announced) = announced {
-                // Earlier announcements may delay this one, but all leases that lack it have ended
-                // after `SUMMARY_LEASE_GRANTED`.
+                // Earlier announcements may delay this one, but all leases on a summary without the
+                // new entries have ended after `SUMMARY_LEASE_GRANTED`.
                 within(SUMMARY_LEASE_GRANTED, announced).await;
             }
             if is_starting {

@@ -61,7 +61,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes. At level 2, the publisher then holds a lease on both others.
+    /// Starts three nodes. At cluster level 2, the publisher then holds a lease on the summaries of
+    /// both other nodes.
     async fn publishing(level: u16) -> Self {
         let mut cluster = Self {
             network: MemoryNetwork::new(),
@@ -155,7 +156,8 @@ async fn every_message_goes_to_every_node_at_level_one() {
 async fn a_subscription_outwaits_the_lease_of_a_publisher_that_is_cut_off() {
     let cluster = Cluster::publishing(2).await;
     cluster.network.cut(NodeId(0), NodeId(1));
-    // The second subscriber finds the channel in the summary, and must wait nevertheless.
+    // The second subscriber finds the channel in the summary, but must wait too, because the
+    // publisher has not confirmed that entry.
     let subscribe = || cluster.subscribe(ChannelKind::Plain, "news");
     for waited in join_all([subscribe(), subscribe()]).await {
         assert!(waited > SUMMARY_LEASE / 2 && waited <= SUMMARY_LEASE_GRANTED, "{waited:?}");

@@ -132,7 +132,8 @@ impl Piece {
 }
 
 impl Execution {
-    /// Runs all commands. The error is the whole reply: nothing has run.
+    /// Runs all commands. An `Err` is the complete reply to `EXEC`, which replaces the array of
+    /// replies. It is returned only if no earlier piece has run.
     async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
         if self.port == Port::Cluster && !are_equal(slots(&commands, watched)) {
             return Err(error_reply(self.proto, errors::CROSSSLOT));
@@ -265,7 +266,8 @@ impl Execution {
         self.replies[position] = self.error_of_part(reply);
     }
 
-    /// Replaces a `TRYAGAIN`, which would make a client repeat the commands that have already run.
+    /// Replaces a `TRYAGAIN` with an error that clients do not retry. A retry would repeat the
+    /// commands that have already run.
     fn error_of_part(&self, reply: Bytes) -> Bytes {
         if !reply.starts_with(b"-TRYAGAIN") {
             return reply;

@@ -118,7 +118,7 @@ impl<'a> ReadOptions<'a> {
         match (id, self.member) {
             (b"$", None) => Ok(EntrySelection::After(stream.head().last)),
             (b"+", None) => {
-                // Start at the last entry that still exists.
+                // Start just before the last entry that still exists, so that it is read.
                 let last = stream.up_to(EntryId::LAST).next().and_then(|(id, _)| id.previous());
                 Ok(EntrySelection::After(last.unwrap_or_default()))
             }

@@ -17,8 +17,8 @@ const ONLY_GET: CommandError =
 
 /// If all fields of a command lie within this many bytes, they are stored in a single write.
 const WINDOW: usize = 64 * 1024;
-/// The maximum number of fields in a command whose fields lie farther apart, because each then
-/// needs its own write.
+/// The maximum number of fields in a command whose fields span more than `WINDOW` bytes. It is
+/// limited because each field then needs its own write.
 const SCATTERED_MAX: usize = 64;
 
 /// The handling of a number that does not fit its field.
@@ -189,7 +189,8 @@ fn parse(args: Args<'_>, max_len: usize) -> Result<Vec<(Field, Operation)>, Comm
     Ok(operations)
 }
 
-/// Returns whether a whole BITFIELD request is valid and changes nothing.
+/// Returns whether a `BITFIELD` request is valid and has only `GET` operations. `args` includes the
+/// command name and the key.
 pub(in crate::command) fn only_reads(args: &[&[u8]]) -> bool {
     let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
     // The bound on offsets is checked when the command runs.

@@ -18,7 +18,8 @@ use crate::types::NodeId;
 /// The timeout of a call to a seed or a member.
 pub(super) const CALL_BUDGET: Duration = Duration::from_secs(1);
 
-/// The timeout of a fallback ping, which must be answered before the probe ends.
+/// The timeout of a fallback ping: a ping over QUIC to a member that has not answered a SWIM probe
+/// over UDP. It must be answered before that probe ends.
 pub(super) const PING_BUDGET: Duration = Duration::from_millis(450);
 
 /// The result of a call task.
@@ -29,7 +30,8 @@ pub(super) enum Outcome {
     PushPull { with: NodeId, answer: Result<MemberAnswer, CallError> },
     /// A fallback ping.
     Pinged { token: u64, pong: Option<Pong> },
-    /// A joiner answers at the address of an existing member.
+    /// A joining node has answered at the peer address of an existing member, so that member no
+    /// longer runs there.
     Successor { at: SocketAddr, node: NodeId },
     /// A key ring exchange with a member.
     Keys(Result<MemberAnswer, CallError>),
@@ -59,7 +61,8 @@ pub(super) struct SeedReport {
 pub(super) enum Target {
     /// A live member, reached over a lane.
     Member(NodeId),
-    /// A dead node, which the transport does not locate, at its last known address.
+    /// A dead node, at its last known address. The transport cannot look up the address of a dead
+    /// node.
     At(NodeId, SocketAddr),
 }
 
@@ -140,7 +143,7 @@ impl MemberClient {
         match answer {
             Ok((who, bytes)) => match (self.codec.decode)(&bytes) {
                 // A responder with this node's id is this node, unless it refuses the join: then it
-                // runs on a copy of this node's data folder.
+                // is another process, which runs on a copy of this node's data folder.
                 Some(answer)
                     if who.node != self.own || matches!(answer, MemberAnswer::Refused(_)) =>
                 {

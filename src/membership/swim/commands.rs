@@ -21,8 +21,8 @@ use crate::types::{Generation, Identity, Instant, MemberRecord, MemberState, Nod
 /// each other's in a tight loop.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The minimum interval between renew notices for one generation of a member. Without it, healing a
-/// partition of 300 nodes takes 155,000 notices.
+/// The minimum interval between renew notices (requests that a member renew) for one generation of
+/// a member. Without it, healing a partition of 300 nodes takes 155,000 notices.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of times a leave is announced.
@@ -167,8 +167,9 @@ impl Membership {
             return;
         }
         self.last_renewal = Some(now);
-        // A generation is the wall time at startup, in milliseconds. Following the clock keeps a
-        // renewed generation below that of the next start, even if the disk is lost.
+        // A generation is the wall time at startup, in milliseconds. A renewed generation is the
+        // first one plus the milliseconds since startup. That keeps it below the generation of the
+        // next start, even if the disk is lost.
         let passed = now.saturating_since(self.started).as_millis();
         let by_clock =
             self.first_generation.0.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));

@@ -1,4 +1,5 @@
-//! Sealed packets: every datagram is encrypted and proves that its sender holds a key of the ring.
+//! Sealed packets: every datagram is encrypted and proves that its sender holds a key of the key
+//! ring.
 //!
 //! ```text
 //! version u8 │ key id u8 │ boot salt 8 B │ counter u64 LE │ ciphertext │ tag 16 B

@@ -16,11 +16,11 @@ pub(super) enum TimerAction {
     Foca(Timer<Identity>),
     /// Announce to dead members while this node is alone, and forget those that are long gone.
     Housekeeping,
-    /// Decide a suspicion that was learned by gossip and is still open.
+    /// Declare a suspect dead, if the suspicion was learned by gossip and has not been refuted.
     DecideSuspicion(Identity, u16),
     /// Remove a dead member from the ring.
     Remove(NodeId, Generation),
-    /// Perform a postponed renewal.
+    /// Perform a postponed renewal: the switch of this node to a higher generation.
     Renew,
     /// Repeat the leave gossip.
     Leave,

@@ -151,8 +151,9 @@ impl Table {
         self.parts.borrow().array.len()
     }
 
-    /// Returns the key and value after `key`. A `nil` key starts a traversal, and is returned at
-    /// its end. Returns `None` if `key` is neither a positive integer nor a present or removed key.
+    /// Returns the key and value after `key`. A `nil` key starts a traversal. After the last key,
+    /// the returned key is `nil`. Returns `None` if `key` is neither a positive integer nor a
+    /// present or removed key.
     pub(crate) fn next(&self, key: &Value) -> Option<(Value, Value)> {
         let parts = self.parts.borrow();
         let from = match key {

@@ -79,7 +79,8 @@ pub(in crate::server) fn run(
     Ok(())
 }
 
-/// Returns the client's mailbox, whose messages the connection sends from now on.
+/// Returns the client's mailbox, the queue of its push messages. From now on, the connection sends
+/// the messages in it.
 pub(in crate::server) fn mailbox(context: &mut CommandContext<'_>) -> Arc<Mailbox> {
     let CommandContext { server, client, session, .. } = context;
     let mailbox = session.mailbox.get_or_insert_with(|| {
@@ -90,8 +91,9 @@ pub(in crate::server) fn mailbox(context: &mut CommandContext<'_>) -> Arc<Mailbo
     Arc::clone(mailbox)
 }
 
-/// Returns the mailbox of any client. The mailbox encodes messages in RESP3 only while the client's
-/// connection reads from the mailbox.
+/// Returns the mailbox of any client. Unlike `mailbox`, this neither makes the client's connection
+/// send the messages nor sets their protocol. Until `mailbox` is called for that client, they are
+/// encoded in RESP2.
 pub(in crate::server) fn mailbox_of<'c>(client: &'c Client, server: &Server) -> &'c Arc<Mailbox> {
     let limit = server.live().config.output_buffer_limit.0;
     client.mailbox(usize::try_from(limit).unwrap_or(usize::MAX).min(MAILBOX_MAX))

@@ -59,7 +59,8 @@ impl<B: Backend> RequestContext<'_, B> {
         done
     }
 
-    /// Holds back the replies of the batch until the publishers know of a new subscription.
+    /// Holds back the replies to the current batch of requests until all nodes that publish know of
+    /// a new subscription.
     fn hold_confirmation(&mut self, row: &CommandSpec) {
         if (subscribes(row) || row.id == Id::Exec)
             && !self.session.is_sentinel
@@ -173,7 +174,7 @@ impl<B: Backend> RequestContext<'_, B> {
         if is_traced {
             return Some(Box::new(tracking.begin_script(row, args)));
         }
-        // A blocking write invalidates its keys only when it has got its data.
+        // A blocking write, such as `BLPOP`, invalidates its keys later, once it has a result.
         if !row.flags.has(BLOCKING_WRITE) {
             tracking.record(row, args);
         }
@@ -264,8 +265,9 @@ impl Server {
     }
 }
 
-/// Returns whether a command is slow enough to end a batch, because its reply is built from the
-/// state of the whole node.
+/// Returns whether the connection ends its current batch of pipelined requests after this command.
+/// That applies to commands that may be slow because their reply is built from the state of the
+/// whole node.
 pub(super) fn ends_batch(row: &CommandSpec) -> bool {
     row.runs == Runs::Node
 }

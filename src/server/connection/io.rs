@@ -58,9 +58,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         }
     }
 
-    /// Returns whether so many replies are unsent that no more requests are run. If the client
-    /// keeps sending, its requests keep running until the replies reach half the output buffer
-    /// limit, because some clients start reading only after they have sent everything.
+    /// Returns whether so many replies are unsent that no more requests are run. Normally the
+    /// threshold is `BATCH_REPLY_BYTES`. Once the unprocessed input has reached `INPUT_AHEAD`, the
+    /// replies must also reach half the output buffer limit, because some clients start reading
+    /// only after they have sent everything.
     pub(super) fn is_backlogged(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
@@ -213,8 +214,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
 
     /// Writes the remaining replies, as long as the client keeps reading.
     pub(super) async fn finish(&mut self, ended: &CloseReason) {
-        // Close the mailbox before the client sees the connection end. The client may tell other
-        // clients at once, and their commands must find the mailbox closed.
+        // Close the mailbox (the queue of the client's push messages) before the client sees the
+        // connection end. The client may tell other clients at once, and their commands must find
+        // the mailbox closed.
         self.client.close_mailbox();
         while *ended != CloseReason::Output && !self.outbox.is_empty() {
             let sent = self.outbox.sent();

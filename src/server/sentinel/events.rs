@@ -2,7 +2,7 @@
 //!
 //! Any node may have been some client's master, so the loss of each is published. The events go
 //! only to this node's own clients, and bypass `pubsub`, because their addresses depend on the port
-//! that a client uses. Nothing is checked while no client listens.
+//! that a client uses. The nodes are checked for losses only while a client listens.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -59,7 +59,7 @@ struct LossTracker {
 
 impl LossTracker {
     /// Returns the nodes that were lost since the last call. While this node refuses commands it
-    /// has no master to name, so the losses are held back until it serves again.
+    /// has no master to name to its clients, so the losses are held back until it serves again.
     fn take_lost(&mut self, view: &SentinelView) -> Vec<SentinelNode> {
         if view.availability == Availability::Refusing {
             return Vec::new();
@@ -142,9 +142,9 @@ impl SentinelEvents {
         self.is_in_use.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether a node in a minority closes a connection to `port` after a refusal. Most
-    /// Sentinel clients ask for another master only when their connection ends, and they cannot be
-    /// distinguished from other clients.
+    /// Returns whether a node in a minority closes a connection to `port` after it has refused a
+    /// command. Most Sentinel clients ask for another master only when their connection ends, and
+    /// they cannot be distinguished from other clients.
     #[cold]
     pub(in crate::server) fn closes_after_refusal(&self, port: Port) -> bool {
         port == Port::Client && self.is_in_use.load(Ordering::Relaxed)

@@ -82,7 +82,7 @@ pub(in crate::server) fn written_keys<'a>(row: &CommandSpec, args: &[&'a [u8]]) 
 }
 
 impl Tracking {
-    /// Creates the state of a client that `channels` tracks already.
+    /// Creates the state of a client. The caller must have started tracking it in `channels`.
     pub(in crate::server) fn new(
         client: u64,
         channels: Arc<Channels>,

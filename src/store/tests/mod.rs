@@ -75,7 +75,8 @@ fn version(clock: u64) -> Version {
     Version { term: 1, clock, origin: 1 }
 }
 
-/// Returns a version from one of many origins, more than can be interned.
+/// Returns a version from one of 23 origins, more than fit in the store's table of stamps (the
+/// pairs of term and origin that entries refer to by number).
 fn stamped(clock: u64) -> Version {
     Version { origin: u32::try_from(clock % 23).unwrap(), ..version(clock) }
 }
@@ -121,7 +122,8 @@ fn dump(shard: &Shard, slot: Slot) -> Vec<Record> {
     records
 }
 
-/// Verifies every sum of a slot and the bytes of its shard.
+/// Recomputes the counters and the digest of a slot, and the byte counts of its shard, and compares
+/// them with the stored ones.
 fn check(store: &Store, of: Slot) {
     let mut shard = store.lock(of);
     let records = dump(&shard, of);
@@ -308,7 +310,8 @@ proptest! {
         }
         let used = store.totals(WallMillis(0)).used_bytes;
         prop_assert_eq!(store.budget.used(), used);
-        // A sweep may be late by a fraction of the remaining time, but not indefinitely.
+        // A sweep may remove an expired entry late, by a fraction of the time that the entry had
+        // left to live, but not indefinitely late. All expiry times here are below 1,000.
         let mut shard = store.lock(of);
         shard.sweep(WallMillis(1_500), usize::MAX, &mut |_| Remains::Nothing);
         prop_assert!(Db::all().all(|db| shard.header(of).expiring_in(db) == 0));
@@ -349,7 +352,8 @@ proptest! {
     }
 }
 
-/// Checks the invariants again in a slot of many parts, where tables are split and cut.
+/// Checks the invariants again in a slot whose table is split into many parts (hash tables that
+/// each cover a range of key hashes), while entries are added and removed.
 #[test]
 fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
     let store = store(64, 1 << 30, Policy::Evict);
@@ -364,7 +368,8 @@ fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
     assert_eq!(store.lock(of).header(of).keys_in(Db::default()), 10_000);
     assert!(store.lock(of).table(of).parts().len() >= 9);
 
-    // Remove half of the entries one by one, some more by an old floor, and a database by a flush.
+    // Remove half of the entries one by one, some more by a floor that covers only the older
+    // versions, and a whole database by a floor above all versions.
     for number in (0..30_000u32).step_by(2) {
         assert!(store.lock(of).remove(of, name(number).stored(), version(1 << 40)));
     }
@@ -429,7 +434,8 @@ fn a_scan_visits_stable_keys_exactly_once_under_writes() {
     assert!(seen.values().all(|count| *count == 1));
 }
 
-/// A step that ended between two such keys would return the same cursor forever.
+/// A cursor holds only a part of a key's hash, so two keys can have the same cursor. A scan step
+/// that ended between two such keys would return the same cursor forever.
 #[test]
 fn a_scan_advances_past_keys_with_the_same_cursor() {
     let store = store(8, 1 << 30, Policy::Evict);
@@ -522,7 +528,8 @@ fn a_table_does_not_grow_under_churn() {
     }
 }
 
-/// The old tombstone has an inline stamp, because there were more origins than can be interned.
+/// The old tombstone stores its stamp (term and origin) in full, because the table of stamps had no
+/// room left. The new one refers to a stamp in that table, which takes 4 bytes less.
 #[test]
 fn a_shorter_tombstone_is_charged_fewer_bytes() {
     let store = store(1, 4 << 20, Policy::Evict);

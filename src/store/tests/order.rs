@@ -40,8 +40,9 @@ fn is_hit(store: &Store, of: Slot, key: &Key) -> bool {
     store.lock(of).read(of, key, WallMillis(0)).is_some()
 }
 
-/// A page holds the heads of hundreds of large values, so the age of the page says little about the
-/// age of each value.
+/// The store keeps entries in fixed-size pages. A large value has only a small header there, and
+/// one page holds hundreds of those. So the age of the page says little about the age of each
+/// value.
 #[test]
 fn unread_values_of_any_size_are_evicted_in_write_order() {
     for length in [200, 5_000, 100_000] {
@@ -140,7 +141,8 @@ fn replicas_do_not_displace_all_entries_of_primary_slots() {
     assert!(store.budget.used() < store.limit() * 106 / 100);
 }
 
-/// The main queue has one entry, so each step there lowers that entry's use count.
+/// The main queue of S3-FIFO, which holds the entries that were used again, has only this value. So
+/// each eviction step in that queue lowers this value's use count.
 #[test]
 fn a_value_in_use_may_take_more_than_the_main_queues_part() {
     let store = store(16, LIMIT, Policy::Evict);

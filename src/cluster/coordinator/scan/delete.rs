@@ -4,8 +4,8 @@
 //! `UNLINK` on them, and returns only the count and its position. So locks, replication and key
 //! events work as for any other deletion.
 //!
-//! The walk passes a page only when its deletion is acknowledged. It never reads a replica, which
-//! may lack the latest keys: a slot without a primary is retried until it has one.
+//! The walk advances past a page only when the page's deletion is acknowledged. It never reads a
+//! replica, which may lack the latest keys: a slot without a primary is retried until it has one.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use crate::types::{Db, Instant, SLOTS, Slot, SlotSet};
 use super::page::{Page, keys_page};
 use super::{KeyScan, MATCH_STEP, PAUSE, matches};
 
-/// The number of keys that a primary visits in one round. Other clients wait for at most that many
+/// The number of keys that a primary visits for one page. Other clients wait for at most that many
 /// deletions.
 const PAGE_KEYS: u32 = 256;
 /// The time after which a call returns, provided that it has made progress.
@@ -151,7 +151,8 @@ impl ClusterHandle {
             return Ok(page);
         }
         let timeout = deadline.saturating_since(clock.now());
-        // After a stall the command may have ended, and the keys may have been written again.
+        // Do not delete after the deadline: if this node has stalled, the client's `DELMATCH` may
+        // have returned, and the keys may have been written again.
         if timeout.is_zero() {
             return Err(errors::try_again(TIMED_OUT));
         }
@@ -172,7 +173,8 @@ impl ClusterHandle {
 }
 
 impl Deletion<'_> {
-    /// Runs rounds for [`STEP_TIME`]. Fails if nothing was achieved within the operation timeout.
+    /// Deletes pages for [`STEP_TIME`], or longer until there is progress. Fails if the position
+    /// has not advanced and no key was deleted within the operation timeout.
     async fn run(mut self) -> Result<DeletionStep, String> {
         let cache = self.walk.cache;
         let clock = &cache.shared.clock;
@@ -242,7 +244,7 @@ impl Deletion<'_> {
         progressed
     }
 
-    /// Records the count or the error of a page. Returns the page if the walk may pass it.
+    /// Records the count or the error of a page. Returns the page if the walk may advance past it.
     fn record(&mut self, result: Result<Page, PageError>) -> Option<Page> {
         match result {
             Ok(page) => {

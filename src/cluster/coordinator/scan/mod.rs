@@ -1,10 +1,11 @@
 //! Commands over the whole keyspace: `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE`, and those on the keys
 //! of one slot.
 //!
-//! The coordinator asks all nodes in parallel, each for a page (`page`) of the slots whose believed
-//! primary it is, so no slot is requested from two nodes. If a node no longer serves a slot, or
-//! does not answer, the next members of the replica set are asked. They may answer as replicas, as
-//! for a read.
+//! The coordinator asks all nodes in parallel, each for a *page*: the next keys of the slots for
+//! which it believes that node to be the primary (see the module `page`). So no slot is requested
+//! from two nodes. One such set of parallel requests is called a *round* here; it is unrelated to
+//! the rounds of ownership. If a node no longer serves a slot, or does not answer, the next members
+//! of the replica set are asked. They may answer as replicas, as for a read.
 //!
 //! A position is a slot and a key hash, and means the same on every node. A scan can therefore
 //! resume on another node. Every key that exists throughout the scan is found exactly once. On the
@@ -153,8 +154,8 @@ impl ClusterHandle {
         Ok(())
     }
 
-    /// Counts or lists the keys of a slot. Like a command on a key, it is served on both ports
-    /// wherever the slot is.
+    /// Counts or lists the keys of a slot. It is served on both the client port and the cluster
+    /// port, even if another node has the slot.
     async fn run_slot_keys_command(
         &self,
         command: SlotKeysCommand,
@@ -238,7 +239,8 @@ impl ClusterHandle {
     /// progress.
     ///
     /// The first round asks only the node that has the next slots. Later rounds cover as many
-    /// further slots as should hold the missing keys, estimated from the density so far.
+    /// further slots as should hold the keys still needed to reach `COUNT`, estimated from the
+    /// density so far.
     async fn scan(&self, db: Db, options: &Scan<'_>, port: Port) -> Result<ScanResult, String> {
         let wanted = usize::try_from(options.count).unwrap_or(usize::MAX).min(SCAN_COUNT_MAX);
         let pattern = options.pattern.unwrap_or(b"*");
@@ -471,8 +473,8 @@ impl<'a> KeyScan<'a> {
         progressed || !done.is_empty()
     }
 
-    /// Returns the node to ask for refused slots: 0 for the primary, or else the number of a member
-    /// of the replica set, counted from 1.
+    /// Returns which node to ask for refused slots: 0 for the primary, or else the number of a
+    /// member of the replica set, counted from 1.
     fn fallback_index(&self) -> usize {
         self.tries % (usize::from(self.cache.view().table.facts.replicas) + 1)
     }

@@ -181,11 +181,13 @@ async fn a_scan_misses_nothing_while_slots_change_hands() {
     assert_eq!(found, world.names);
 }
 
-/// A call ends before a slot that nobody serves. A later call returns the keys behind that slot.
+/// A call ends before a slot that nobody serves. A later call returns the keys of the slots after
+/// it.
 #[tokio::test(start_paused = true)]
 async fn a_scan_returns_no_key_twice_after_a_slot_was_not_served() {
     let world = World::new(some_names());
-    // The first node can answer for all slots that any node serves, so a round has one page.
+    // The first node can answer for all slots that any node serves, so each set of parallel
+    // requests yields one page.
     let cache = &world.caches[0];
     let gap = Slot::all().skip(200).find(|slot| !cache.view().placement.holds(NodeId(0), *slot));
     world.network.cut(NodeId(0), NodeId(1));

@@ -70,7 +70,8 @@ impl SlotKeyspace<'_> {
             is_empty = noting.is_changed && collections::is_empty(noting.blocks.view());
             noting.is_changed
         };
-        // A command that removes data, or has already written, is not refused for lack of memory.
+        // A command is not refused for lack of memory if it removes data, or if its operation has
+        // already written something.
         let command = self.command;
         let may_pass = self.wrote || self.may_exceed_limit(false, 0);
         let takes = || !command.row().needs_memory();

@@ -1,4 +1,4 @@
-//! Requests and responses, with the enums within them.
+//! Pins the encoded bytes of requests and responses, and of the enums within them.
 
 use std::collections::BTreeMap;
 
