@@ -309,7 +309,8 @@ pub(crate) async fn requeue() {
 
 /// Locks a mutex, ignoring poisoning.
 ///
-/// A panic aborts the program (`panic = "abort"`), so a poisoned lock is only ever seen in tests.
+/// A panic aborts a release build (`panic = "abort"`), so a poisoned lock is only seen in builds
+/// that unwind, such as tests.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
