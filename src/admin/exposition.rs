@@ -1,5 +1,5 @@
-//! Metrics in the Prometheus text format: those of the recorder and the process, and the series
-//! labelled by member.
+//! Metrics in the Prometheus text format: the node's registered metrics, those of the process, and
+//! the series labelled by member.
 
 use std::cmp::Reverse;
 use std::fmt::{self, Write};

@@ -1,4 +1,4 @@
-//! Verbs that inspect a node and its cluster.
+//! The subcommands (*verbs*) that inspect a node and its cluster.
 
 use std::time::Duration;
 

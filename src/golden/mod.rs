@@ -4,9 +4,10 @@
 //! `golden.rs` files beside the encoders. They check both directions: a value encodes to its line,
 //! and the line decodes to the value.
 //!
-//! A released line never changes, because other nodes and stored files depend on it. A new message
-//! gets a new line: add a sample to the test, and copy the line that the failure prints. For this
-//! reason nothing rewrites the files.
+//! A released line must never change, because other nodes and stored files depend on it. A new
+//! message gets a new line: add a sample to the test, and copy the line that the failure prints.
+//! There is deliberately no tool that regenerates the files, because it could change a released
+//! line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};

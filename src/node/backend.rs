@@ -48,8 +48,8 @@ impl FrontEnd {
         self.moved_to(slot_of(first_key(call.row, call.args)?), |_| true)
     }
 
-    /// Returns the `MOVED` error for a cluster client with an out-of-date slot map, if the
-    /// published topology also names the slot's current primary.
+    /// Returns the `MOVED` error for a cluster client with an out-of-date slot map, but only if the
+    /// topology that clients are shown lists the slot's current primary as its master.
     fn redirect(&self, call: &CommandCall<'_>) -> Option<String> {
         let (slot, primary) = self.cache.redirect_target(call)?;
         self.moved_to(slot, |master| master.id == primary)

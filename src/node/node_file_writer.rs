@@ -1,4 +1,5 @@
-//! The only writer of the node file while the node runs.
+//! The only writer of the node file while the node runs. That file holds what must survive a
+//! restart, such as the node's id and generation, the members and the cluster facts.
 //!
 //! The membership task waits for a new generation to reach the disk before it sends a packet under
 //! that generation. All other fields are updated periodically. Both paths share this writer, which
@@ -14,8 +15,8 @@ use crate::runtime::tasks::lock;
 use crate::types::{Generation, NodeId};
 
 /// How far the clock's high-water mark in the node file is set ahead of the newest timestamp, in
-/// milliseconds. The reservation is renewed when half of it is used, which leaves a slow disk
-/// several seconds. After a crash, timestamps start at the reserved value.
+/// milliseconds. The mark is advanced when half of that lead is used, which leaves a slow disk
+/// several seconds. After a crash, timestamps start at the stored mark.
 const CLOCK_RESERVE_MILLIS: u64 = 10_000;
 
 /// A handle that persists the state that must survive a restart.

@@ -1,5 +1,6 @@
-//! Observes the cluster every second, and collects this node's figures. The history, the journal
-//! and the count of the majority are always updated. The overview is built only for its readers.
+//! Observes the cluster every second, and collects this node's figures. Each observation is
+//! recorded in the overview's history and journal of events, and updates whether this node sees a
+//! majority. The overview itself is built only if someone reads it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +46,8 @@ impl EvictionRun {
     }
 }
 
-/// The node's counters at the start of a span.
+/// The node's counters at the start of a *span*: an interval of `SPAN_SECONDS`, which has the same
+/// number on all nodes.
 #[derive(Debug, Default)]
 struct CounterSample {
     /// The number of the span.
@@ -114,7 +116,8 @@ impl NodeState {
         });
     }
 
-    /// Records the current scene. Builds an overview from it only if the overview has a subscriber.
+    /// Records the current scene (this node's view of the cluster). Builds an overview from it only
+    /// if the overview has a subscriber.
     fn observe_cluster(&self, majority: &mut MajorityTracker) {
         let mut observer = lock(&self.observer);
         let mut scene = self.scene();
@@ -128,7 +131,7 @@ impl NodeState {
     }
 
     /// Returns the input of the overview: the cluster layer's view, the state of this node's
-    /// snapshot files, and its last count of the voters.
+    /// snapshot files, and whether it was in a minority at the last observation.
     pub(super) fn scene(&self) -> Scene {
         let snapshots = SnapshotState {
             awaited_members: self.shared.awaited_members(),
@@ -183,8 +186,9 @@ impl NodeState {
         (sample, figures)
     }
 
-    /// Returns the verdict of the latest overview. If the node is ready but that verdict was not
-    /// healthy, the verdict may still describe the node's startup, so a new one is computed.
+    /// Returns the verdict of the latest overview. If the node is ready but that overview did not
+    /// show it as healthy, the verdict may still describe the node's startup, so a new one is
+    /// computed.
     pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
         let latest = Arc::clone(&self.overviews().borrow());
         let present = &latest.overview.present;

@@ -23,7 +23,7 @@ const MOVING_GRACE: Duration = Duration::from_secs(1);
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
-/// A node has paused without its snapshot.
+/// The error of a node that has paused but could not write its snapshot.
 ///
 /// The node cannot tell whether keys are lost: a fenced node has no roles to hand over, but may
 /// have the last copies.
@@ -61,8 +61,8 @@ impl NodeState {
                 let mut had = lock(&had);
                 had.union_with(&inner.shared.primary_slots());
                 let (awaited, _) = inner.shared.unclaimed(&had);
-                // With one copy per slot, the next primaries are known only once the view shows
-                // this node as paused.
+                // With one copy per slot, the next primaries are custodians, which are chosen only
+                // once the view shows this node as paused.
                 let is_paused = inner.shared.view().phase == Phase::Paused;
                 (expects_none && awaited == 0 && is_paused, awaited)
             })
@@ -106,7 +106,8 @@ impl NodeState {
     }
 
     /// Hands all data over, leaves the cluster permanently, and stops. Returns the number of slots
-    /// that only this node had.
+    /// that were not handed over: those of which this node was still the primary or had an in-sync
+    /// copy.
     pub(super) async fn leave(self: Arc<Self>, timeout: Option<Duration>) -> usize {
         let held = self.withdraw(timeout).await;
         self.end().await;
@@ -189,7 +190,8 @@ impl NodeState {
         .await
     }
 
-    /// Polls `done` until it returns true or the deadline passes. Returns its last count.
+    /// Polls `done` until it returns true or the deadline passes. `done` also returns a count of
+    /// what is still outstanding, and the last such count is the result.
     async fn wait_until(&self, deadline: Instant, done: impl Fn(&Self) -> (bool, usize)) -> usize {
         let mut last = usize::MAX;
         loop {

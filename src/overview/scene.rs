@@ -32,7 +32,8 @@ pub struct Scene {
     pub minority: Option<Minority>,
 }
 
-/// The state of a node that sees no more than half of the voters.
+/// The state of a node that sees no more than half of the *voters*: the members that are meant to
+/// serve (active or returning), which count towards a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Minority {
@@ -73,7 +74,7 @@ pub struct SnapshotState {
     /// The number of members from before this node's restart that must be back before its outdated
     /// snapshot is used.
     pub awaited_members: usize,
-    /// Files that were not loaded completely.
+    /// The number of snapshot files that were set aside because they were not loaded completely.
     pub unused: usize,
     /// Whether these files keep the node from writing a snapshot.
     pub is_blocked: bool,
@@ -107,9 +108,11 @@ pub struct Member {
     pub state: MemberState,
     /// When it entered that state.
     pub since: WallMillis,
-    /// When it stopped answering. The observer sets this.
+    /// When it stopped answering. The overview's observer, which compares successive scenes, sets
+    /// this.
     pub silent_since: Option<WallMillis>,
-    /// Whether all its copies have been restored since it died. The observer sets this.
+    /// Whether all the copies that it held have been replaced on other nodes since it died. Set
+    /// like `silent_since`.
     pub is_mended: bool,
     /// Its lifecycle phase.
     pub phase: Phase,
@@ -147,7 +150,7 @@ impl Member {
         self.state == MemberState::Dead && self.phase != Phase::Paused
     }
 
-    /// Returns whether the member is dead and its copies have not all been restored.
+    /// Returns whether the member is dead and its copies have not all been replaced.
     pub fn is_missed(&self) -> bool {
         self.is_dead() && !self.is_mended
     }

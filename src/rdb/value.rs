@@ -22,7 +22,8 @@ pub(super) enum ValueReader {
     Module { is_finished: bool },
 }
 
-/// The layout of each part of a value.
+/// The layout of each part of a value. A *part* is what one step reads: a string, one item of a
+/// collection, or one packed string (a listpack, ziplist, zipmap or intset) of many items.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Layout {
     String,

@@ -11,8 +11,9 @@
 //! If no member satisfies all three, the zone rule is dropped, and then the others: a slot always
 //! gets its copies if there are enough members.
 //!
-//! The load bound ignores earlier placements. Otherwise new members would get too few slots, and
-//! the result would differ between nodes with different histories.
+//! The two load bounds count only the slots placed in this computation, and ignore the cluster's
+//! earlier placements. Otherwise new members would get too few slots, and the result would differ
+//! between nodes with different histories.
 
 use std::fmt;
 
@@ -41,7 +42,8 @@ pub struct RingMember {
     pub node: NodeId,
     /// Its share of the slots.
     pub weight: Weight,
-    /// The tag of its zone's name. 0 means no zone: the member shares a zone with no other.
+    /// A 32-bit tag derived from its zone's name. 0 means no zone: the member shares a zone with no
+    /// other.
     pub zone: u32,
 }
 
@@ -402,8 +404,8 @@ fn zone_of(member: &RingMember) -> (u32, u128) {
 }
 
 /// Returns the maximum number of copies for each member, given `copies` copies per slot: 1.10 × its
-/// weighted share, rounded up, and at most one copy of each slot. The surplus of heavy members is
-/// divided among the others, again by weight.
+/// weighted share, rounded up, and at most one copy of each slot. If a member's share exceeds one
+/// copy of each slot, the excess is divided among the other members, again by weight.
 fn caps(members: &[RingMember], copies: usize) -> Vec<u32> {
     let slots = u64::from(SLOTS);
     let mut caps = vec![SLOTS.into(); members.len()];

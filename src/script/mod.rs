@@ -164,8 +164,8 @@ pub(crate) fn check(text: &[u8]) -> Result<(), String> {
     ENGINE.with_borrow_mut(|engine| engine.compiled.script(text).map(drop))
 }
 
-/// Runs the top-level code of a library, and returns the functions that it registers. The code and
-/// the result may each take `memory` bytes.
+/// Runs the top-level code of a library, and returns the functions that it registers. The running
+/// code and the descriptions of the functions may each use up to `memory` bytes.
 pub(crate) fn inspect(
     code: &[u8],
     memory: usize,
@@ -200,8 +200,8 @@ impl CompileCache {
             .map_err(|error| format!("ERR Error compiling script (new function): {error}"))
     }
 
-    /// Compiles a library. It can share the cache with scripts, because the first lines of
-    /// libraries and scripts always differ.
+    /// Compiles a library. It can share the cache with scripts, because no text is valid as both:
+    /// the first line of a library has a `name=` option, which a script must not have.
     fn library(&mut self, text: &[u8]) -> Result<Value, String> {
         self.compile(text, functions::CHUNK_NAME)
             .map_err(|error| format!("ERR Error compiling function: {error}"))

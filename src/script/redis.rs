@@ -211,7 +211,8 @@ fn sha1hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// Implements `redis.log`. It writes nothing while its upvalue is `true`.
+/// Implements `redis.log`. It writes nothing while its upvalue is `true`. The loader of function
+/// libraries sets the upvalue while it reruns top-level code that has already logged.
 pub(super) fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count < 2 {
         return Err(redis_error(vm, "ERR redis.log() requires two arguments or more."));
@@ -256,7 +257,7 @@ fn set_protocol(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// Implements `redis.set_repl`, which only checks its argument. A script's writes are always
-/// replicated together, as effects.
+/// replicated together, as the resulting changes and not as the script's text.
 fn set_replication(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count != 1 {
         return Err(redis_error(vm, "ERR redis.set_repl() requires two arguments."));

@@ -21,7 +21,8 @@ enum StructField {
     Double,
     /// A zero-terminated string.
     ZeroTerminated,
-    /// A string of this many bytes. With 0, the length comes from the data.
+    /// A string of this many bytes. With 0, `pack` writes the whole string, and `unpack` takes the
+    /// length from the preceding number.
     Text(usize),
     Padding,
 }

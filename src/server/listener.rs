@@ -35,8 +35,9 @@ pub struct AcceptedConnection {
 }
 
 impl Server {
-    /// Refuses connections with an error until `served` completes. A client that cannot be served
-    /// must try another node instead of waiting for this one.
+    /// Refuses connections with an error until `served` completes, which means that the node can
+    /// serve clients. A client that cannot be served must try another node instead of waiting for
+    /// this one.
     pub async fn refuse_until(
         &self,
         listener: &TcpListener,
@@ -70,8 +71,9 @@ impl Server {
         stall_count: impl Fn(Instant) -> u64,
         mut hand_over: impl FnMut(AcceptedConnection),
     ) {
-        // Connections in the backlog may predate a stall. They keep the earlier stall count until
-        // the backlog has been seen empty.
+        // Connections in the listen backlog may predate a stall, in which the process did not run.
+        // So accepted connections get the stall count from when the backlog was last seen empty,
+        // and those that may predate a stall are closed as stale.
         let mut stops = stall_count(self.clock.now());
         loop {
             let before = stall_count(self.clock.now());

@@ -1,4 +1,5 @@
-//! The byte budget: one number for the whole store, kept by all shards without a common lock.
+//! The byte budget: one count of used bytes for the whole store, which all shards update without a
+//! common lock.
 //!
 //! ```text
 //!   0 ─────────── used ─────────── soft ──── limit
@@ -35,10 +36,11 @@ pub(super) struct Budget {
     /// The largest distance between `soft` and `limit`.
     reserve: u64,
     pool: Arc<SlabPool>,
-    /// Bytes by which eviction begins below `soft`: see [`super::balance`].
+    /// The *margin*: bytes by which eviction begins below `soft`, so that this node does its share
+    /// of the evicting among nodes that hold each other's copies. See [`super::balance`].
     margin: AtomicU64,
     order: Arc<Order>,
-    /// Bytes charged and reserved.
+    /// Bytes in use, plus bytes reserved for writes that are about to use them.
     used: AtomicU64,
     /// Bytes that waiting writes are freeing for themselves.
     claimed: AtomicU64,
@@ -131,7 +133,8 @@ impl Budget {
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
-    /// Returns the bytes above which entries of primary slots are evicted.
+    /// Returns the usage in bytes above which entries of primary slots are evicted: the soft limit
+    /// minus the margin.
     fn threshold(&self) -> u64 {
         self.soft().saturating_sub(self.margin.load(Ordering::Relaxed))
     }

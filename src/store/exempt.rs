@@ -10,9 +10,9 @@ use super::{LEDGER_HASH, Policy};
 /// The reason why an entry is not evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
-    /// The exemption holds until the entry is written again or the policy changes, so it may depend
-    /// on the key and the expiry only. The entry lives in the retained queue, which eviction never
-    /// walks.
+    /// The exemption holds until the entry is written again or the policy changes, so it must not
+    /// depend on any property of the entry other than its key and expiry. The entry is kept in a
+    /// separate queue, `Queue::Retained`, from which eviction takes no victims.
     Lasting,
     /// The exemption can end at any time. The entry stays in its eviction queue, and is skipped
     /// when eviction reaches it.
@@ -56,9 +56,9 @@ impl Pins {
 }
 
 impl Shard {
-    /// Returns why a value may not be evicted; `None` if it may. Writes call this without `pins`,
-    /// to choose the value's queue. Eviction calls it again for each entry that it could drop, at
-    /// primaries and replicas.
+    /// Returns why a value must not be evicted; `None` if it can be. Writes call this without
+    /// `pins`, to choose the value's queue. Eviction calls it again for each entry that it could
+    /// drop, at primaries and replicas.
     #[inline]
     pub(super) fn exemption(
         &self,
@@ -85,8 +85,8 @@ impl Shard {
     }
 
     /// Returns whether a transaction's intent (its prepared writes) may write a stored key. The
-    /// value must then stay: the intent applies to the version that it read, at the primary or at
-    /// its successor.
+    /// value must then stay: the intent can be applied only to the version that the transaction
+    /// read, whether by the current primary or by the next one.
     pub(super) fn has_intent(&self, slot: Slot, key: &[u8]) -> bool {
         let ledger = || self.find(slot, &ledger_key(slot))?.value();
         self.header(slot).has_ledger() && ledger().is_some_and(|it| ledger_index::contains(it, key))

@@ -7,12 +7,13 @@
 //!
 //! A slot's table is divided into *parts*: hash tables that each cover a range of key hashes. A
 //! slot starts with no part and no allocation. A part that is full at its maximum size is split at
-//! the median of its hashes. So no step (growth, a page of a scan, a flush) touches more than one
-//! part, whether a slot holds sixty keys or, under one hash tag, millions. The parts are in
-//! ascending order. Each covers the hashes from its start to the next part's start, and the first
-//! starts at 0. No part is empty.
+//! the median of its hashes. So no single step (of growth, of a scan or of a flush) touches more
+//! than one part, whether a slot holds sixty keys or, under one hash tag, millions. The parts are
+//! in ascending order. Each covers the hashes from its start to the next part's start, and the
+//! first starts at 0. No part is empty.
 //!
-//! A table holds handles, four bytes an entry; keys and hashes are read from the pages.
+//! A table holds only *handles*: four-byte references to entries, which are stored in the pages of
+//! the shard's `Log`. Keys are read from those pages, and their hashes are computed when needed.
 
 use hashbrown::HashTable;
 use smallvec::SmallVec;
@@ -28,7 +29,7 @@ use super::pages::Log;
 /// buckets, take at least 1/N of its capacity.
 const MARKS_DIVISOR: usize = 16;
 
-/// A time or clock later than any other, meaning that nothing is due.
+/// A time or hybrid logical clock value later than any other, meaning that nothing is due.
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// Access to the keys and key hashes behind handles.
@@ -181,7 +182,8 @@ impl SlotTable {
         *found.expect("an entry of a page is in its slot's table") = new;
     }
 
-    /// Removes a handle. Its entry remains readable.
+    /// Removes a handle from the table. The entry's bytes stay in their page, and can still be read
+    /// through the handle.
     pub(super) fn remove(&mut self, keys: KeyReader<'_>, hash: u64, handle: Handle) {
         let index = self.part_index(hash);
         let part = self.parts.get_mut(index);

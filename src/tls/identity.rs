@@ -2,9 +2,9 @@
 //! node.
 //!
 //! The authority's key is derived from the secret and the cluster name, and Ed25519 signatures are
-//! deterministic. So every node generates an identical certificate, which is never stored or sent.
-//! Its common name contains a key id, so a peer with another secret fails with *unknown issuer*
-//! rather than with a bad signature.
+//! deterministic. So every node generates an identical certificate for the authority, which is
+//! never stored or sent. Its common name contains a key id, so a peer with another secret fails
+//! with *unknown issuer* rather than with a bad signature.
 //!
 //! A leaf identifies a node by three names:
 //!
@@ -51,8 +51,8 @@ pub enum IdentityError {
 /// Converts the cluster name to a single DNS label.
 ///
 /// A name that is a valid label is used in lower case. Any other name is replaced by a hash. If two
-/// names collide, the clusters are still distinguished by the hello message at the start of a
-/// connection, and by their different authorities.
+/// names yield the same label, the clusters are still distinguished by the hello message at the
+/// start of a connection, and by their different authorities.
 pub(crate) fn cluster_label(cluster: &ClusterName) -> String {
     let name = cluster.as_str();
     let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')

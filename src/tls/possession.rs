@@ -1,10 +1,10 @@
 //! Proof on a connection that a node has the cluster secret, without sending the secret.
 //!
-//! Derived certificates already prove this. An operator's certificates prove only that an authority
-//! signed them. So both sides of every connection send a code: an HMAC, keyed from the secret, over
-//! keying material that only the two ends of this TLS session know. A code is valid for one session
-//! and one side, so its receiver can neither reuse it on another connection nor send it back as its
-//! own.
+//! Certificates that are derived from the secret already prove this. An operator's certificates
+//! prove only that an authority signed them. So both sides of every connection send a code: an
+//! HMAC, keyed from the secret, over keying material that only the two ends of this TLS session
+//! know. A code is valid for one session and one side, so its receiver can neither reuse it on
+//! another connection nor send it back as its own.
 
 use std::fmt;
 

@@ -127,7 +127,8 @@ pub enum Event {
     MoveTo,
 }
 
-/// Identifies a caching client in the events of its own writes. It is unique in the cluster.
+/// Identifies a client that uses client-side caching, in the events that its own writes cause. It
+/// is unique in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriterTag(pub u64);
 

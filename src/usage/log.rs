@@ -6,11 +6,12 @@ use crate::types::{Db, Slot, WallMillis};
 
 /// The longest name that is kept whole. One more byte is stored, to show that a name was cut.
 pub(super) const NAME_MAX: usize = 256;
-/// The average name length for which a log has capacity. Longer names shorten its window.
+/// The average name length for which a log has capacity. With longer names it holds fewer samples,
+/// and so covers less time.
 const NAME_AVERAGE: usize = 48;
 /// The time that rates cover.
 const WINDOW_MILLIS: u64 = 10_000;
-/// The shortest time by which a count is divided.
+/// The minimum length of a window when a rate is computed.
 const WINDOW_MILLIS_MIN: u64 = 1_000;
 /// How long a sample counts for `OBJECT FREQ`, unless newer ones displace it.
 const RETENTION_MILLIS: u64 = 600_000;
@@ -34,7 +35,7 @@ pub(crate) struct Sample {
     pub(crate) at: WallMillis,
     pub(crate) db: Db,
     pub(crate) slot: Slot,
-    /// The key's fingerprint.
+    /// The key's fingerprint: the low 32 bits of its hash.
     pub(crate) fingerprint: u32,
     pub(crate) outcome: Outcome,
     /// The number of events that the sample stands for.

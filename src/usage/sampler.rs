@@ -2,7 +2,8 @@
 
 use crate::types::WallMillis;
 
-/// The length of a tick. The sampling interval follows from the events of the previous tick.
+/// The length of a tick. The sampling interval (the number of events per sample) follows from the
+/// number of events in the previous tick.
 const TICK_MILLIS: u64 = 100;
 /// The factor by which the interval grows when a burst yields too many samples within a tick.
 const BURST_FACTOR: u32 = 4;
@@ -45,7 +46,8 @@ impl Sampler {
         }
     }
 
-    /// Returns the weight of an event if it is sampled. `draw` is a random number.
+    /// Returns the weight of an event (the number of events that it stands for) if it is sampled.
+    /// `draw` is a random number.
     pub(crate) fn offer(&mut self, draw: u64, now: WallMillis) -> Option<u32> {
         // The difference is absolute, because the wall clock may be set back.
         let elapsed = now.0.abs_diff(self.tick_start.0);

@@ -19,8 +19,8 @@ const FROM_NODE: &str = "of the running node";
 pub(super) fn completed(args: &DoctorArgs, given: Loaded, node: Option<&mut NodeFacts>) -> Loaded {
     let Some(node) = node else { return given };
     let Some(running) = &node.settings else { return given };
-    // Skip the cluster-wide settings. The cluster's values override them, and another check
-    // compares the two.
+    // Skip the cluster-wide settings. The values with which the cluster was formed override the
+    // configured ones, and another check reports a difference between them.
     let open = SETTINGS
         .iter()
         .filter(|row| row.change != Change::Forming && given.origin(row.key) == Origin::Default);

@@ -89,7 +89,7 @@ struct Counts {
     large_values: u64,
 }
 
-/// Runs the verb. A signal ends it like a failure, without a file.
+/// Runs `export`. A signal ends it as a failure does: no output file is created.
 pub(super) async fn export(
     admin_client: &AdminClient,
     args: &ExportArgs,

@@ -74,8 +74,8 @@ fn size_of_reply(reply: &Reply) -> u64 {
 
 impl Source {
     /// Reads one page of a large value. Fails with `Changed` if the value is gone or has shrunk to
-    /// at most `REPLY_LIMIT_MIN` bytes, because a scan returns all items of a small collection,
-    /// whatever its cursor.
+    /// at most `REPLY_LIMIT_MIN` bytes. A scan returns all items of such a small collection,
+    /// whatever its cursor, so the page could repeat items of earlier pages.
     pub(super) async fn page(&mut self, key: &[u8], read: Command<'_>) -> Result<Reply, ReadError> {
         match self.atomically([&[b"MEMORY", b"USAGE", key], read]).await? {
             [Reply::Integer(bytes), page] if bytes.unsigned_abs() > REPLY_LIMIT_MIN as u64 => {

@@ -46,7 +46,7 @@ pub(super) struct Converter<'a> {
     key: SourceKey,
     /// The value being read; `None` between keys and while a key is skipped.
     value: Option<OpenValue>,
-    /// The type and the encoded value so far, while it may still become a `RESTORE`.
+    /// The type byte and the encoded value so far, while the value may still become a `RESTORE`.
     dump: Vec<u8>,
     /// The items of the current piece.
     arguments: Arguments,
@@ -64,7 +64,8 @@ struct OpenValue {
     db: Db,
     kind: ValueKind,
     expires_at: Option<WallMillis>,
-    /// The offset of the encoded value, while `dump` collects it.
+    /// The offset in the source's data at which the encoded value begins; `None` if `dump` is not
+    /// collecting the value.
     dump_from: Option<u64>,
     has_items: bool,
     has_pieces: bool,
@@ -89,7 +90,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Sets the current time. Keys and fields whose expiry is not later count as expired.
+    /// Sets the current time. Keys and fields that expire at or before `now` count as expired.
     pub(super) fn set_now(&mut self, now: WallMillis) {
         self.now = now;
     }

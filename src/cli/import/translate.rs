@@ -1,11 +1,12 @@
 //! Decides what a command of the replication stream means for the cluster. It does no I/O.
 //!
-//! A replica never expires a key by itself, but the cluster does. So a command that the source ran
-//! just before a key's expiry can reach the cluster after the key has expired there. At the source,
-//! the key outlives its old expiry only if the command changes the expiry. Such commands are
-//! therefore sent in a form whose reply shows whether the key still had an expiry in the cluster.
-//! The same holds for the fields of a hash. Any other late command may create the key again,
-//! without an expiry, so `follow` compares the expiry afterwards.
+//! A Redis replica never expires a key by itself, but the Chickadee cluster, which takes a
+//! replica's place here, does. So a command that the source ran just before a key's expiry can
+//! reach the cluster after the key has expired there. At the source, the key outlives its old
+//! expiry only if the command changes the expiry. Commands that change an expiry are therefore sent
+//! in a form whose reply shows whether the key still had an expiry in the cluster. The same holds
+//! for the fields of a hash. Any other late command may create the key again, without an expiry, so
+//! `follow` compares the expiry afterwards.
 
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::link::Command;
@@ -17,23 +18,25 @@ use crate::resp::Reply;
 pub(super) enum Action {
     /// It changes no data.
     Ignore,
-    /// The source asks for the offset.
+    /// The source asks for the replication offset that the import has reached.
     Acknowledge,
     Select(u64),
-    /// It is sent to the cluster. If the reply fails `check`, the keys are fetched.
+    /// It is sent to the cluster. If the reply fails `check`, the current values of the keys are
+    /// fetched from the source.
     Apply {
         keys: Vec<SourceKey>,
         check: Check,
         reads_other_keys: bool,
     },
-    /// Chickadee does not know it, so its keys are fetched.
+    /// It cannot be replayed in the cluster, for example because Chickadee does not know it. Its
+    /// keys are fetched from the source instead.
     Unknown,
     /// It empties one database, or all.
     Flush(Option<u64>),
     Swap([u64; 2]),
     /// It changes the function libraries.
     Functions,
-    /// A slot of a Redis Cluster is moving to this master.
+    /// A slot of a Redis Cluster is moving to the source.
     SlotMigration,
 }
 
@@ -127,7 +130,8 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
     let Ok(row) = parse::resolve(&args) else { return Action::Unknown };
     let own = parse::keys(row, &args).map(|name| SourceKey { db, name: name.to_vec() });
     let keys: Vec<SourceKey> = own.chain(foreign).collect();
-    // `SORT` with a pattern depends on keys that it does not name. Those keys may be stale.
+    // `SORT` with a pattern depends on keys that it does not name. Those keys may be out of date in
+    // the cluster.
     if keys.is_empty() || parse::reads_other_keys(row, &args) {
         return Action::Unknown;
     }
@@ -144,7 +148,8 @@ pub(super) fn overwrites(command: &Command) -> bool {
     }
 }
 
-/// Rewrites a `FUNCTION` command so that it succeeds although another master has sent it before.
+/// Rewrites a `FUNCTION` command so that it succeeds even if another master of the source Redis
+/// Cluster has already sent the same command.
 fn make_repeatable(command: &mut Command) {
     let Some(subcommand) = command.get(1).map(|name| name.to_ascii_uppercase()) else { return };
     match (subcommand.as_slice(), command.len()) {

@@ -8,9 +8,9 @@
 //! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
 //! non-blocking pop waits in the slot's lock queue, so that it does not take the waiter's item.
 //!
-//! Plain stream readers do not consume entries, so they are woken together. The consumers of a
-//! group are woken one at a time. When this node loses a primary role, it wakes all waiters of that
-//! slot, and they move to the next primary.
+//! Stream readers without a consumer group do not consume entries, so they are woken together. The
+//! consumers of a group are woken one at a time. When this node loses a primary role, it wakes all
+//! waiters of that slot, and they move to the next primary.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -55,7 +55,7 @@ pub(in crate::cluster) struct WaitCondition {
 /// The name of a queue. The queues of one key sort next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct QueueName {
-    /// The stored key.
+    /// The stored key: the number of the database, then the name.
     key: Arc<[u8]>,
     /// The type that its waiters need.
     kind: Kind,
@@ -64,8 +64,9 @@ struct QueueName {
 }
 
 impl WaitCondition {
-    /// Creates the condition that any of these stored keys has data of type `kind` that satisfies
-    /// the key's mark, the condition that the command waits for.
+    /// Creates the condition that any of these stored keys has data of type `kind` for the waiter.
+    /// Each key comes with its wait marker, which for a stream names either a consumer group or the
+    /// id after which entries are awaited.
     pub(in crate::cluster) fn new<'k>(
         slot: Slot,
         kind: Kind,
@@ -138,7 +139,8 @@ impl WaitQueues {
         })
     }
 
-    /// Returns the number for the ticket of the next command of this node that has to wait.
+    /// Returns the sequence number for the next `Ticket` of this node. A ticket is a blocked
+    /// command's position in the queues; tickets sort by the time of arrival at the cluster.
     pub(in crate::cluster) fn next_ticket_number(&self) -> u64 {
         self.tickets_issued.fetch_add(1, Ordering::Relaxed)
     }
@@ -230,7 +232,7 @@ impl WaitQueues {
         Some(receiver)
     }
 
-    /// Handles the removal of a stored key without a command. Call this under the shard lock.
+    /// Handles a removal of a stored key that no command caused. Call this under the shard lock.
     pub(in crate::cluster) fn key_removed(&self, key: &[u8]) {
         if self.has_waiters() {
             self.key_changed(key, None, false);
@@ -324,7 +326,7 @@ impl Queues {
         Some(waiter)
     }
 
-    /// Wakes a waiter. Returns `false` if it is gone.
+    /// Wakes a waiter. Returns `false` if it is not queued, or if its handle was dropped.
     fn wake(&mut self, place: WaiterId, why: WakeReason) -> bool {
         let Some((wanted, call)) = self.take(place) else { return false };
         wanted.queues.iter().for_each(|name| self.remove_if_empty(name));

@@ -1,4 +1,5 @@
-//! Merges the replies to the parts of a command.
+//! Merges the replies to the parts of a command over several slots. A *part* is the command with
+//! only the keys of one slot.
 //!
 //! Values are never decoded. Each stays a slice of its part's reply, and is copied once, into the
 //! client's reply.
@@ -22,7 +23,8 @@ pub(in crate::cluster) struct ReplyMerger {
     answer: MergeState,
     /// The bytes still available for the replies of further parts.
     reply_limit: usize,
-    /// Whether the replies begin with the age of their slot's ledger.
+    /// Whether each reply begins with the age of its slot's ledger: the time since a transaction
+    /// over several slots last changed the slot.
     has_ages: bool,
     /// The lowest of those ages, in milliseconds.
     ledger_age: Option<u64>,
@@ -72,7 +74,8 @@ impl ReplyMerger {
         self.reply_limit
     }
 
-    /// Returns whether the reply is an error, regardless of the remaining parts.
+    /// Returns whether a part has failed, so that the merged reply is an error whatever the
+    /// remaining parts return.
     pub(in crate::cluster) const fn has_failed(&self) -> bool {
         matches!(self.answer, MergeState::Failed(_))
     }

@@ -22,7 +22,8 @@ use super::route::Target;
 impl ClusterHandle {
     /// Starts an operation in one of three ways. It runs locally if this node serves the slot and
     /// it cannot overtake an in-flight command of the connection. Otherwise it is sent to the
-    /// primary, behind any such commands, or waits for them.
+    /// primary at once, if it can follow those commands there in order. Failing that, it waits
+    /// until they have finished.
     #[inline]
     pub(in crate::cluster) fn route_operation(
         &self,
@@ -96,7 +97,8 @@ impl ClusterHandle {
             goes_now |= route.is_some();
             call.order.join(slot, route)
         });
-        // The retry loop pings a node before it requests a failover.
+        // A write that would request a failover is not sent from here. It goes to the retry loop,
+        // which first checks that the replica to be asked answers a ping.
         let fails_over = target.failover && row.is_write();
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
             return StartResult::Waiting(Box::pin(command.retry(None)));
@@ -116,7 +118,8 @@ impl ClusterHandle {
         Box::pin(self.proxied_command(call.row, operation_of(call, slot), |_| turn).retry(None))
     }
 
-    /// Runs an operation at the primary of `slot`. The steps of an `EXEC` name their own databases.
+    /// Runs an operation at the primary of `slot`. `db` does not apply to the commands inside an
+    /// `EXEC`, each of which names its own database.
     pub(in crate::cluster) async fn run_at(
         &self,
         id: Id,

@@ -1,11 +1,12 @@
-//! Runs `EXEC` slot by slot.
+//! Runs `EXEC` slot by slot, in a cluster whose level has no transactions over several slots yet.
 //!
 //! The commands of a transaction are grouped by slot. Each slot's part is one operation: its
 //! primary runs it under one lock, so no other command sees half of it. The parts run one after the
 //! other, in the order of their first commands. Each is routed on its own, and follows its slot if
 //! that moves to another node.
 //!
-//! Watched keys are compared by version. The part for their slot compares them again under its
+//! Watched keys are compared by version. Unless the transaction is a single operation, all are
+//! compared before any part runs. In either case, the part for their slot compares them under its
 //! lock. A read-only transaction watches its own keys, and retries if one has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +72,8 @@ struct Execution {
     parts: Vec<SlotPart>,
     /// The index of each slot's part in `parts`.
     part_of: BTreeMap<Slot, usize>,
-    /// The messages to publish after those parts, with their positions in the transaction.
+    /// The pub/sub messages to publish after `parts` have run, with their positions in the
+    /// transaction.
     messages: Vec<(usize, &'static CommandSpec, Vec<Bytes>)>,
     /// Whether any part has run, or may have.
     has_begun: bool,
@@ -126,8 +128,9 @@ impl Execution {
                 self.maybe_yield().await;
             }
             let wide = commands.next();
-            // A single operation compares the watched keys and runs all commands, or all before the
-            // first cluster-wide one. If it fails, nothing has run.
+            // `is_alone` means that a single operation both compares the watched keys and runs all
+            // commands (or all before the first one over the whole keyspace). If that operation
+            // fails, no other part has run.
             let is_alone = !self.has_begun
                 && self.parts.len() <= 1
                 && self.watched.keys().all(|slot| self.part_of.contains_key(slot));
@@ -318,8 +321,8 @@ impl Execution {
     /// the last one. The replies are then a snapshot of the moment when the last part ran. The
     /// final attempt is not checked.
     ///
-    /// Returns the outcomes up to the first part that fails, or none for other kinds of
-    /// transaction.
+    /// Returns the outcomes up to and including the first part that fails. Runs nothing and returns
+    /// an empty list if `read` is `None` or there is at most one part.
     async fn read_snapshot(&self) -> Vec<PartOutcome> {
         let mut all = Vec::new();
         let Some(read) = self.read.as_ref().filter(|_| self.parts.len() > 1) else { return all };

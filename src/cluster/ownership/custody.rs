@@ -25,7 +25,8 @@ const MEMORY_PER_BYTE: u64 = 3;
 pub(in crate::cluster) struct CustodyDeclined(AtomicU64);
 
 impl CustodyDeclined {
-    /// Clears the refusal, because the same placement may recur later, when memory is available.
+    /// Forgets that custody was declined. Otherwise it would still count as declined if the same
+    /// placement recurred later, when memory may be available.
     pub(super) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }

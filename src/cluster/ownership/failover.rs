@@ -1,11 +1,13 @@
 //! Failover from the perspective of a write, which waits until its slot has a primary again. `plan`
 //! decides which node becomes the primary.
 //!
-//! 1. The coordinator suspects the primary, or gets no answer from it. If the write is safe to
-//!    send, it goes to the next member of the replica set, with a request for a failover.
-//! 2. That replica marks the primary as unresponsive, so the reconciler's next round pings it.
-//! 3. The replica waits for the result. Either it becomes the primary, or the primary is healthy
-//!    and the coordinator is redirected to it.
+//! 1. The coordinator suspects the primary, or gets no answer from it. If the write was certainly
+//!    not executed, or is harmless to repeat, it goes to the next member of the replica set, with a
+//!    request for a failover.
+//! 2. That replica marks the primary as unresponsive, so the replica's next round pings the
+//!    primary.
+//! 3. The replica waits for the result. Either the replica becomes the primary, or the existing
+//!    primary is healthy and the coordinator is told to use that node.
 //!
 //! A primary that answers *busy* never causes a failover.
 

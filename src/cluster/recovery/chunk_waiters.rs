@@ -1,4 +1,6 @@
-//! Writes that wait until a replica has all parts of the large values that they changed.
+//! Writes that wait until a replica has all parts of the large values that they changed. A large
+//! collection is transferred to a replica in several parts, so a write can reach a replica that has
+//! only some of them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -34,7 +36,7 @@ pub(in crate::cluster) struct WaitingWrite {
 }
 
 impl ChunkWaiters {
-    /// Waits for a write, and removes it from the queue.
+    /// Waits until the queue is not empty, and removes and returns its oldest write.
     pub(in crate::cluster) async fn next_write(&self) -> WaitingWrite {
         loop {
             let first = lock(&self.writes).pop_front();

@@ -14,7 +14,8 @@ pub(in crate::cluster) fn is_large(body: BodyRef<'_>) -> bool {
     body.kind().is_some() && body.len() > UNCHUNKED_MAX
 }
 
-/// The encoded items of one operation on one slot.
+/// The encoded items of one operation on one slot. An *item* here is one `ReplicationOp` with its
+/// slot and term, not an element of a collection.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Group {
     /// The items, after space for the header that [`Request::replicate_in_place`] writes.
@@ -22,7 +23,8 @@ pub(in crate::cluster) struct Group {
     /// The offset of the last item in `bytes`.
     last: usize,
     pub(in crate::cluster) count: usize,
-    /// The total size of the changed values, which a replica may need in full.
+    /// The total size of the values of which the group carries only a change. A replica that lacks
+    /// the previous version must be sent such a value in full.
     changed_bytes: usize,
     pub(in crate::cluster) alone: Option<Box<Batch>>,
 }
@@ -35,8 +37,8 @@ impl Group {
         group
     }
 
-    /// Creates a group for an operation of the slot's primary that is not a write. It carries the
-    /// number of the last write.
+    /// Creates a group in which the slot's primary sends something other than a new write. The
+    /// group repeats the sequence number of the slot's last write.
     pub(in crate::cluster) fn of_primary(
         slot: Slot,
         header: &SlotHeader,

@@ -1,5 +1,6 @@
-//! `FCALL` on its way to the primary. The coordinator replaces the function's name by the name, a
-//! line break and the code of its library. From there on, the call is a script like any other.
+//! `FCALL` on its way to the primary. The coordinator extends the argument that names the function
+//! with a line break and the code of the function's library. From there on, the call is a script
+//! like any other.
 //!
 //! In a transaction, later calls of the same library have its hash in place of its code.
 
@@ -65,7 +66,7 @@ pub(super) fn check_arguments(args: &[&[u8]]) -> Result<(), &'static str> {
 }
 
 impl ClusterHandle {
-    /// Returns a function from this node's registry, if that is up to date.
+    /// Returns a function from this node's registry, if the registry is up to date.
     pub(super) fn known_function(&self, name: &[u8]) -> Option<Callee> {
         let registry = &self.shared.registry;
         let libraries = registry.has_caught_up().then(|| registry.libraries())?;

@@ -1,4 +1,6 @@
-//! Drives a program at its coordinator: locks, runs, commit and retries.
+//! Drives a *program* (a command, a script or the commands of a `MULTI`) at its coordinator. An
+//! *attempt* locks keys, runs the program and commits. It needs several *runs* if a run touches
+//! keys that are not locked yet. An interrupted attempt is aborted and retried.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -41,12 +43,12 @@ const HEAVY_BYTES: usize = 256 * 1024;
 /// How long the script thread waits for one key.
 const KEY_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The reason why a program has no reply of its own.
+/// The reason why a program ended without producing a reply.
 #[derive(Debug)]
 pub(in crate::cluster) enum Failure {
     /// The error for the client.
     Error(String),
-    /// A program of one slot was not executed: this node is not the primary any more.
+    /// A program confined to one slot was not executed: this node is not the primary any more.
     NotPrimary,
 }
 
@@ -64,14 +66,16 @@ struct Coordinator<'c> {
     now: WallMillis,
     wanted: WantedKeys,
     history: Arc<History>,
-    /// Whether the script has already committed writes at a checkpoint (see `history`).
+    /// Whether the script has already written at a *checkpoint*: before a command over the whole
+    /// keyspace, a script commits and continues in a new transaction (see `history`).
     has_written: bool,
     /// Whether the program may be *blind*: it only replaces values and reads none, so it can run
     /// before it has its locks.
     is_blind: bool,
     /// Whether a program without scripts is too slow for a thread that serves clients.
     is_heavy: bool,
-    /// Whether a script needs more memory than it has on the spare thread.
+    /// Whether a script needs more memory than the `scripts-spare` thread allows, and so must run
+    /// on a `scripts` thread.
     needs_main_thread: bool,
     short_runs: usize,
     waited: Duration,
@@ -234,7 +238,8 @@ impl<'c> Coordinator<'c> {
         matches!(self.scope, Scope::Slot(slot) if self.cache.shared.own_term(slot) == 0)
     }
 
-    /// Makes attempts until one commits. Returns its run, and whether it has written anything.
+    /// Makes attempts until one commits. Returns the result of its last run, and whether it wrote
+    /// anything.
     async fn run_attempts(
         &mut self,
         messenger: &mut Messenger<'c>,
@@ -270,7 +275,8 @@ impl<'c> Coordinator<'c> {
                 tokio::time::sleep(pause).await;
             }
             pause = (pause * 2).clamp(PAUSES.0, PAUSES.1);
-            // An attempt that was interrupted does not use up the time of the script.
+            // The duration of an interrupted attempt does not count towards the script's time
+            // limit.
             self.limits.deadline = until + shared.clock.now().saturating_since(began);
         }
     }
@@ -358,7 +364,8 @@ impl<'c> Coordinator<'c> {
                 RunResult::OutOfScope(_) => return refused(NEEDS_MANY_SLOTS),
                 RunResult::Failed(error) => return refused(error),
             }
-            // Local rounds never wait, so yield to the other clients of this thread.
+            // Requests to this node's own slots complete without suspending the task, so yield to
+            // the other clients of this thread.
             crate::runtime::tasks::requeue().await;
         }
     }
@@ -404,7 +411,8 @@ impl<'c> Coordinator<'c> {
         let Some(thread) = thread else {
             let since = shared.clock.now();
             let result = run(shared, &mut source);
-            // Leases are not renewed while a program runs on this thread.
+            // Leases cannot be renewed while a program occupies this thread. So if this run was
+            // slow, further runs use the script thread.
             let is_slow = shared.clock.now().saturating_since(since) > super::LEASE / 4;
             self.is_heavy = is_slow && matches!(pace, Pace::Plain);
             return Ok(result);

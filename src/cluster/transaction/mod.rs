@@ -6,9 +6,9 @@
 //! 1. **Lock** the declared keys at their primaries. The answers carry the values, or the first
 //!    blocks of large ones (`attempt`).
 //! 2. **Run** the program on a local `draft` of those values. If the program touches a key or a
-//!    block that the draft lacks, the run's result is discarded, but it continues in order to find
-//!    what else is missing. The coordinator then locks and fetches all of them in one round, and
-//!    runs the program again (`coordinator`).
+//!    block that the draft lacks, the run continues, although its result will be discarded, in
+//!    order to find what else is missing. The coordinator then locks and fetches all of them in one
+//!    round, and runs the program again (`coordinator`).
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
 //!    *intent* in the slot's `ledger`, which is replicated like any entry.
 //! 4. **Commit** at the home, which stores its own intent and the *commit record*.
@@ -16,9 +16,10 @@
 //!
 //! A transaction that writes one slot skips the ledger: its commit applies the writes.
 //!
-//! Locks exist only in the memory of the primary. They end with its term, or when the coordinator
-//! stops renewing their lease. Writes wait for locks and intents, and reads wait for intents, in
-//! one `queue` for each slot. An intent without a lease is resolved at its home (`recovery`).
+//! Locks exist only in the memory of the primary. They end with the primary's term, or when the
+//! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
+//! intents, in one `queue` for each slot. If the lease of an intent has ended, its primary asks the
+//! transaction's home whether to apply or discard it (`recovery`).
 
 // At the coordinator.
 mod attempt;

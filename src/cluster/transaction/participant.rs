@@ -1,7 +1,9 @@
-//! The requests of a transaction, at the primary of a slot.
+//! Executes the requests of a transaction at the primary of a slot. A *round* here is one message
+//! from the coordinator, with requests for one or more slots.
 //!
-//! The requests from `Lock` to `Commit` need the lease. `Finish`, `Abort`, `Resolve` and `Forget`
-//! do not, because recovery sends them after the lease has expired.
+//! `Lock` starts the transaction's lease on the slot. `Fetch`, `Renew`, `Release`, `Prepare` and
+//! `Commit` fail if that lease has ended. `Finish`, `Abort`, `Resolve` and `Forget` need no lease,
+//! because the recovery of abandoned transactions sends them after it has expired.
 //!
 //! Before the primary gives an answer that decides an outcome, it writes the ledger, even if
 //! unchanged, and waits for the replicas to acknowledge that write. A replica's acknowledgement
@@ -113,9 +115,10 @@ fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bo
         // The key was flushed after the intent was stored, and must stay deleted.
         return false;
     }
-    // If another node stored the intent as the primary, this node may still have an expired value
-    // or a tombstone which that node had removed. A version that is newer than the intent can only
-    // come from the other side of a network partition.
+    // An earlier primary may have stored the intent. This node may then still have an expired value
+    // or a tombstone that the earlier primary had removed, so a write that does not depend on the
+    // old value accepts any version older than the intent. A version that is newer than the intent
+    // can only come from the other side of a network partition.
     let is_due = if written.needs_base {
         is_intact(shard, slot, written)
     } else {
@@ -306,8 +309,9 @@ impl<'p> Participant<'p> {
         self.remove_record(shard, |record| record.intent.is_none())
     }
 
-    /// Removes the transaction's record if it is of the expected kind. Nobody waits for the
-    /// replicas: recovery removes a record that comes back.
+    /// Removes the transaction's record if it is of the expected kind. The response does not wait
+    /// for the replicas' acknowledgements: if a replica misses the removal and becomes the primary,
+    /// recovery removes the record again.
     fn remove_record(
         &mut self,
         shard: &mut Shard,

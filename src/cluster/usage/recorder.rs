@@ -1,4 +1,5 @@
-//! The samples of one node, and the lock-free checks that keep most operations away from them.
+//! One node's samples of operations and evictions. Lock-free checks reject most events, so that
+//! these take none of the locks in this module.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -69,7 +70,8 @@ pub(in crate::cluster) struct UsageRecorder {
     operation_sampler: SharedSampler,
     eviction_sampler: SharedSampler,
     records: Mutex<Records>,
-    /// A copy of the model's threshold.
+    /// The highest fingerprint (32-bit key hash) that `model` tracks, copied here so that it can be
+    /// read without the lock.
     tracked_up_to: AtomicU32,
     model: Mutex<CacheModel>,
     /// The executor that builds reports, which take too long for a shard thread.
@@ -128,7 +130,8 @@ impl UsageRecorder {
         }
     }
 
-    /// Returns whether the model tracks a key.
+    /// Returns whether a key is tracked by the model that estimates the hit ratio at other memory
+    /// sizes.
     #[inline]
     pub(super) fn tracks(&self, fingerprint: u32) -> bool {
         fingerprint <= self.tracked_up_to.load(Ordering::Relaxed)
@@ -143,7 +146,8 @@ impl UsageRecorder {
         } else {
             model.read(sample.fingerprint, value, sample.at);
         }
-        // A needless store would take the cache line from the other threads.
+        // Write the atomic only if it changes: a write invalidates the CPU cache line for the other
+        // threads.
         if self.tracked_up_to.load(Ordering::Relaxed) != model.threshold() {
             self.tracked_up_to.store(model.threshold(), Ordering::Relaxed);
         }

@@ -1,7 +1,7 @@
 //! `SORT` and `SORT_RO`.
 //!
-//! The patterns of `BY` and `GET` name keys of any slot. They are refused, as in a Redis Cluster,
-//! unless the keyspace spans all slots.
+//! The patterns of `BY` and `GET` can name keys of any slot. They are refused, as in a Redis
+//! Cluster, unless the command runs on a `Keyspace` that gives access to all slots.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

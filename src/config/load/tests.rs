@@ -1,4 +1,4 @@
-//! Tests of loading: precedence, messages, relations.
+//! Tests of loading: the precedence of sources, error messages, and constraints between settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 

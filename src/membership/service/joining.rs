@@ -212,7 +212,7 @@ impl MembershipTask {
         if let Some(identity) = announced {
             self.core.announce(now, identity);
         }
-        // Gossip may be sealed with a key that this node does not have.
+        // Gossip may be encrypted with a key that this node does not have.
         self.exchange_keys(seed);
         self.push_pull_with_some();
         Ok(())
@@ -223,7 +223,9 @@ impl MembershipTask {
         self.forming = None;
         self.changed = true;
         self.mismatch = None;
-        // A cluster that was stopped as a whole starts node by node.
+        // A cluster that was stopped as a whole starts node by node. So the members from before
+        // this node's restart count as members for `ring_grace`, even if they have not been seen
+        // yet.
         self.former.until = now + self.facts.ring_grace;
     }
 
@@ -247,8 +249,9 @@ impl MembershipTask {
         tracing::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
 
-    /// Asks every seed that has no request in flight. A member resolves all names again, because a
-    /// name may now include the address of another cluster, or of a node behind a healed partition.
+    /// Asks every seed that has no request in flight. Even a node that is already a member resolves
+    /// the seeds' host names again, because a name may now include the address of another cluster,
+    /// or of a node behind a healed partition.
     pub(super) fn ask_seeds(&mut self) {
         for index in 0..self.seeds.len() {
             if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
@@ -329,7 +332,8 @@ impl MembershipTask {
             return MemberAnswer::Done;
         }
         if self.core.identity().phase == Phase::Paused {
-            // The joiner is this node, restarted elsewhere.
+            // This process is stopping, so the joiner is taken to be the same node, restarted
+            // elsewhere. It is not refused, and can ask again.
             return MemberAnswer::Busy;
         }
         self.refuse(now, join, JoinRefusal::IdInUse { node: self.own.node, holder, yours })

@@ -605,7 +605,7 @@ async fn two_clusters_of_one_name_merge_when_they_meet() {
     assert_eq!(nodes[0].members.table().facts.replicas, 3);
 }
 
-/// Returns the ids of a node's keys, and the id of the key that seals.
+/// Returns the ids of a node's keys, and the id of the key that encrypts its outgoing gossip.
 async fn keys(node: &Node) -> (Vec<u8>, u8) {
     let keys = node.members.keys().await.unwrap().ring;
     (keys.keys().map(|(id, _)| id).collect(), keys.primary())

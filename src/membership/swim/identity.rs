@@ -26,7 +26,8 @@ pub(super) fn renewed(identity: &Identity, generation: Generation) -> Identity {
 impl foca::Identity for Identity {
     type Addr = NodeId;
 
-    /// Returns `None`: the engine renews by itself, at a bounded rate and never while leaving.
+    /// Returns `None`, so that foca never renews the identity. Chickadee's own SWIM code moves to a
+    /// new generation instead, at a bounded rate and never while the node is leaving.
     fn renew(&self) -> Option<Self> {
         None
     }

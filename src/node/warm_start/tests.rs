@@ -101,7 +101,7 @@ impl Fleet {
         self.nodes[number].as_ref().unwrap()
     }
 
-    /// Starts nodes in this order. The first of a stopped cluster forms it.
+    /// Starts nodes in this order. If no node is running, the first one forms the cluster.
     async fn start(&mut self, numbers: &[usize]) {
         for &number in numbers {
             let mut config = self.config.clone();
@@ -166,7 +166,8 @@ impl Fleet {
         self.ready().await;
     }
 
-    /// Waits until a node has run for longer than it waits with a recent snapshot.
+    /// Waits until a node has run for twice `RING_GRACE`. With a recent snapshot, it would have
+    /// stopped waiting for its former members by then.
     async fn outlast_ring_grace(&self, number: usize) {
         let inner = &self.node(number).inner;
         let has_run = || inner.clock.now().saturating_since(inner.started) > 2 * RING_GRACE;
@@ -340,7 +341,8 @@ async fn a_flush_outlives_the_snapshot_of_a_node_that_stopped_before_it() {
     assert_eq!(fleet.keys().await, [0; 0]);
 }
 
-/// Writes a snapshot file again, with other pieces.
+/// Writes a snapshot file again, after `change` has edited its *pieces*: the blocks of records that
+/// follow the file's head.
 fn rewrite(storage: &MemoryStorage, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
     let mut reader = SnapshotReader::open(storage).unwrap().unwrap();
     let mut pieces = std::iter::from_fn(|| reader.next_body().unwrap()).collect();

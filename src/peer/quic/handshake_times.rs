@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::runtime::tasks::lock;
 use crate::types::Instant;
 
-/// The number of handshakes that must all have been slow. A single one may have waited for a peer
-/// that was still starting.
+/// The number of latest handshakes that must all have been slow before timeouts are lengthened. A
+/// single slow one may have waited for a peer that was still starting.
 const SAMPLES: usize = 3;
 /// The time for which the samples count after the latest one.
 const VALID_FOR: Duration = Duration::from_secs(15);
@@ -19,7 +19,7 @@ const MARGIN: u32 = 8;
 /// The longest stretched timeout.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(12);
 
-/// The durations of this node's last completed handshakes, in both directions.
+/// The durations of this node's last completed handshakes, both dialled and accepted.
 #[derive(Debug, Default)]
 pub(super) struct HandshakeTimes(Mutex<Samples>);
 

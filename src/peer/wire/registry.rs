@@ -37,7 +37,7 @@ pub struct RegistryEntry {
 /// The answer to an exchange of entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistryAnswer {
-    /// All entries of the responder, unless its digest equals the requester's.
+    /// All entries of the responder, or `None` if the hash of its registry equals the requester's.
     pub entries: Option<Vec<RegistryEntry>>,
     /// Whether the responder's libraries are on its disk.
     pub is_saved: bool,

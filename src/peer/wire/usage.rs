@@ -11,7 +11,8 @@ use crate::types::{Db, Slot};
 pub enum UsageQuery {
     /// Asks for the usage by prefix.
     Prefixes {
-        /// The number of named parts in a prefix.
+        /// The maximum number of named parts in a prefix. Separators such as `:` divide a key's
+        /// name into parts, and a part that is only an id does not count.
         depth: u8,
     },
     /// Asks for the hottest keys and the largest values.
@@ -72,11 +73,11 @@ pub struct PrefixCounts {
     pub bytes: u64,
     /// The keys that have no expiry.
     pub keys_without_expiry: u64,
-    /// The reads that found their key. In a report, those of one second.
+    /// The reads that found their key. In a `PrefixReport`, this is a rate per second.
     pub hits: u64,
-    /// The reads that did not.
+    /// The reads that did not find their key, in the same unit as `hits`.
     pub misses: u64,
-    /// The evictions. In a report, those of one second.
+    /// The evictions. In a `PrefixReport`, this is a rate per second.
     pub evictions: u64,
 }
 

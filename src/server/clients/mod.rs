@@ -1,7 +1,8 @@
 //! The registry of connected clients, for the connection limit, `CLIENT LIST` and `CLIENT KILL`.
 //!
-//! A client is *established* once it has run a command as a user. Until then it must log in within
-//! a timeout, and can be *displaced*: closed to admit a newer client at the connection limit.
+//! A client is *established* once it has run a command while logged in, which includes being the
+//! default user where no password is needed. It must log in within a timeout. Until it is
+//! established, it can be *displaced*: closed to admit a newer client at the connection limit.
 //!
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
 //! notification. `line` describes a client for `CLIENT LIST`.
@@ -62,7 +63,7 @@ pub(crate) struct Client {
     /// The number of its last command in the command table; 0 before the first.
     last_command: AtomicU16,
     info: Mutex<ClientInfo>,
-    /// Whether it has run a command as a user.
+    /// Whether it has run a command while logged in.
     established: AtomicBool,
     closing: AtomicBool,
     close: Notify,

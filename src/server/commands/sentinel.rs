@@ -1,6 +1,7 @@
 //! `SENTINEL`: the master and the other sentinels, in the format of Redis Sentinel.
 //!
-//! No replicas are listed, because clients expect `ROLE` to return `slave` at a replica.
+//! No replicas are listed, because clients expect `ROLE` to return `slave` at a listed replica, and
+//! every node presents itself as a master.
 
 use std::fmt::Write as _;
 

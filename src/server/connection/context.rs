@@ -29,7 +29,8 @@ pub(super) struct BlockedCommand {
     pub(super) wanted: bool,
     /// The size of its arguments in bytes.
     pub(super) bytes: usize,
-    /// The keys to invalidate at a tracking client if the command changes something.
+    /// The keys to invalidate in this client's own cache, if it uses `CLIENT TRACKING` and the
+    /// command changes something.
     pub(super) written: Vec<Bytes>,
 }
 

@@ -114,7 +114,7 @@ pub(super) struct Connection<'a, B, S> {
     session: Session,
     requests: Requests,
     replies: Replies,
-    /// The order of the commands on keys that are in flight.
+    /// The order of this connection's in-flight commands on keys.
     order: Arc<CommandOrder>,
     /// The start time of the current batch.
     batch_start: Instant,
@@ -298,7 +298,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Ok(())
     }
 
-    /// Charges the budget for the buffers other than input and output, plus `more` bytes.
+    /// Charges the node's memory budget for client buffers with this connection's buffers other
+    /// than input and output, plus `more` bytes.
     fn charge_buffers(&mut self, more: usize) {
         let mail = self.session.mailbox.as_ref();
         let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.subscriptions().bytes());
@@ -484,9 +485,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         self.requests.set_limits(request_limits(self.server, &self.session));
     }
 
-    /// Returns whether the node has stalled since the connection was made. If so, its requests may
-    /// have waited in the socket or the network during the stall, and the client may have given up
-    /// on them.
+    /// Returns whether the node has stalled since the connection was made. If so, the connection's
+    /// requests may have waited in the socket or the network during the stall, and the client may
+    /// have given up on them.
     fn has_stalled(&self) -> bool {
         self.backend.stall_count(self.server.clock.now()) != self.stalls
     }
@@ -515,7 +516,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let Self { replies, io, session, .. } = self;
         let queued = session.queued_bytes();
         let all = replies.await_all(limit, |bytes| io.set_other_bytes(bytes + queued));
-        // Each poll may receive large replies, so poll only while the budget has capacity.
+        // Each poll may receive large replies, so poll only while the node's memory budget for
+        // client buffers has capacity.
         let result = self.server.within_buffer_budget(all).await;
         if result.is_ok() {
             let backend = self.backend;
@@ -546,7 +548,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns whether the request must wait for the replies in flight, because it could otherwise
-    /// observe that an earlier request has not finished.
+    /// observe, or reveal to other clients, that an earlier request has not finished.
     fn needs_earlier_replies(&self, request: &ParsedRequest) -> bool {
         let is_held = |row| {
             !self.session.is_queueing(row)

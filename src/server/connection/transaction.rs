@@ -168,8 +168,8 @@ impl<B: Backend> RequestContext<'_, B> {
         after: &mut AfterCommand,
     ) -> Bytes {
         let mut out = Vec::new();
-        // Hold back messages until after the transaction. Inside its reply they would be mistaken
-        // for replies.
+        // Hold back pub/sub messages until after the transaction. Inside the reply to `EXEC` they
+        // would be mistaken for replies.
         let mailbox = self.session.mailbox.take();
         let followed = self.run_local(row, args, reply_limit, &mut out);
         self.session.mailbox = self.session.mailbox.take().or(mailbox);

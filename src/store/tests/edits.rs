@@ -20,7 +20,7 @@ proptest! {
         edits in proptest::collection::vec(
             (0..=120usize, a_length(), proptest::option::of(1..1u64 << 50), any::<bool>()), 1..8),
     ) {
-        // With pages of 2 KiB, entries longer than 256 bytes are stored outside.
+        // With pages of 2 KiB, entries longer than 256 bytes are stored outside the pages.
         let stores = [0, 1].map(|_| store(1, 4 << 20, Policy::Evict));
         let of = slot(77);
         let key = key(0, &"k".repeat(name));

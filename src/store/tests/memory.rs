@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 
-/// Writes as the cluster layer does: a share of the eviction, then a reservation, and more eviction
-/// if that fails.
+/// Writes as the cluster layer does: a few eviction steps first, then a reservation of memory, and
+/// more eviction if the reservation fails.
 fn write(store: &Store, of: Slot, record: &Record) -> bool {
     let pins = Pins::new(of, [store.key_hash(record.key.stored())]);
     store.evict_ahead(record.as_ref().body.len(), &pins, &mut ());
@@ -32,7 +32,8 @@ pub(super) fn put_reserving(store: &Store, of: Slot, record: &Record) -> bool {
     fits
 }
 
-/// Returns the bytes by which pages for the entries that an eviction keeps may exceed the limit.
+/// Returns the bytes by which the store may exceed its limit: one page per shard. Evicting a page
+/// first copies the entries that are kept to a new page.
 fn survivors(store: &Store) -> u64 {
     (store.shards() * store.lock_shard(0).log.page_cost()) as u64
 }
@@ -129,8 +130,9 @@ fn a_huge_value_evicts_from_every_shard() {
     check(&store, of);
 }
 
-/// Eight of these entries leave a little more than a tenth of a page unused. Such a page has no
-/// dead entry, so cleaning it would never end.
+/// Eight of these entries leave a little more than a tenth of a page unused. Cleaning copies a
+/// page's live entries to a new page, to reclaim the space of removed ones. Here it would only
+/// produce another such page, and so would never end.
 #[test]
 fn pages_with_a_long_unused_tail_are_not_cleaned() {
     let store = store(1, 16 << 20, Policy::Evict);
@@ -271,8 +273,8 @@ fn an_eviction_reports_its_victim_and_leaves_a_requested_tombstone() {
 }
 
 /// The slots change their primary after the entries were written. Eviction must find the entries of
-/// the slot that this node gained, although they are in the replica queue. It must not evict the
-/// entries of the slot that this node lost.
+/// the slot that this node gained, although they are still in the eviction queue for entries of
+/// replica slots. It must not evict the entries of the slot that this node lost.
 #[test]
 fn entries_are_evicted_by_their_current_primary() {
     let store = store(1, 1 << 20, Policy::Evict);
@@ -301,7 +303,8 @@ fn entries_are_evicted_by_their_current_primary() {
     assert!(shard.header(gained).keys() > 2_000);
     drop(shard);
     check(&store, gained);
-    // Replicas are dropped only if that does not suffice.
+    // Entries of replica slots are dropped only if evicting those of primary slots does not free
+    // enough.
     assert!(store.make_room(900 << 10, &Pins::default(), &mut ()));
     assert!(store.lock(lost).header(lost).keys() < 3_000);
 }
@@ -466,7 +469,8 @@ fn memory_goes_back_to_the_system_when_most_is_gone() {
     }
 }
 
-/// Eviction may never resume that page, so the sweep must cover it.
+/// Eviction has stopped in the middle of a page and might never continue, so the expiry sweep must
+/// cover that page too.
 #[test]
 fn entries_expire_in_a_page_that_is_being_emptied() {
     let store = store(1, 2 << 20, Policy::Evict);
@@ -608,7 +612,8 @@ fn an_overwrite_of_the_same_length_is_charged_nothing() {
     assert!((70_000..=room).contains(&(shard.used() - before)), "{room}");
 }
 
-/// Otherwise `PERSIST` on every key would take a full store that evicts nothing past its limit.
+/// If the shorter record needed new space, `PERSIST` on every key would push a full store with
+/// `Policy::Refuse` past its limit.
 #[test]
 fn a_shorter_record_overwrites_its_entry_in_place() {
     let store = store(1, 256 << 10, Policy::Refuse);
@@ -635,7 +640,8 @@ fn a_shorter_record_overwrites_its_entry_in_place() {
         let found = shard.find(of, key_in(of, number).stored()).map(EntryRef::record);
         assert_eq!(found, Some(sized(&key_in(of, number), number + 100_000, 0).as_ref()));
     }
-    // One byte is too short for a dead range, so the record is written elsewhere.
+    // Shrinking by one byte would leave a gap too small to be marked as unused, so the record is
+    // written elsewhere.
     shard.put(of, sized(&key_in(of, 0), 200_000, 10).as_ref());
     let shorter = sized(&key_in(of, 0), 200_001, 9);
     let shape = shard.log.shape(&shorter.as_ref());

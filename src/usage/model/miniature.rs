@@ -1,4 +1,7 @@
-//! A cache that stores only the sizes of its values, and evicts by S3-FIFO as the store does.
+//! A cache that stores only the sizes of its values, and evicts by S3-FIFO as the store does: a new
+//! key enters the *small* queue, and moves to the *main* queue if it is used often enough there.
+//! Otherwise it is evicted and remembered in the ghost queue; if it is written again while it is
+//! remembered, it enters the main queue directly.
 
 use std::collections::VecDeque;
 
@@ -27,7 +30,8 @@ struct Cell {
     uses: u8,
     /// The queue that lists the key. A removed value stays listed until the next sweep.
     queue: Option<Queue>,
-    /// The number of its eviction from the small queue, counted from 1; 0 for none.
+    /// The value of `Miniature::ghosts` just after the key was evicted from the small queue; 0 if
+    /// the key is not remembered as evicted.
     ghost: u32,
 }
 
@@ -58,7 +62,8 @@ impl Miniature {
         self.holds(key, now) || self.is_ghost(self.cell(key))
     }
 
-    /// The ghost queue is as long as the two others together.
+    /// Returns whether a key is in the ghost queue. That queue is implicit: it covers as many of
+    /// the latest evictions from the small queue as the small and main queues have keys together.
     fn is_ghost(&self, cell: Cell) -> bool {
         let length: usize = self.queues.iter().map(VecDeque::len).sum();
         cell.ghost > 0 && (self.ghosts.wrapping_sub(cell.ghost) as usize) < length

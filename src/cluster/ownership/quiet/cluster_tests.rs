@@ -1,4 +1,6 @@
-//! Tests of reconcilers that call each other over an in-memory network, on a paused clock.
+//! Tests of nodes that run their rounds over an in-memory network, on a paused clock. A *full*
+//! round asks every member for its slot report. In a settled cluster a node is *quiet*: its rounds
+//! ask only two members, until it sees a change or another node sends it an *alarm*.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -114,7 +116,7 @@ async fn an_idle_node_makes_two_calls_a_second_at_any_size() {
     }
 }
 
-/// Nodes of level 1 send no alarms.
+/// Quiet rounds depend on alarms, which nodes do not send at cluster level 1.
 #[tokio::test(start_paused = true)]
 async fn all_rounds_are_full_at_level_one() {
     assert_eq!(Fleet::start(5, 1).await.calls_per_second().await, 4);
@@ -153,7 +155,8 @@ async fn a_fenced_node_of_a_quiet_cluster_claims_its_slots_again() {
     assert_eq!(fleet.nodes[0].primary_slots(), roles);
 }
 
-/// Membership has noticed nothing here, and most nodes do not call the silent one.
+/// The member table never changes in this test, and the quiet rounds of most nodes do not call the
+/// silent member. Those nodes must learn of the problem by an alarm.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_notice_a_member_that_falls_silent() {
     let fleet = Fleet::start(9, 2).await;

@@ -1,4 +1,5 @@
-//! One round of the reconciler, as a state machine without I/O.
+//! One round of the reconciler, as a state machine without I/O. The *reconciler* is the task that
+//! runs a node's rounds one after another; it is the round's *driver*.
 //!
 //! 1. The node pings unresponsive members, directly and through others.
 //! 2. It collects the slot reports of all members, from which `plan` decides the syncs and role
@@ -116,7 +117,8 @@ enum Step {
 pub(in crate::cluster) struct Round {
     view: Arc<View>,
     fences: u64,
-    /// The notice that the requests for slot reports carry.
+    /// Extra news that the requests for slot reports carry: this node's changed statistics, or an
+    /// alarm that makes the receiver ask all members for their reports.
     notice: Option<RoundNotice>,
     step: Step,
     effects: VecDeque<Effect>,
@@ -124,7 +126,8 @@ pub(in crate::cluster) struct Round {
     /// The number of outstanding answers in this step, not counting pings.
     outstanding: usize,
     terms: BTreeMap<NodeId, Terms>,
-    /// The members' answer counts at the time of their pings.
+    /// For each unresponsive member, the number of this node's calls that it had answered before it
+    /// was pinged.
     answers: BTreeMap<NodeId, u64>,
     /// Members that answered neither direct nor indirect pings.
     unreachable: BTreeSet<NodeId>,
@@ -172,7 +175,8 @@ impl Round {
         self.actions.is_empty() && matches!(self.step, Step::Over)
     }
 
-    /// Returns whether the round found no work, and no reason to run another round soon.
+    /// Returns whether the round found nothing that had to be done, and no reason to run another
+    /// round soon.
     pub(in crate::cluster) const fn is_idle(&self) -> bool {
         self.is_idle
     }
@@ -283,8 +287,8 @@ impl Round {
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, PingState::UNREACHABLE);
             } else if let Some(witnesses) = witnesses {
-                // With two nodes left and others dead, this node may be the isolated one. It must
-                // not fail over.
+                // Without witnesses, a failed direct ping suffices only if no member of the ring is
+                // dead. Otherwise this node may be the isolated one, and must not fail over.
                 let is_conclusive = witnesses.is_empty() && !self.view.has_dead_ring_member();
                 pinged.insert(node, PingState::new(witnesses.len(), is_conclusive));
                 self.ask(node, Subject::Presence, &Request::Present, PROBE_TIMEOUT);
@@ -319,7 +323,8 @@ impl Round {
 
 /// Step 2: slot reports and the plan.
 impl Round {
-    /// Asks members for their slot reports. `known` has the revision of each one's last report.
+    /// Asks members for their slot reports. `known` lists the members to ask, each with the
+    /// generation and revision of the last report received from it.
     pub(super) fn handle_exchange_begun(
         &mut self,
         now: WallMillis,

@@ -102,7 +102,7 @@ impl Simulation {
                 self.in_flight.push(Message::Question { of, from, about, request });
             }
             Some(Action::Pull { slots, .. }) => {
-                // There is no data.
+                // The stores of this test hold no keys, so the pull completes at once.
                 let shared = Arc::clone(shared);
                 let slots = slots.into_iter().collect();
                 let round = round.as_mut().expect("a round is in progress");
@@ -138,7 +138,7 @@ impl Simulation {
             }
             Message::AskHandover { of, from, slots, attempt } => {
                 let Some((shared, _)) = self.nodes.get(&of) else { return };
-                // This test runs no repair.
+                // This test runs no repair, so clear the dirty slots by hand.
                 let link = shared.replication.link(from).expect("it is known");
                 slots.iter().for_each(|slot| link.dirty_slots().clear(slot));
                 let given = shared.hand_over(&shared.view(), from, &slots);
@@ -283,8 +283,9 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     }
 }
 
-/// Without this distinction, an eviction on an isolated node would remove writes that two other
-/// nodes acknowledged.
+/// A copy is *lone* if no other node's copy equals it. A pull drops the entries that its source may
+/// have evicted only from a lone copy. Otherwise an eviction on an isolated node would remove
+/// writes that two other nodes acknowledged.
 #[test]
 fn a_copy_is_lone_only_if_no_other_equals_it() {
     let sim = Simulation::new(0);

@@ -1,5 +1,5 @@
-//! The hello, and the enums within the messages about membership. The tests of `wire::member` pin
-//! the messages themselves.
+//! Pins the encodings of the hello (the first message on a peer connection), and of the enums
+//! within the messages about membership. The tests of `wire::member` pin the messages themselves.
 
 use std::time::Duration;
 
