@@ -7,8 +7,8 @@ use std::time::Duration;
 
 // --- peers and lanes ----------------------------------------------------------------------------
 
-/// The largest payload sent in a lane; a larger call gets its own stream. The measured crossover is
-/// between 16 and 64 KiB.
+/// The largest payload sent in a lane; a larger call gets its own stream. In measurements, a
+/// separate stream becomes the better choice between 16 and 64 KiB.
 pub const LANE_PAYLOAD_MAX: usize = 32 * 1024;
 
 /// Maximum calls in flight on one lane: enough for a few thousand pipelining clients. Further calls
@@ -37,7 +37,8 @@ pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 /// Maximum scripts waiting for other scripts or for the script thread. Further ones fail as *busy*.
 pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 
-/// How often a node checks whether a member's copy of the registry may differ from its own.
+/// How often a node checks whether a member's copy of the registry (the values of `CONFIG SET` and
+/// the function libraries) may differ from its own.
 pub(crate) const REGISTRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum bytes of all function libraries. Every node holds them, and they must fit in one call.
@@ -104,7 +105,7 @@ pub(crate) const LIST_MAX: usize = 2048;
 /// avoid calling each other.
 pub(crate) const SMALL_CLUSTER: usize = 8;
 
-/// The longest time for which a node collects the admissions of new members.
+/// The longest time for which a node collects joins before it applies them as one placement change.
 pub(crate) const JOIN_WINDOW_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum syncs that a node receives at once, and that it sends at once. Others wait their turn.
@@ -145,8 +146,8 @@ const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 /// budget.
 pub(crate) const TRANSIENT_MEMORY_DIVISOR: u64 = 8;
 
-/// The lower bound of that allowance, in bytes: a few megabytes for each of a dozen clients, or one
-/// value of the largest size.
+/// The minimum of the memory that large values in transit may use, in bytes: a few megabytes for
+/// each of a dozen clients, or one value of the largest size.
 pub(crate) const TRANSIENT_MEMORY_MIN: usize = 64 * 1024 * 1024;
 
 // --- commands over many slots -------------------------------------------------------------------
@@ -228,8 +229,8 @@ pub(crate) const SUMMARY_BYTES_MIN: usize = 256;
 /// Maximum bytes of a summary's filter. With 100,000 channels, 1 in 65 other names passes it.
 pub(crate) const SUMMARY_BYTES_MAX: usize = 128 * 1024;
 
-/// New channels that a node with few subscriptions announces one by one, between two builds of its
-/// summary.
+/// The number of new channels that a node with few subscriptions announces one by one before it
+/// rebuilds its summary.
 pub(crate) const SUMMARY_ADDITIONS_MIN: usize = 64;
 
 /// The same for a node with very many subscriptions, which builds its summary less often.
@@ -351,7 +352,7 @@ pub(crate) const ADMIN_RESPONSE_BURST: Duration = Duration::from_secs(1);
 /// Maximum unread bytes of large responses of one kind. Above it, no new one is generated.
 pub(crate) const ADMIN_RESPONSES_MAX: usize = 16 * 1024 * 1024;
 
-/// The largest body of an action, in bytes.
+/// The largest request body of an admin action, in bytes.
 pub(crate) const ADMIN_BODY_MAX: usize = 64 * 1024;
 
 /// The longest path of a Unix socket: 108 bytes on Linux, including the terminating zero.
@@ -366,13 +367,14 @@ pub(crate) const DISK_RESERVE: u64 = 256 * 1024;
 /// Maximum shards of a store. With 64 locks threads rarely contend, and more shards cost memory.
 pub(crate) const STORE_SHARDS_MAX: usize = 64;
 
-/// Maximum entries in one part of a slot: the capacity of a hash table with 1,024 buckets. This
-/// bounds the work that growing or splitting a part, or reading a page of a scan, does under one
-/// lock.
+/// Maximum entries in one *part* of a slot's table, which covers a range of key hashes: the
+/// capacity of a hash table with 1,024 buckets. This bounds the work that growing or splitting a
+/// part, or reading a page of a scan, does under one lock.
 pub(crate) const STORE_PART_MAX: usize = 896;
 
-/// The size in bytes of the slabs from which pages are allocated. From 32 MiB on, glibc maps every
-/// allocation separately, regardless of earlier frees. musl does so from a far smaller size.
+/// The size in bytes of the slabs from which *pages*, the fixed-size buffers that hold entries, are
+/// allocated. From 32 MiB on, glibc maps every allocation separately, regardless of earlier frees.
+/// musl does so from a far smaller size.
 pub(crate) const STORE_SLAB: usize = 33 * 1024 * 1024;
 
 /// Minimum budget of a shard, in bytes: [`STORE_SHARD_PAGES`] pages of 8 KiB.
@@ -394,12 +396,13 @@ pub(crate) const PULLS_PER_ROUND_MAX: usize = 256;
 /// The minimum time for which a tombstone is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
-/// The longest time that a node with an outdated snapshot waits for the members that it knew before
-/// its restart: enough for the hosts of a cluster to boot. The node serves nothing meanwhile.
+/// The longest time that a node with an outdated snapshot (such as one older than
+/// `tombstone_grace`) waits for the members that it knew before its restart: enough for the hosts
+/// of a cluster to boot. The node serves nothing meanwhile.
 pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// The number of unused snapshot files at which a node writes no further snapshot. Each can be as
-/// large as the memory limit, and the node never removes one.
+/// The number of snapshot files that were not loaded completely, at which a node writes no further
+/// snapshot. Each can be as large as the memory limit, and the node never removes one.
 pub(crate) const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
 /// Tombstones that are older than a minute and kept for absent replicas may use at most the budget
@@ -417,8 +420,8 @@ pub(crate) const RESERVE_ATTEMPTS_MAX: usize = 16;
 /// Entries of a page that one eviction step examines.
 pub(crate) const STORE_EVICT_STEP: usize = 8;
 
-/// Maximum eviction steps that one small write takes towards the soft limit. The hard limit is
-/// always enforced.
+/// Maximum eviction steps that one small write takes towards the soft limit, the memory use at
+/// which eviction begins. The memory budget itself is always enforced.
 pub(crate) const STORE_EVICT_STEPS: usize = 16;
 
 // --- transport ----------------------------------------------------------------------------------
@@ -525,7 +528,8 @@ pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 /// memory for 16 requests at once, and a larger number gained nothing.
 pub(crate) const READ_AHEAD_MAX: usize = 16;
 
-/// The size in bytes of buffered replies at which a connection stops starting requests and writes.
+/// The size in bytes of buffered replies at which a connection stops starting requests, and sends
+/// those replies.
 pub(crate) const BATCH_REPLY_BYTES: usize = 256 * 1024;
 
 /// Maximum bytes of replies that are held back until the other connections of the thread have run.
@@ -555,7 +559,8 @@ pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(100);
 /// sent its whole request.
 pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 
-/// How long a client may pause while its connection lingers.
+/// How long a client may pause while its connection *lingers*: while the node discards the rest of
+/// its request after refusing it.
 pub(crate) const LINGER_IDLE: Duration = Duration::from_secs(1);
 
 /// Maximum bytes that are read and discarded from a client while its connection lingers.
@@ -571,12 +576,13 @@ pub(crate) const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// with more of them all would take too long.
 pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 
-/// The minimum time before a handshake can be displaced by a new one: a few long-distance round
-/// trips.
+/// The minimum age at which a handshake may be closed to make room for a new one: a few
+/// long-distance round trips.
 pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
-/// The client limit divided by this number gives the number of displaced connections that may still
-/// be closing while the connections that displaced them are already admitted.
+/// At the client limit, a new connection may displace one that is not established yet, and is
+/// admitted while that one is still closing. The client limit divided by this number bounds how
+/// many displaced connections may be closing at a time.
 pub(crate) const CLOSING_CLIENTS_DIVISOR: usize = 8;
 
 /// The longest certificate file that is read, in bytes.
@@ -615,14 +621,14 @@ pub(crate) const AUTH_FAILURE_SOURCES_MAX: usize = 1024;
 /// Maximum sources of wrong passwords that are logged at a time.
 pub(crate) const AUTH_FAILURE_LINES_MAX: usize = 8;
 
-/// Maximum selectors of one user. A request may be checked against each, and all are sent along
+/// Maximum ACL selectors of one user. A request may be checked against each, and all are sent along
 /// with each script.
 pub(crate) const SELECTORS_MAX: usize = 128;
 
 /// Maximum users in one file.
 pub(crate) const USERS_MAX: usize = 1024;
 
-/// The longest name or library name that a connection may give itself.
+/// The longest client name or client library name that a connection may set.
 pub(crate) const CLIENT_NAME_MAX: usize = 1024;
 
 const _: () = assert!(READ_SIZE_MAX <= BUFFER_KEPT_MAX);

@@ -32,7 +32,7 @@ pub(super) struct FileReport {
 pub(super) enum FileVerdict {
     /// The node would start.
     Good,
-    /// This user may not read a file that the settings name.
+    /// The user who runs this command is not permitted to read a file that the settings name.
     Denied(String),
     /// It is unknown whether the node would start. The permissions of a file stop this process, but
     /// may not stop a node that runs as a service: that node has its own user, and gets private
@@ -52,7 +52,8 @@ pub(super) fn file_reports(loaded: &Loaded) -> Vec<FileReport> {
     FileGroup::ALL.into_iter().map(report).collect()
 }
 
-/// Calls `read`, and prints the warnings that it logs. Only `serve` has a log.
+/// Calls `read`, and prints the warnings that it logs. They would be lost otherwise, because only
+/// `chickadee serve` sets up a log.
 pub(super) fn noting_warnings<T>(read: impl FnOnce() -> T) -> T {
     let (result, warnings) = with_warnings(read);
     note_warnings(&warnings);

@@ -1,4 +1,5 @@
-//! Shell completions and man pages, generated from the verbs and the table of settings.
+//! Shell completions and man pages, generated from the subcommands (*verbs*) and the table of
+//! settings.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,5 @@
-//! The encoding of items within a block. Each text is prefixed by its length.
+//! The encoding of items within a block. Each *text*, an arbitrary byte string, is prefixed by its
+//! length.
 
 /// A length byte that announces a four-byte length.
 const LONG: u8 = u8::MAX;
@@ -125,8 +126,9 @@ impl Layout {
         Some(at + self.first(bytes.get(at..)?)?.len)
     }
 
-    /// Returns the size of an item if `bytes` are `count` texts of one length, as in a queue of
-    /// ids. Checking that is several times faster than a walk, whose reads wait for each other.
+    /// Returns the size of an item if `bytes` are `count` texts of equal length, as in a queue of
+    /// ids. Checking that is several times faster than stepping from item to item, where each read
+    /// depends on the previous one.
     pub(super) fn common_size(self, bytes: &[u8], count: usize) -> Option<usize> {
         let length = *bytes.first().filter(|length| self == Self::Text && **length < TIMED)?;
         let size = 1 + usize::from(length);

@@ -24,7 +24,7 @@ pub struct ListMut<'b>(Leaves<'b>);
 pub enum Popped {
     /// The list is empty.
     Nothing,
-    /// The element is too long, and was left in the list.
+    /// The element is longer than the caller's limit, and was left in the list.
     Long,
     /// The removed element.
     Element(Vec<u8>),

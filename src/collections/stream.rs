@@ -1,7 +1,9 @@
 //! Streams: entries in the order of their ids, and groups of consumers that share them.
 //!
-//! A stream is a list of records, each a key followed by a value. The records are sorted by their
-//! bytes, so one binary search finds any of them:
+//! A stream is a list of records, each a key followed by a value. In this file, *entry*, *record*
+//! and *key* refer to the contents of one stream, not of the store. The records are sorted by their
+//! bytes, so one binary search finds any of them. Each starts with a byte for its kind, and the
+//! other numbers are sizes in bytes:
 //!
 //! ```text
 //!   0                                │ last id 16 │ entries added 8 │ highest id removed 16
@@ -340,7 +342,7 @@ impl<'a> StreamRef<'a> {
         })
     }
 
-    /// Returns the number of leaves that hold entries.
+    /// Returns the number of leaves (the blocks that store the records) that hold entries.
     pub fn leaves(self) -> usize {
         let first = self.0.at_item(self.locate(&[ENTRY])).leaf;
         if self.is_empty() { 0 } else { self.0.leaves().saturating_sub(first) }

@@ -1,4 +1,5 @@
-//! Internal variants of `MGET` and `EXISTS`, for the parts of a request over several slots.
+//! Internal variants of `MGET` and `EXISTS`, for a request over several slots. Such a request is
+//! split into *parts*, each with the keys of one slot.
 //!
 //! The reply of a part is an integer followed by the usual reply. The integer is the age of the
 //! slot's ledger: the milliseconds since a transaction over several slots last changed the slot, or

@@ -85,7 +85,8 @@ impl ChannelCommand<'_, '_> {
     }
 }
 
-/// Refuses a channel name that is too long. Each name is matched against all patterns.
+/// Refuses a channel name that is too long. The limit exists because each name is matched against
+/// all subscribed patterns.
 pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
     if channel.len() > CHANNEL_MAX { Err(CommandError::ChannelTooLong) } else { Ok(()) }
 }

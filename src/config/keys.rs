@@ -1,8 +1,9 @@
 //! Keys of the settings that other modules mention, for example in error messages.
 
-/// The admin HTTP addresses. The command line connects to their default.
+/// The admin HTTP addresses. The command line uses this setting's default as the address to connect
+/// to.
 pub const ADMIN_LISTEN: &str = "admin.listen";
-/// The socket for actions.
+/// The Unix socket for admin actions.
 pub const ADMIN_SOCKET: &str = "admin.socket";
 /// The addresses for clients.
 pub const CLIENT_LISTEN: &str = "client.listen";

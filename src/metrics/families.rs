@@ -1,4 +1,5 @@
-//! The families: one struct of handles for each part of a node.
+//! The metrics, grouped into *families*: one struct of counter and gauge handles for each part of a
+//! node.
 
 use metrics::{Counter, Gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
@@ -15,7 +16,7 @@ macro_rules! kind {
     };
 }
 
-/// Defines a struct of handles, and its rows of the catalog.
+/// Defines a struct of handles, and its rows in the catalog of all metrics.
 ///
 /// Each metric has one help text, followed by a field for each of its series. A series with labels
 /// also has a description, which appears only in the manual.

@@ -6,8 +6,8 @@
 //!   admin thread     admin HTTP
 //! ```
 //!
-//! `shards` lists all threads. With [`Node::start_in`], as in the simulation, everything runs on
-//! the caller's runtime instead.
+//! The module `shards` documents all threads. With [`Node::start_in`], as in the simulation,
+//! everything runs on the caller's runtime instead.
 //!
 //! | files | purpose |
 //! |---|---|
@@ -309,7 +309,8 @@ impl Node {
     }
 
     /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
-    /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops.
+    /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops
+    /// anyway.
     pub async fn shutdown(&self) {
         let _failure_is_logged = self.pause().await;
     }

@@ -13,7 +13,8 @@ use crate::usage::{Audience, MEMORY_FACTORS, PrefixTally, display_name};
 
 use super::admin_source::NodeSource;
 
-/// The number of tracked reads from which the curve is shown.
+/// The curve of the hit ratio at other memory sizes is shown only if it is based on at least this
+/// many tracked reads.
 const TRACKED_READS_MIN: u64 = 1_000;
 
 #[expect(clippy::cast_precision_loss, reason = "the figures are estimates")]
@@ -52,7 +53,7 @@ impl NodeSource {
 
     /// Returns the name and the report of each member that answered, sorted by name.
     async fn survey(&self, query: UsageQuery) -> (Coverage, Vec<(String, UsageReport)>) {
-        // Run on the control thread, which owns the lanes of this handle.
+        // Run on the control thread, which owns the lanes that the `control` handle uses.
         let gathering = self.0.control.clone().gather_usage(query);
         let answers = self.0.control_thread.run("usage", gathering).await;
         let answers = answers.unwrap_or_else(|| vec![(self.0.me, None)]);

@@ -11,7 +11,7 @@
 //! - when a different voter shuts down gracefully, and the majority would otherwise be lost.
 //!
 //! A node in a minority therefore stays in it until members answer again, or an operator tells the
-//! cluster to forget them.
+//! cluster to forget the silent members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ const DISCOUNT_MILLIS: u64 = 10_000;
 /// A node's knowledge of one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Voter {
-    /// It answered in the last scene.
+    /// It answered in the last *scene*: this node's picture of the cluster at one moment.
     Answering,
     /// It has not answered since this time.
     Silent(WallMillis),
@@ -39,12 +39,12 @@ enum Voter {
     Discounted,
 }
 
-/// The state that turns a sequence of scenes into answers on the majority.
+/// The state from which each new scene is judged to show a majority or a minority.
 #[derive(Debug, Default)]
 pub(crate) struct MajorityTracker {
     voters: BTreeMap<NodeId, Voter>,
-    /// The voters that counted against the majority in the last scene; `None` if there was no
-    /// majority.
+    /// The voters that counted against the majority in the last scene; `None` if this node had no
+    /// majority in that scene.
     outvoted: Option<BTreeSet<NodeId>>,
 }
 
@@ -161,7 +161,8 @@ mod tests {
             watched
         }
 
-        /// Returns the voters that are seen and all voters, if there is no majority.
+        /// Returns the number of voters that are seen and the number of all voters, if there is no
+        /// majority.
         fn after(&mut self, millis: u64) -> Option<[usize; 2]> {
             self.scene.now.0 += millis;
             self.tracker.observe(&self.scene).map(|minority| [minority.seen, minority.voters()])

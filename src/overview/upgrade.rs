@@ -1,4 +1,5 @@
-//! Sentences about the cluster level: a pending upgrade, and nodes of incompatible releases.
+//! The sentences of the overview that describe the cluster level: a pending upgrade, and nodes of
+//! incompatible releases.
 
 use crate::types::LevelReport;
 

@@ -64,8 +64,8 @@ impl Shard {
     /// first of the two again, and never advance. Returns the hash from which to resume, or `None`
     /// at the end.
     ///
-    /// A call sorts one part of the slot, at most 896 entries, so limits near that size are the
-    /// cheapest for large slots.
+    /// A slot's table is divided by key hash into parts of at most 896 entries. A call sorts each
+    /// part that it visits, so limits near that size are the cheapest for large slots.
     pub fn scan(
         &self,
         slot: Slot,

@@ -2,9 +2,9 @@
 //!
 //! A slot's digest is the XOR of one hash per value, over its key, version, expiry, kind and
 //! length. It does not depend on the order of the writes, and a write updates it with two hashes.
-//! Tombstones are excluded, so that a replica that has removed them equals one that has not.
-//! Expired values are included until they are removed. Both seeds are the same on all nodes of a
-//! cluster.
+//! Tombstones are excluded, so that a replica that has removed them has the same digest as one that
+//! has not. Expired values are included until they are removed. The seeds of key hashes and of
+//! digests are the same on all nodes of a cluster.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -39,7 +39,7 @@ impl Seeds {
         db << 60 | xxh3_64_with_seed(stored_key, self.hash) >> 4
     }
 
-    /// Returns a record's contribution to the sums of its slot.
+    /// Returns a record's contribution to the *sums* of its slot: the counts and the digest.
     #[inline]
     pub(super) fn share(self, key_hash: u64, record: &RecordRef<'_>) -> EntryShare {
         let value = match record.body {

@@ -1,11 +1,16 @@
 //! Eviction within one shard, in bounded steps, by the rules of S3-FIFO (Yang et al., "FIFO queues
 //! are all you need for cache eviction", SOSP 2023). [`super::order`] chooses the shard and queue.
 //!
-//! The page being emptied is the *victim*. It is processed one segment at a time, a few entries per
-//! step. Entries that were used move to the main queue. The others are dropped, and the ghost queue
-//! remembers the keys dropped from the small queue. A page is freed when its last entry is gone. If
-//! pages are sparse, the sparsest one is *cleaned* instead: its live entries are compacted into a
-//! page that takes its position in the queue.
+//! Entries are stored in fixed-size *pages*, which form FIFO queues: *small* for new entries,
+//! *main* for used ones, *replica* for those whose primary is another node, and *retained* for
+//! those that are exempt from eviction. A removed entry leaves *dead* bytes in its page. *Garbage*
+//! is flushed or dropped data that is not freed yet.
+//!
+//! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
+//! the same age) at a time, a few entries per step. Entries that were used move to the main queue.
+//! The others are dropped, and the ghost queue remembers the keys dropped from the small queue. A
+//! page is freed when its last entry is gone. If pages are sparse, the sparsest one is *cleaned*
+//! instead: its live entries are compacted into a page that takes its position in the queue.
 //!
 //! Entries whose primary is another node are evicted when that node says so. An entry may be in the
 //! wrong queue because its slot's primary has changed; eviction then moves it to the right one.
@@ -77,7 +82,7 @@ pub(super) struct Eviction {
     has_replicas: Box<[bool]>,
     /// Pages at the front of the replica queue that may hold entries of primary slots.
     inherited_pages: usize,
-    /// Dead bytes that are known to be in no sparse page.
+    /// Dead bytes that are known to be spread over pages that are not worth cleaning.
     scattered: usize,
     /// The number of entries of primary slots when the victim was chosen. It determines the size of
     /// the ghost queue.
@@ -86,7 +91,8 @@ pub(super) struct Eviction {
     counts: EvictionCounts,
 }
 
-/// The values that decide whether a shard has changed enough to publish its summary again.
+/// The values that decide whether a shard has changed enough to publish its summary again. The
+/// *summary* has the figures by which the store chooses the shard and queue to evict from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Revision {
     used: usize,
@@ -154,7 +160,7 @@ impl Shard {
     /// Reserves `need` bytes if the budget has them. It evicts nothing: after `false` the caller
     /// unlocks the shard and calls [`super::Store::make_room`].
     ///
-    /// The next writes consume the reservation, and dropping the guard releases the rest. Bytes
+    /// The next writes consume the reservation, and unlocking the shard releases the rest. Bytes
     /// that are already reserved count towards `need`.
     pub fn reserve(&mut self, need: usize) -> bool {
         let missing = need.saturating_sub(self.reserved);
@@ -170,8 +176,8 @@ impl Shard {
         reserved
     }
 
-    /// Frees some flushed data, and lets a small write exceed the limit if more remains. The rest
-    /// will be freed soon, and waiting for all of it could take too long.
+    /// Frees some flushed data, and lets a small write exceed the memory limit if more such data
+    /// remains. The rest will be freed soon, and waiting for all of it could take too long.
     fn reserve_against_garbage(&mut self, bytes: usize) -> bool {
         if !self.is_freeing() || !self.budget.is_small(bytes) {
             return false;
@@ -208,7 +214,8 @@ impl Shard {
         true
     }
 
-    /// Makes a page to be cleaned the victim, if one is worth it.
+    /// Starts to clean the current victim. Without one, makes the sparsest page the victim, if
+    /// cleaning it is worth the cost.
     fn begin_cleaning(&mut self) {
         if let Some(victim) = &mut self.eviction.victim {
             // Eviction may have stopped in this page, and resumes only when memory is short again.
@@ -418,7 +425,8 @@ impl Shard {
         if !is_primary && (step.scope != Scope::Replicas || victim.queue != Queue::Replica) {
             return move_to(Queue::Replica, uses);
         }
-        // A pass that drops replicas may have no way to notify other nodes of an eviction.
+        // A pass that evicts entries of replica slots must keep those of primary slots, because its
+        // caller may be unable to notify other nodes of an eviction.
         if is_primary && step.scope == Scope::Replicas {
             let queue = if victim.queue == Queue::Main { Queue::Main } else { Queue::Small };
             return move_to(queue, uses);

@@ -1,9 +1,10 @@
 //! The ghost queue of S3-FIFO: fingerprints of keys recently evicted from the small queue.
 //!
-//! A key that returns while its fingerprint is here goes straight to the main queue. A bucket has
-//! eight fingerprints, newest first. How many of the eight are used depends on the shard's number
-//! of entries, so that the ghost remembers about as many keys as the shard holds. The ghost is
-//! allocated at the first eviction, and costs about two bytes per entry.
+//! S3-FIFO is the eviction policy: new entries start in a *small* queue, and move to the *main*
+//! queue if they are used. A key that is written again while its fingerprint is here goes straight
+//! to the main queue. A bucket has eight fingerprints, newest first. How many of the eight are used
+//! depends on the shard's number of entries, so that the ghost remembers about as many keys as the
+//! shard holds. The ghost is allocated at the first eviction, and costs about two bytes per entry.
 
 use super::entry::charged_for;
 
@@ -25,7 +26,7 @@ pub(super) struct Ghost {
     buckets: Vec<[u16; WAYS]>,
     /// The number of fingerprints in use per bucket.
     ways: usize,
-    /// The number of keys that returned.
+    /// The number of evicted keys that were written again while they were remembered.
     pub(super) hits: u64,
 }
 

@@ -31,7 +31,7 @@ pub struct SlotHeader {
     pub forgotten: u64,
     /// Whether any key of the slot is locked, or any request waits for one.
     pub has_locks: bool,
-    /// The number of ledger entries: 0 or 1, or 2 while one replaces the other.
+    /// The number of ledger entries: 0 or 1, or 2 while a new one replaces the old one.
     ledgers: u8,
     floors: Floors,
     sums: ThinVec<(Db, Sums)>,
@@ -104,13 +104,14 @@ impl SlotHeader {
         self.sums.iter().map(|(_, sums)| sums.tombstones).sum()
     }
 
-    /// Returns the bytes of all values with their keys and heads, excluding tombstones and tables.
+    /// Returns the bytes of all values with their keys and entry headers, excluding tombstones and
+    /// hash tables.
     pub fn bytes(&self) -> usize {
         let bytes: u64 = self.sums.iter().map(|(_, sums)| sums.bytes).sum();
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// Returns the version at or below which no key of `db` exists.
+    /// Returns the floor of `db`: all its entries have higher versions.
     #[inline]
     pub fn floor(&self, db: Db) -> Version {
         let own = self.floors.dbs.iter().find(|(of, _)| *of == db);

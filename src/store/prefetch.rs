@@ -29,7 +29,7 @@ const BYTES_MAX: usize = 8 * CACHE_LINE;
 pub enum Access {
     /// All of them only read.
     Read,
-    /// Some write: they also need the sums of their slots.
+    /// Some of them write, and so also need the counts and digests in their slots' headers.
     Write,
 }
 
@@ -52,8 +52,8 @@ impl Store {
     /// Prefetches the memory that operations on `keys` will read. Keys are given by slot and hash;
     /// only the first [`READ_AHEAD_MAX`] are used.
     ///
-    /// All locks are taken first, because taking a lock waits for earlier loads. A shard that
-    /// another thread has locked is skipped, so this cannot deadlock.
+    /// All locks are taken first, because taking a lock makes the CPU wait for earlier memory
+    /// loads. A shard that another thread has locked is skipped, so this cannot deadlock.
     pub fn warm(&self, keys: impl Iterator<Item = (Slot, u64)>, access: Access) {
         let mut guards = [const { None }; READ_AHEAD_MAX];
         let mut locked: [Option<&Shard>; STORE_SHARDS_MAX] = [None; STORE_SHARDS_MAX];

@@ -1,10 +1,11 @@
 //! A shard: the part of the store behind one lock. It holds the slots whose number, modulo the
-//! number of shards, is its index. It has their headers and tables, the pages with their entries,
-//! and one hybrid clock.
+//! number of shards, is its index. It has their headers and hash tables, the *pages* (fixed-size
+//! buffers) with their entries, and one hybrid clock.
 //!
-//! Every change goes through this module, so that the sums in the headers, the charged bytes and
-//! the entries always agree. Nothing here blocks. Unless documented otherwise, a call walks at most
-//! one part (a bounded range of key hashes) of a slot's table.
+//! Every change goes through this module, so that the entries always agree with the *sums* in the
+//! headers (counts and digests) and with the bytes charged to the memory budget. Nothing here
+//! blocks. Unless documented otherwise, a call walks at most one part (a bounded range of key
+//! hashes) of a slot's table.
 
 use std::mem;
 use std::sync::Arc;
@@ -280,7 +281,8 @@ impl Shard {
         }
     }
 
-    /// Like [`Shard::remove_entry`], but returns the entry's outside value instead of freeing it.
+    /// Like [`Shard::remove_entry`], but if the entry's value is stored outside the pages, returns
+    /// that value instead of freeing it.
     pub(super) fn take_value(
         &mut self,
         slot: Slot,
@@ -340,7 +342,8 @@ impl Shard {
     }
 
     /// Removes the entry of a key if its version is at most `up_to`, without leaving a tombstone.
-    /// This mirrors an eviction on another node. Returns whether an entry was removed.
+    /// It is used to apply an eviction that another node has made. Returns whether an entry was
+    /// removed.
     pub fn remove(&mut self, slot: Slot, stored_key: &[u8], up_to: Version) -> bool {
         let hash = self.key_hash(stored_key);
         let found = self.data(slot).table.find(&self.log, hash, stored_key);
@@ -408,7 +411,8 @@ impl Shard {
         }
     }
 
-    /// Drops all entries, sums and floors of a slot. The cluster state in its header remains.
+    /// Drops all entries, sums and floors of a slot. The cluster state in its header, such as the
+    /// copy's role and followers, remains.
     pub fn clear_slot(&mut self, slot: Slot) {
         let data = self.data_mut(slot);
         let table = mem::take(&mut data.table);

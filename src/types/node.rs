@@ -134,7 +134,7 @@ name_type! {
     NodeName
 }
 name_type! {
-    /// The name of a cluster: bound into its keys and certificates.
+    /// The name of a cluster. Its encryption keys and certificates depend on it.
     ClusterName
 }
 name_type! {
@@ -150,7 +150,8 @@ impl Zone {
     }
 }
 
-/// The number of a node's start: larger at every restart, persisted before the first packet.
+/// The number of a node's start: larger at every restart, and written to disk before the node sends
+/// its first packet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -7,8 +7,9 @@
 //!   all operations on a few keys ──────────► CacheModel ─► the hit ratio at other sizes
 //! ```
 //!
-//! The data path only appends samples. They are grouped when somebody asks, so an idle node does no
-//! work. Each sample has a *weight*: the number of events that it stands for.
+//! The data path only appends samples. They are grouped only when a report is requested, so an idle
+//! node does no work. Each sample has a *weight*: the number of events that it stands for. A
+//! *census* samples the values that are currently stored.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -13,7 +13,8 @@ use crate::types::{ByteSize, MemberState};
 use super::Finding;
 use super::facts::{Facts, NodeFacts};
 
-/// The clock offset to a peer that causes a warning, in seconds. The alert uses the same value.
+/// The clock offset to a peer that causes a warning, in seconds. The monitoring alert for clock
+/// offsets uses the same value.
 const CLOCK_OFFSET_WARN: f64 = 1.0;
 /// The clock offset that fails the check, in seconds.
 const CLOCK_OFFSET_FAIL: f64 = 5.0;
@@ -134,7 +135,7 @@ pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Checks that the node's settings agree with the cluster-wide settings, which override them.
+/// Checks that the node's settings agree with the cluster facts, which take precedence.
 pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "cluster facts";
     let Some(node) = facts.node_here() else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! Reads a value in pieces, because its `DUMP` payload exceeds the size limit of a reply.
+//! Reads a value in pieces, for the case that its `DUMP` payload exceeds the size limit of a reply.
 //!
 //! A string is read again if it changes meanwhile. A collection may change while it is read. The
 //! result then contains, exactly once, every item that existed during the whole read.

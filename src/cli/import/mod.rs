@@ -9,7 +9,9 @@
 //!                        └─────► commands, in order ───────┘
 //! ```
 //!
-//! Whatever does not arrive in the cluster is named and counted in the `report`.
+//! A *stale* key here is one whose commands cannot be replayed in the cluster, so its whole value
+//! is fetched from the source. Whatever does not arrive in the cluster is named and counted in the
+//! `report`.
 //!
 //! | files | purpose |
 //! |---|---|
@@ -61,7 +63,7 @@ enum Origin {
     Server(Endpoint),
 }
 
-/// Runs the verb. The summary is printed even if the import fails midway.
+/// Runs `import`. The summary is printed even if the import fails midway.
 pub(super) async fn import(
     admin_client: &AdminClient,
     args: &ImportArgs,

@@ -33,7 +33,7 @@ const ARGUMENT_MAX_DEFAULT: usize = 64 << 20;
 
 /// The nodes of the cluster, as they were when the import began.
 pub(super) struct Nodes {
-    /// The reachable nodes. The first is the one that the command line names.
+    /// The reachable nodes. The first is the one whose admin API the command uses.
     reachable: Vec<Node>,
     /// The names of the other living members.
     unreachable: Vec<String>,
@@ -242,7 +242,8 @@ async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
 }
 
 /// Connects to a node, and verifies that the server is a Chickadee node. During a migration, a
-/// node's address may lead to the source instead when it is used from another machine.
+/// node's address, when used from another machine, may lead to the Redis that is being imported
+/// instead.
 async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
     let opened = within(NODE_SILENCE_MAX, Connection::open(endpoint)).await;
     let mut connection = opened.unwrap_or_else(|| Err(io::Error::other("no answer")))?;

@@ -10,8 +10,8 @@ use crate::store::KeyPlace;
 use super::call::operation_of;
 
 impl ClusterHandle {
-    /// Starts a command that is not split. It is a single operation if its keys share a slot, and
-    /// otherwise a transaction.
+    /// Starts a command that does not fan out. It is a single operation if its keys share a slot,
+    /// and otherwise a transaction.
     pub(in crate::cluster) fn resolve_slot(
         &self,
         call: &CommandCall<'_>,

@@ -73,8 +73,8 @@ pub(in crate::cluster) enum Effect {
 pub(in crate::cluster) enum SendDecision {
     /// It is the command's turn.
     Go {
-        /// Whether a node answered the preceding command, or there is none. Otherwise the timeout
-        /// of this command is not restarted.
+        /// Whether a node answered the preceding command, or there is none. Only then is the
+        /// timeout of this command restarted.
         served_before: bool,
     },
     /// A later command has run, or may have, so this one must not run.
@@ -126,7 +126,8 @@ struct OrderEntries {
 #[derive(Debug)]
 struct OrderEntry {
     slot: Slot,
-    /// The route on which the command was sent, if later commands may follow it.
+    /// The route on which the command was sent, if later commands may be sent on that route before
+    /// this one has finished.
     route: Option<Route>,
     /// The previous and the next entry of the same slot.
     previous: Option<u32>,
@@ -234,8 +235,8 @@ impl CommandOrder {
         if waited < LOCK_WAIT_MIN {
             return;
         }
-        // Log the name from the command table, because the first argument may also carry a user's
-        // ACL rights. Omit the arguments of `EXEC`, which are encoded commands.
+        // Log the name from the command table, because `args[0]` may carry a user's ACL rights in
+        // addition to the name. Omit the arguments of `EXEC`, which are encoded commands.
         let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| row.id != Id::Exec);
         let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
         let mut waits = lock(&self.lock_waits);
@@ -271,8 +272,8 @@ impl CommandOrder {
         }
     }
 
-    /// Queues a command behind all others on `slot`. With a `route`, the caller sends it
-    /// immediately, which is correct only if all earlier commands took the same route.
+    /// Queues a command behind all others on `slot`. If `route` is given, the caller sends the
+    /// command immediately, which is correct only if all earlier commands took the same route.
     pub(in crate::cluster) fn join(
         self: &Arc<Self>,
         slot: Slot,

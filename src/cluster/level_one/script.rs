@@ -1,5 +1,5 @@
-//! Scripts that access keys of several slots, or the whole keyspace with commands such as `KEYS` or
-//! `SCAN`.
+//! Scripts at cluster level 1 that access keys of several slots, or the whole keyspace with
+//! commands such as `KEYS` or `SCAN`.
 //!
 //! Their data is on several nodes, so they cannot run atomically at one slot like other scripts.
 //! Each command runs as if the client had sent it, and other clients may write in between. However,
@@ -9,8 +9,8 @@
 //!
 //! A script does not hold its thread while a command is in flight. Instead it is *replayed* after
 //! each reply: it runs again from its start, and its earlier commands get their recorded replies.
-//! After many commands, replaying costs more than waiting, so the script then waits for prompt
-//! replies, for a bounded time slice.
+//! After many commands, replaying costs more than waiting, so the script then does hold its thread:
+//! it waits briefly for each reply, for a bounded time slice in total.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -224,7 +224,7 @@ impl ClusterHandle {
                 if Some(*other) == slot {
                     args = watches(watched);
                 } else {
-                    // A comparison that fails counts as a change.
+                    // If the comparison cannot be made, the keys count as changed.
                     let args = watches(watched);
                     elements(&self.run_at(Id::Exec, *other, Db::default(), &args, options).await)?;
                 }
@@ -275,7 +275,8 @@ impl ClusterHandle {
         room: usize,
     ) -> Bytes {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
-        // Outside an `EXEC` at its slot, such a command would block.
+        // A blocking command returns at once only inside an `EXEC` at its slot. Here it would
+        // block.
         if step.row.flags.has(Flags::BLOCKING.with(Flags::NOSCRIPT)) {
             return error_reply(step.proto, "ERR This Redis command is not allowed from script");
         }

@@ -1,4 +1,5 @@
-//! Looks up the believed primary of a slot, and ends this node's role.
+//! Looks up the node that this node believes to be a slot's primary, and ends this node's own role
+//! as the primary.
 //!
 //! A node that learns of a higher term than its own is no longer the primary.
 
@@ -28,8 +29,9 @@ impl ClusterState {
     }
 
     /// Handles a term that a peer knows for the slot. If that term is higher than this node's own,
-    /// this node is no longer the primary, and its copy must be proved equal before it is in sync
-    /// again.
+    /// this node is no longer the primary, and its copy must be proved equal to the new primary's
+    /// before it is in sync again. The exception is a primary under a hollow term: it keeps the
+    /// role if the higher term's primary is gone or unknown.
     pub(in crate::cluster) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
         {
             let mut shard = self.store.lock(slot);
@@ -87,7 +89,8 @@ impl Ownership {
         })
     }
 
-    /// Records that a primary role was lost to a higher term. The next round logs the count.
+    /// Records that a primary role was lost to a higher term. The next round logs the number of
+    /// lost roles.
     pub(in crate::cluster) fn record_lost_role(&self, waits: &WaitQueues, slot: Slot) {
         waits.wake_for_lost_slots(slot..=slot);
         self.roles_lost.fetch_add(1, Ordering::Relaxed);

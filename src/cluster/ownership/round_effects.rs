@@ -1,4 +1,6 @@
-//! Runs the effects of a [`Round`] on this node, and passes their results back to it.
+//! Runs the effects of a [`Round`] on this node, and passes their results back to the round. The
+//! round is a state machine without I/O, and an *effect* is its request to read or change this
+//! node's own state.
 
 use std::sync::Arc;
 
@@ -110,8 +112,9 @@ fn epoch(shared: &ClusterState) -> Epoch {
     Epoch { fences: shared.ownership.fence.count(), table: Arc::clone(&shared.view().table) }
 }
 
-/// Carries out the local part of a plan: makes former replicas followers, renews terms, drops
-/// unwanted copies and registers the handovers.
+/// Carries out the local part of a plan: turns nodes that have left a replica set into followers,
+/// starts new terms for slots whose replica set has lost a node, drops unwanted copies and
+/// registers the handovers.
 fn start_plan(
     shared: &ClusterState,
     view: &View,

@@ -1,4 +1,5 @@
-//! Follows the membership: derives the links and the view from the member table.
+//! Follows the membership: derives the view and the *links* from the member table. A link holds the
+//! replication queues and the state for one peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ impl ClusterState {
     }
 
     /// Ensures one link for each other member, reusing existing ones, and updates their liveness.
-    /// The links of removed members are marked as gone.
+    /// The links of members that are no longer in the table are marked as gone.
     fn update_links(&self, table: &MemberTable) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
         let known = self.replication.links();
         let mut links = BTreeMap::new();
@@ -93,7 +94,7 @@ impl ClusterState {
 }
 
 /// Returns a reason to fence if other members may have declared this node dead: they suspected it,
-/// or it was alone.
+/// or it saw no live member for a while and now sees one again.
 fn fence_reason(last: &View, view: &View) -> Option<FenceReason> {
     if !last.table.formed {
         return None;

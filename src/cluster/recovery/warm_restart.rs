@@ -1,6 +1,7 @@
 //! Warm restart: the copies that a node keeps over a restart. They are written to the snapshot file
 //! slot by slot, and loaded as *unconfirmed*: out of sync, so that they serve no client. A sync
-//! then proves them equal by their digests, and transfers the missing records.
+//! then compares their digests with those of the primary, and transfers the missing records. This
+//! file also calls them *kept* copies.
 //!
 //! ```text
 //! slot u16 | as_of u64 | floors u8 | { database u8 (255: all) | version 12 } … | records …
@@ -23,18 +24,21 @@ use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
 use crate::runtime::tasks::lock;
 use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 
-/// Loading stops when the store exceeds its soft limit by the budget divided by this number.
+/// Loading stops when the store exceeds its soft limit, at which eviction begins, by the memory
+/// budget divided by this number.
 const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
 
-/// The maximum age of a write that has not arrived at this node when a snapshot is taken. It
-/// exceeds the time that a write can stay in a replication queue.
+/// A snapshot assumes that every write older than this has arrived at this node. The value exceeds
+/// the time that a write can stay in a replication queue.
 const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
 /// The clock reported during loading, so that no other node considers its own copies the newest.
 pub(in crate::cluster) const LOADING: u64 = u64::MAX;
 /// The clock of copies that must count as older than every other copy.
 pub(crate) const UNKNOWN_CLOCK: u64 = 1;
 
-/// Whether the kept copies are from an outdated snapshot (see `outdated`).
+/// Whether the kept copies are from an *outdated* snapshot: one that is older than
+/// `tombstone_grace`, or whose time is ahead of this node's clock. It may contain keys that were
+/// deleted since, so the module `outdated` decides whether it may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OutdatedState {
     No,
@@ -187,8 +191,8 @@ impl ClusterState {
     /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
     /// Returns their number, and the hash at which to continue.
     ///
-    /// Writes nothing for an empty slot, or for a copy that is neither in sync nor kept over a
-    /// restart: the remains of an interrupted sync must not be mistaken for a recent copy.
+    /// Appends nothing to `body` for an empty slot, or for a copy that is neither in sync nor kept
+    /// over a restart: the remains of an interrupted sync must not be mistaken for a recent copy.
     pub fn snapshot_piece(&self, slot: Slot, from: u64, body: &mut Vec<u8>) -> (u64, Option<u64>) {
         let wall = self.clock.wall();
         let shard = self.store.lock(slot);
@@ -332,8 +336,8 @@ impl ClusterState {
 }
 
 impl Recovery {
-    /// Records that this node's copies are confirmed, unless the use of an outdated snapshot is
-    /// still undecided.
+    /// Records that this node has no unconfirmed copies left. Does nothing while the use of an
+    /// outdated snapshot is still undecided.
     pub(in crate::cluster) fn confirm_kept_copies(&self, ownership: &Ownership) {
         if self.warm_restart.is_pending() {
             return;

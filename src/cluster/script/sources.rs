@@ -1,4 +1,5 @@
-//! Shares the sources of scripts among all nodes, and implements the subcommands of `SCRIPT`.
+//! Shares the source code (*sources*) of scripts among all nodes, and implements the subcommands of
+//! `SCRIPT`.
 //!
 //! The node that loads a script sends it to all members. A node that missed it asks the others when
 //! a client calls the script by its hash.
@@ -179,7 +180,8 @@ impl Scripts {
         lock(&self.texts).find(sha)
     }
 
-    /// Stops the running long scripts. Returns whether there were any.
+    /// Stops the running *long* scripts: those that run on the script threads. Returns whether
+    /// there were any.
     fn kill(&self) -> bool {
         let runs = self.running.load(Ordering::Relaxed) > 0;
         if runs {

@@ -1,7 +1,8 @@
 //! The slots in which this node's transactions recently had to wait.
 //!
-//! A transaction that meets a busy slot has to release its locks in higher slots, after those locks
-//! have needlessly blocked other transactions. So later transactions queue at that slot first.
+//! A transaction that meets a busy slot has to release its locks in slots with higher numbers,
+//! after those locks have needlessly blocked other transactions. So later transactions queue at the
+//! busy slot before they take those other locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,7 +15,7 @@ const MEMORY_MILLIS: u64 = 200;
 /// The low bits of an entry hold the time, and the others the slot.
 const TIME_BITS: u32 = 48;
 
-/// A lossy set of slots.
+/// A set of busy slots. It is lossy: a slot overwrites another one that maps to the same entry.
 #[derive(Debug)]
 pub(super) struct Contention([AtomicU64; ENTRIES]);
 

@@ -179,7 +179,8 @@ impl<W> SlotLocks<W> {
     }
 
     /// Starts to drain the queue on the current thread, and returns the first waiter. Returns
-    /// `None` if there is none, or if another caller is draining: that caller then tries again.
+    /// `None` if there is none, or if another caller is draining. In the latter case, that caller
+    /// will retry its current waiter if the waiter turns out to be blocked.
     pub(super) fn begin_drain(&mut self) -> Option<W> {
         if self.drainer.is_some() {
             self.has_changed = true;

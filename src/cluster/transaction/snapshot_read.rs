@@ -1,10 +1,10 @@
 //! Keeps `MGET` and `EXISTS` over several slots from seeing only some of a transaction's writes.
 //!
-//! Their parts run without locks, and each reports how long ago the ledger of its slot changed.
-//! Suppose that one part saw a transaction's writes and another part missed them. Then the ledger
-//! of the first part's slot must have changed while the command was running. So the reply is
-//! consistent if no ledger has changed since the command began. Otherwise the command runs again
-//! under shared locks.
+//! These commands are split into *parts*, each with the keys of one slot. The parts run without
+//! locks, and each reports how long ago the ledger of its slot changed. Suppose that one part saw a
+//! transaction's writes and another part missed them. Then the ledger of the first part's slot must
+//! have changed while the command was running. So the reply is consistent if no ledger has changed
+//! since the command began. Otherwise the command runs again under shared locks.
 
 use std::time::Duration;
 

@@ -101,7 +101,8 @@ impl<'a> RangeQuery<'a> {
                 _ => return Err(CommandError::Syntax),
             }
         }
-        // A count of -1 stands for no limit, so a range by rank ignores it.
+        // A count of -1 stands for no limit, so a range by rank ignores a `LIMIT` with that count
+        // instead of refusing it.
         if by == RangeKind::Rank && limit.take().is_some_and(|(_, max)| max != -1) {
             return Err(CommandError::Refused(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",

@@ -78,7 +78,7 @@ impl TrimOptions {
         Ok((options, args))
     }
 
-    /// Takes the arguments of `MAXLEN` or `MINID`, and returns the others.
+    /// Consumes the arguments of `MAXLEN` or `MINID`, and returns the remaining arguments.
     fn take_threshold<'a>(
         &mut self,
         name: &[u8],
@@ -170,7 +170,7 @@ impl Trim {
             stream.remove(*id);
         }
         if !ids.is_empty() {
-            // A trim does not count towards the highest deleted id.
+            // `remove` has raised the highest deleted id, which a trim must not change. Restore it.
             stream.set_head(head);
         }
         ids.len()

@@ -77,7 +77,8 @@ impl Extended {
     const ZERO: Self = Self { negative: false, mantissa: 0, exponent: 0 };
 
     /// Rounds `bits × 2^exponent` to 64 bits. `sticky` means that nonzero bits were discarded below
-    /// `bits`, which then has more than 64 bits. Returns `None` if the result is out of range.
+    /// `bits`. If it is set, `bits` must be longer than 64 bits. Returns `None` if the result is
+    /// out of range.
     fn round(bits: u128, exponent: i32, sticky: bool) -> Option<Self> {
         if bits == 0 {
             return Some(Self::ZERO);

@@ -98,7 +98,7 @@ impl<'a> SetOptions<'a> {
 }
 
 impl Call<'_, '_> {
-    /// Replies with the string at a key. Counts as an access.
+    /// Replies with the string at a key. Counts as a use of the key for eviction.
     fn answer(&mut self, key: &[u8]) -> CommandResult {
         self.reply.optional(self.keyspace.string(key)?.map(|string| string.value));
         Ok(())

@@ -85,7 +85,8 @@ pub(crate) const COUNT: usize = TABLE.len();
 /// An exclusive upper bound on the command numbers in the table.
 const NUMBERS: usize = 2000;
 
-/// Row index + 1 by command number, or 0 if unused. A subcommand maps to its container.
+/// Row index + 1 by command number, or 0 if unused. A subcommand maps to the row of its parent
+/// command.
 static ROW_BY_NUMBER: [u8; NUMBERS] = {
     let mut rows = [0; NUMBERS];
     let mut row = 0;
@@ -103,7 +104,7 @@ static ROW_BY_NUMBER: [u8; NUMBERS] = {
     rows
 };
 
-/// Returns the index of a spec in [`ROWS`]. A subcommand has the index of its container.
+/// Returns the index of a spec in [`ROWS`]. A subcommand has the index of its parent command.
 pub(crate) fn row_index(row: &CommandSpec) -> Option<usize> {
     usize::from(*ROW_BY_NUMBER.get(usize::from(row.id.wire()))?).checked_sub(1)
 }

@@ -21,7 +21,8 @@ pub(super) fn same_cluster(
         });
     }
     match LevelState::check_join(ours, &levels_of_join(join)) {
-        // A release that sends no levels cannot decode the newer refusals.
+        // A joiner that sends no levels runs an old release, which cannot decode the refusals that
+        // `check_join` returns.
         Err(_) if join.levels.0.is_none() => {
             let oldest = ours.supports.iter().map(|support| support.levels.oldest);
             Err(JoinRefusal::OtherProtocol {

@@ -1,8 +1,9 @@
 //! The gossip key ring as a cluster-wide record: one node changes it, and all adopt it.
 //!
 //! A change is sent to every member over QUIC at once. A member that misses it gets it with the
-//! next join or push-pull. A key starts sealing, or is removed, only after every live member has
-//! confirmed the current ring. Otherwise a packet could be sent that some member cannot open.
+//! next join or push-pull. A key is selected to *seal* (encrypt) packets, or is removed, only after
+//! every live member has confirmed the current ring. Otherwise a packet could be sent that some
+//! member cannot *open* (decrypt).
 
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -181,8 +182,9 @@ impl MembershipTask {
         self.keys = keys;
     }
 
-    /// Sends an answer that confirms the key ring, once the write of the ring has ended. After a
-    /// failed write, the next start gets the ring from the peers.
+    /// Sends an answer that confirms the key ring, once the attempt to write the ring to disk has
+    /// ended. It does so even if the write failed: at its next start, this node then gets the ring
+    /// from its peers.
     pub(super) fn answer_when_persisted<T: Send + 'static>(
         &self,
         to: oneshot::Sender<T>,

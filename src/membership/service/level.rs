@@ -1,13 +1,14 @@
 //! The rules of the cluster level, as a state machine without I/O.
 //!
 //! Each node knows the cluster's level and the range of levels that each member supports. Both
-//! travel with every join and push-pull. A member that sends neither supports only the first level.
+//! travel with every join and push-pull. A member that sends neither supports only level 1.
 //!
 //! - The level only rises: of two levels the higher one wins. The one exception is a node that has
 //!   just formed a cluster alone and is found by an older cluster.
 //! - A range is valid for one generation of a member, because the member may restart with an older
 //!   release. The range of a paused or dead member stays valid until the member starts again.
-//! - A member's optional ports travel with its range, because they also belong to one generation.
+//! - A member's optional ports (for TLS and Sentinel clients) travel with its range, because they
+//!   also belong to one generation.
 //! - A node raises the level when every member that has not left is known to support the new one.
 
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use crate::types::level::FIRST_LEVEL;
 use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts};
 
 /// The time after forming a new cluster within which a node may step down to the level of an older
-/// cluster. Members ask an absent seed at least every 30 seconds.
+/// cluster. Members try to contact an absent seed at least every 30 seconds.
 const STEP_DOWN_WITHIN: Duration = Duration::from_secs(75);
 
 /// The cluster level and its support among the members.
@@ -32,8 +33,8 @@ pub(super) struct LevelState {
     own_ports: OptionalPorts,
     grace: Duration,
     supports: BTreeMap<NodeId, LevelSupport>,
-    /// The level at which this node would form a new cluster: the lowest that another starter asked
-    /// for, within this node's own range.
+    /// The level at which this node would form a new cluster: the lowest that another *starter* (a
+    /// node that is still looking for a cluster) asked for, within this node's own range.
     founding: u16,
     /// The time at which this node formed a new cluster, if it did.
     founded_at: Option<Instant>,
@@ -159,8 +160,8 @@ impl LevelState {
     /// Adopts the lower level of a running cluster, if this node has only just formed its own and
     /// has no other member. Returns whether it did.
     ///
-    /// A seed that returns with an empty folder and no seeds of its own forms a cluster at once. At
-    /// a higher level it would refuse its old cluster, or prevent that cluster's rollback.
+    /// A seed that restarts with an empty data folder and no seeds of its own forms a cluster at
+    /// once. At a higher level it would refuse its old cluster, or prevent that cluster's rollback.
     pub(super) fn step_down(&mut self, now: Instant, level: u16) -> bool {
         let is_new = self.founded_at.is_some_and(|at| now.saturating_since(at) < STEP_DOWN_WITHIN);
         let steps_down = is_new && level < self.current && self.own.speak(level);
@@ -204,7 +205,9 @@ impl LevelState {
         (self.current != 0 && level > self.current).then_some(level)
     }
 
-    /// Advances the grace period. Returns the level to raise the cluster to, once it is over.
+    /// Advances the *grace period*, which begins when all members support a higher level, and
+    /// during which a rollback is still possible. Once it is over, returns the level to raise the
+    /// cluster to.
     ///
     /// A member whose range is unknown, as after each restart, delays the raise. Only a member that
     /// is known to lack the level restarts the grace period.

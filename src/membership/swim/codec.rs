@@ -1,8 +1,9 @@
-//! The bytes of a gossip packet, before it is sealed.
+//! The bytes of a gossip packet, before it is encrypted.
 //!
 //! Two thirds of the packets of an idle cluster are a bare header, so the header is kept small. The
 //! receiver knows its own identity, so eight bytes identify it: the tag of its node id, and a
-//! digest of the intended identity. In the layouts, integers are little-endian and `v` is LEB128:
+//! digest of the identity that the sender knows for it. In the layouts, integers are little-endian
+//! and `v` is LEB128:
 //!
 //! ```text
 //! identity  flags u8 (phase 3 bits | v6 8 | zone 16), node 16 B, ip 4 or 16 B, port u16,
@@ -25,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::membership::swim::backchannel::{Backchannel, SharedBackchannel};
 use crate::types::{Generation, Identity, NodeId, Phase, Weight};
 
-/// An error in encoding or decoding a packet. Nothing changed.
+/// An error in encoding or decoding a packet. The buffer is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum CodecError {
     /// The packet is full; foca sends the rest with the next one.
@@ -75,7 +76,8 @@ impl ShortName {
     }
 }
 
-/// foca's codec. It reports the packets to the engine through the backchannel.
+/// foca's codec. It reports the packets to the *engine*, the state machine that wraps foca, through
+/// the *backchannel*, a record that the codec and the engine share.
 #[derive(Debug)]
 pub(super) struct PacketCodec {
     back: SharedBackchannel,
@@ -143,7 +145,8 @@ impl Codec<Identity> for PacketCodec {
     }
 }
 
-/// Encodes a header, for the acknowledgements that the engine injects.
+/// Encodes a header, for the acknowledgement that the engine passes to foca when a member has
+/// answered a probe over QUIC instead of gossip.
 pub(super) fn header_bytes(header: &Header<Identity>) -> Vec<u8> {
     let mut bytes = Scratch::new();
     put_header(&mut bytes, header);

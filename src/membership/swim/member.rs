@@ -1,4 +1,5 @@
-//! The member table: foca's members, extended by *left*, *removed* and *since*.
+//! The member table: a copy of foca's members. It adds whether a member has left, whether it was
+//! removed from the ring, and when its state last changed.
 
 use std::collections::BTreeMap;
 
@@ -28,13 +29,13 @@ impl Member {
     }
 }
 
-/// A change of one member, found by a scan.
+/// A change of one member, found by comparing foca's list with this table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     pub(super) node: NodeId,
     /// The previous state; `None` for a member that was not known.
     pub(super) before: Option<MemberState>,
-    /// Whether it is back after it was gone in this same generation.
+    /// Whether it was gone and is alive or suspect again, without a change of generation.
     pub(super) revived: bool,
 }
 

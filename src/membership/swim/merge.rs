@@ -3,7 +3,8 @@
 //! When a partition heals, each half considers the other dead, so adopting each other's records
 //! would mark all members as dead. The member itself therefore resolves a conflict between *dead*
 //! and *alive* in one generation: it is told to renew, that is, to take a higher generation. A
-//! record is adopted only if it is unknown, newer, or announced by the member itself (*left*).
+//! record is adopted only if its member is unknown here, if it is newer than this node's, or if its
+//! state is *left*, which the member itself has announced.
 
 use std::cmp::Ordering;
 
@@ -16,13 +17,14 @@ use crate::types::{MemberRecord, MemberState};
 pub(super) enum Verdict {
     /// Pass it to foca.
     Apply,
-    /// One side considers the member dead, the other alive. Tell it to renew.
+    /// One side considers the member dead, the other alive. Tell the member to renew.
     Dispute,
     /// Nothing new.
     Ignore,
 }
 
-/// Compares a record with this node's entry for the same member, which is not this node.
+/// Compares a record with this node's entry for the same member. The record must be about another
+/// node.
 pub(super) fn compare(ours: Option<&Member>, theirs: &MemberRecord) -> Verdict {
     let Some(ours) = ours else { return Verdict::Apply };
     let theirs_gone = matches!(theirs.state, MemberState::Dead | MemberState::Left);

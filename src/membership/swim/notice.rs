@@ -35,7 +35,8 @@ fn parse(bytes: &[u8]) -> Option<(NodeId, Generation)> {
 #[error("not a notice of a known kind")]
 pub(super) struct UnknownNotice;
 
-/// The key of a notice. A notice replaces those for the same node up to its generation.
+/// The key of a notice. A notice replaces other notices about the same node whose generation is not
+/// higher than its own.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NoticeKey(NodeId, Generation);
 

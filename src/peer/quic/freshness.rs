@@ -27,10 +27,11 @@ pub(super) fn stamp(now: Instant) -> u32 {
     (now.since_origin().as_millis() & u128::from(u32::MAX)).try_into().unwrap_or_default()
 }
 
-/// The result of comparing a message's age, which is its delay above the baseline, to its budget.
+/// The result of comparing a message's age, which is its delay above the baseline, to its *budget*:
+/// the time for which its sender waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timeliness {
-    /// The sender still waits for the message to be executed.
+    /// The sender has not timed out yet, so the message may be executed.
     InTime,
     /// The sender has timed out, and may have retried elsewhere. The message must be dropped.
     Late,

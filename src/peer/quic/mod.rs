@@ -12,7 +12,7 @@
 //!   own calls.
 //! - A connection is up only when the dialler, the node that opened it, has received the
 //!   acknowledgement of its first message, the *hello*.
-//! - A QUIC failure affects only this node's calls. Membership alone declares a peer dead
+//! - A QUIC failure only makes this node's calls fail. Only membership declares a peer dead
 //!   ([`Transport::disconnect`]).
 //! - After a restart, a node's stateless resets end its old connections within milliseconds,
 //!   because the keys for resets and connection ids derive from the secret.
@@ -103,10 +103,11 @@ pub(crate) struct TransportOptions {
     pub metrics: TransportMetrics,
     /// The group in which the transport's tasks run.
     pub tasks: TaskGroup,
-    /// The number of threads that dial each peer (`peer.lanes`); 0 means 4. Further threads share
-    /// their lanes.
+    /// The number of threads that dial each peer (`peer.lanes`); 0 means 4. Any further threads use
+    /// the lanes of those threads.
     pub lanes: usize,
-    /// `peer.max_mtu`: the ceiling of MTU discovery, from 1200 to 6500; 0 for none.
+    /// `peer.max_mtu`: the ceiling of MTU discovery, from 1200 to 6500; 0 if no ceiling is
+    /// configured.
     pub max_mtu: u16,
     /// `peer.disable_gso`: one datagram per system call, for hosts on which batches fail.
     pub disable_gso: bool,
@@ -170,7 +171,7 @@ struct Context {
     client: ArcSwap<quinn::ClientConfig>,
     /// The settings that replace those of `client` for connections other than lanes.
     keep_alive_settings: Arc<quinn::TransportConfig>,
-    /// The identity that peer certificates prove.
+    /// The kind of identity that a peer's certificate proves.
     proof: Proof,
     /// Creates and verifies the proofs that a node knows the cluster secret.
     possession: Possession,

@@ -1,13 +1,14 @@
-//! The handshake that follows TLS: the dialler's identity, the purpose of the connection, and the
-//! protocol version.
+//! The handshake that follows TLS. The *dialler*, the node that opened the connection, sends a
+//! *hello* with its identity, the purpose of the connection, and its protocol versions. The
+//! *listener* answers with an acknowledgement.
 //!
 //! TLS has already proved that both sides belong to the cluster. The hello proves that the dialler
 //! has the cluster secret, and the acknowledgement proves the same of the listener. A connection is
 //! up only when the dialler has the acknowledgement, because with TLS 1.3 a rejected client briefly
 //! appears connected. A refusal is sent as the close reason of the connection.
 //!
-//! Wire format: u16 LE length, one byte for the format of the hello, then postcard. Fields are
-//! never appended: a different layout needs a new format number.
+//! Wire format: u16 LE length, one byte for the format of the hello, then postcard. Do not append
+//! fields: a different layout needs a new format number.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

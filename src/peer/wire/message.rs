@@ -1,8 +1,8 @@
 //! The requests and responses between nodes: the payloads of calls.
 //!
-//! postcard is positional, so an appended field would be silently misread. A changed message
-//! becomes a new variant at the end. An unknown request is answered with [`Response::Unsupported`],
-//! and the connection stays open.
+//! postcard is positional, so an appended field would be silently misread. To change a message, add
+//! a new variant at the end of its enum. An unknown request is answered with
+//! [`Response::Unsupported`], and the connection stays open.
 //!
 //! | request | from → to | answered by |
 //! |---|---|---|
@@ -68,7 +68,7 @@ pub struct SlotOperation<'a> {
     /// the replica takes over as primary if it cannot reach the primary either.
     pub failover: bool,
     /// The counter of the term under which the coordinator knows the receiver as the primary, or 0
-    /// if unknown. The receiver executes the operation under this term only.
+    /// if unknown. Unless it is 0, the receiver executes the operation only under this term.
     pub term: u16,
     /// The slot of all the command's keys.
     pub slot: Slot,
@@ -192,7 +192,7 @@ pub enum Request<'a> {
         /// The channel names.
         names: Args<'a>,
     },
-    /// Executes a script that takes longer than the budget of a normal call.
+    /// Executes a script that takes longer than the timeout of a normal call.
     RunLong(SlotOperation<'a>),
     /// Adds a script to the script cache.
     KeepScript {
@@ -226,7 +226,8 @@ pub enum Request<'a> {
         /// The keys.
         request: LockRequest,
     },
-    /// Waits for the response to the request that was parked under this ticket.
+    /// Waits for the response to an earlier request that was answered by `Parked` with this ticket
+    /// number.
     Collect(u64),
     /// Reports that the slot's primary is unresponsive. The receiver answers once it has taken over
     /// or decided not to.
@@ -269,8 +270,8 @@ pub enum Request<'a> {
 pub enum RoundNotice {
     /// The sender has seen a change or a problem, so the receiver must ask all members again.
     Alarm,
-    /// The sender's statistics have changed. They end in a trailer, so they must stay the last
-    /// field of the request.
+    /// The sender's statistics have changed. They end in a trailer, so the notice must stay the
+    /// last field of the request.
     Figures(Box<Figures>),
 }
 
@@ -458,7 +459,8 @@ pub struct SlotReport {
     /// that are out of sync because the node restarted.
     ///
     /// The value is `u64::MAX` while the node is loading its snapshot. Without retained copies, it
-    /// is the clock of the node's previous run until every slot has a primary, and then 0.
+    /// is the clock at which the node's previous run ended. That value is reported until every slot
+    /// has a primary, and 0 afterwards.
     pub kept: u64,
     /// The slots with retained copies.
     pub kept_slots: SlotSet,
@@ -499,7 +501,7 @@ pub struct CopyOfKey {
 /// One page of a key scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage<'a> {
-    /// The key names that match or may match, without the database prefix.
+    /// The key names that match or may match the filter, without the database prefix.
     #[serde(borrow)]
     pub names: Args<'a>,
     /// The number of keys visited or counted.
@@ -533,8 +535,8 @@ pub enum Response<'a> {
     SlotReport(SlotReport, ReportExtras),
     /// The requester's revision of the slot report is current.
     Unchanged(ReportExtras),
-    /// The slots that were handed over. The responder was not the primary of the other requested
-    /// slots, or could not hand them over.
+    /// The slots that were handed over. A requested slot is missing if the responder was not its
+    /// primary, or could not hand it over.
     HandedOver(Vec<SlotHandover>),
     /// A page of keys.
     Keys(KeysPage<'a>),

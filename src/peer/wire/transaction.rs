@@ -70,7 +70,7 @@ pub enum SlotRequest {
 /// Whether a lock excludes other readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockMode {
-    /// The transaction cannot write.
+    /// Other transactions may lock the key for reading too. The transaction must not write.
     Shared,
     /// The transaction may write.
     Exclusive,
@@ -186,10 +186,10 @@ pub(crate) struct WrittenKey<'a> {
     /// The stored key.
     #[serde(borrow)]
     pub key: Raw<'a>,
-    /// The version that the transaction found; [`Version::MAX`] if it ran without looking the key
-    /// up.
+    /// The version of the key that the transaction read; [`Version::MAX`] if it ran without looking
+    /// the key up.
     pub base: Version,
-    /// Whether the effects change that version, rather than replace it.
+    /// Whether the effects modify the value of version `base`, rather than replace it.
     pub needs_base: bool,
 }
 
@@ -205,7 +205,7 @@ pub(crate) struct Effect<'a> {
     pub change: Change<'a>,
 }
 
-/// A call of one of the writing methods of `command::Keyspace`.
+/// A recorded call of one of the writing methods of `command::Keyspace`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change<'a> {
     /// Stores a string.

@@ -139,7 +139,8 @@ fn write(
         }
         b'e' | b'E' | b'f' | b'g' | b'G' => {
             let value = vm.number(arguments, number)?;
-            // The digits of such a number are generated one by one, which is slow.
+            // The digits of a huge number, or of one with a high precision, are generated one by
+            // one, which is slow.
             vm.charge(if value.abs() > 1e18 || precision > 20 { LONG_NUMBER_WORK } else { 20 })?;
             let notation = match letter {
                 b'f' => Notation::Fixed,

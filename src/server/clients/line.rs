@@ -15,8 +15,8 @@ pub(in crate::server) struct SessionSummary {
     pub(in crate::server) queued_bytes: usize,
     /// The number of watched keys.
     pub(in crate::server) watched: usize,
-    /// The id of the client that receives this client's invalidations, or 0 without a redirect;
-    /// `None` if tracking is off.
+    /// The id of the client that receives this client's invalidations, or 0 if `CLIENT TRACKING`
+    /// had no `REDIRECT`; `None` if tracking is off.
     pub(in crate::server) redirect: Option<u64>,
     /// The letters for the field `flags`.
     pub(in crate::server) flags: [Option<char>; 6],
@@ -45,7 +45,7 @@ impl SocketState {
 }
 
 impl Client {
-    /// Returns the client's line. Fields for buffers that do not exist here are 0.
+    /// Returns the client's line. The fields for buffers that only Redis has are 0.
     pub(in crate::server) fn line(&self, now: Instant) -> String {
         let info = self.info();
         let SessionSummary { queued, queued_bytes, watched, redirect, flags } = info.session;

@@ -1,4 +1,4 @@
-//! Commands that the front end answers itself, without a slot.
+//! Commands that use no keys, and that the server therefore answers without routing them to a slot.
 //!
 //! `context` has the types that all handlers use. There are three entry points:
 //!
@@ -6,7 +6,7 @@
 //!   `maintenance`.
 //! - `node` runs commands about the node. It delegates to `info`, `topology`, `sentinel`,
 //!   `command_docs`, `config`, `diagnostics` and `acl`.
-//! - `cluster_wide` starts those about the node that wait for the other nodes.
+//! - `cluster_wide` starts those commands about the node that have to wait for the other nodes.
 //!
 //! `help` writes the reply to any `HELP` subcommand, and `transaction` queues commands between
 //! `MULTI` and `EXEC`.

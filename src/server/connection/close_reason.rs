@@ -18,6 +18,7 @@ pub(in crate::server) enum CloseReason {
     Output,
     /// The buffers of all clients exceeded their budget, and this connection had the largest.
     Memory,
-    /// The node has stalled since the connection was made.
+    /// The node stalled at some time after the connection was made. Requests may have waited in the
+    /// socket meanwhile, and the client may have given up on them.
     Stalled,
 }

@@ -32,7 +32,8 @@ pub(super) struct Session {
     pub(super) db: Db,
     /// The connection's user; `default` before a login.
     pub(super) user: Arc<User>,
-    /// The version of the node's users from which `user` was taken.
+    /// The version of the node's user list from which `user` was taken. A reload changes the
+    /// version.
     users_version: u64,
     /// Whether it has logged in, or did not need to.
     pub(super) authenticated: bool,
@@ -40,7 +41,8 @@ pub(super) struct Session {
     pub(super) is_unrestricted: bool,
     /// Whether the connection is on a sentinel port, which serves no keys.
     pub(super) is_sentinel: bool,
-    /// `READONLY`: a cluster client reads from replicas too. Reads are served either way.
+    /// `READONLY`: a cluster client reads from replicas too. It does not affect whether this node
+    /// serves a read.
     pub(super) reads_replicas: bool,
     /// The mode set by `CLIENT REPLY`.
     pub(super) reply_mode: ReplyMode,

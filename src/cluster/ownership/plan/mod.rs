@@ -1,7 +1,7 @@
 //! Plans the syncs and role changes of this node, slot by slot. Does no I/O and reads no clock.
 //!
 //! Each plan is made from scratch, from the current view and the slot reports. So a lost message
-//! only causes a delay of one round, and never loses a slot.
+//! only causes a delay of one round, and never the loss of a slot.
 
 mod input;
 
@@ -83,7 +83,7 @@ struct ReportSummary<'a> {
 pub(in crate::cluster) fn plan(known: &PlanInput<'_>) -> Plan {
     let summary = ReportSummary::new(known);
     let mut plan = Plan::default();
-    // No other slot needs a decision: it is not assigned here, and this node has no copy of it.
+    // Only the slots that are assigned to this node, or of which it has a copy, need a decision.
     let mut slots = known.view.target.slots_of(known.view.me).clone();
     for held in [&known.own.primary, &known.own.in_sync, known.stored] {
         slots.union_with(held);
@@ -113,9 +113,10 @@ impl<'a> ReportSummary<'a> {
                 by_slot[slot.index()] = Some(*node);
             }
         }
-        // A report of this round counts even if its generation differs from the view's: it comes
-        // from a running process, and a node that was declared dead raises its generation without a
-        // restart. A paused node that does not answer has stopped, after handing over its slots.
+        // A report of this round counts even if its generation differs from the member's generation
+        // in the view: it comes from a running process, and a node that was declared dead raises
+        // its generation without a restart. A paused node that does not answer has stopped, after
+        // handing over its slots.
         let has_reported = |node: NodeId| {
             known.view.phase_of(node) == Some(Phase::Paused)
                 || known.unreachable.contains(&node)
@@ -215,8 +216,8 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
-    // Slots in custody do not count towards the sync progress, so they never make this node
-    // unready. They may never be handed over to this node.
+    // Slots of which this node is the custodian do not count towards the sync progress, so they
+    // never make this node unready. It is possible that they are never handed over to it.
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);

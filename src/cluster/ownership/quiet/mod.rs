@@ -1,13 +1,14 @@
 //! Quiet rounds, which make the work of an idle node independent of the cluster's size.
 //!
 //! A *full* round asks every member for its slot report and makes a plan. Only a full round moves a
-//! role or a copy. Once full rounds have found the cluster *settled*, the node runs *quiet* rounds,
-//! which ask two members and decide nothing.
+//! role or a copy. Once full rounds have found the cluster *settled*, with no work left for any
+//! node, the node runs *quiet* rounds, which ask two members and decide nothing.
 //!
 //! A node that sees a change or a problem runs a full round, and puts an *alarm* into its requests.
-//! It repeats that until a round is settled, which needs the answer of every member. A node that
-//! receives an alarm returns to full rounds. So no node keeps an old report for longer than it
-//! would if all rounds were full, unless the report's author cannot reach the node that keeps it.
+//! It repeats that until a round finds the cluster settled, which needs the answer of every member.
+//! A node that receives an alarm returns to full rounds. So no node keeps an old report for longer
+//! than it would if all rounds were full, unless the report's author cannot reach the node that
+//! keeps it.
 //!
 //! `schedule` chooses the kind of each round.
 
@@ -121,7 +122,8 @@ impl ClusterState {
         }
     }
 
-    /// Checks the conditions for quiet rounds that [`Revisions`] does not cover.
+    /// Checks those conditions for quiet rounds that the change counters in [`Revisions`] do not
+    /// cover.
     fn has_no_problem(&self, view: &View) -> bool {
         view.table.level.current >= QUIET_LEVEL
             && self.clocks.agree()
@@ -131,8 +133,8 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Runs a quiet round, and requests a full one if a member did not confirm its report. Returns
-    /// the number of members that did not answer.
+    /// Runs a quiet round, and requests a full one if a member did not answer, its report has
+    /// changed, or the clocks disagree. Returns the number of members that did not answer.
     pub(super) async fn quiet_round(&self, asked: &[NodeId], notice: Option<RoundNotice>) -> usize {
         let shared = &self.shared;
         let reports = &shared.ownership.reports;

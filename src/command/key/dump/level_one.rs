@@ -1,7 +1,7 @@
-//! The payload format of cluster level 1.
+//! The format of `DUMP` payloads at cluster level 1.
 //!
-//! It holds the items of a value, not its blocks, because the block layout depends on the cluster.
-//! Sizes are in bytes:
+//! It holds the items of a value, not its blocks, because the block layout depends on the cluster's
+//! hash seed. Sizes are in bytes:
 //!
 //! ```text
 //! version (1) │ type (1) │ items, each after its length (4) │ hash of the rest (8)

@@ -109,7 +109,7 @@ impl RestoreOptions {
 pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, ttl, payload], options) = call.first()?;
     let options = RestoreOptions::parse(options)?;
-    // Both commands send the notification `restore`.
+    // `RESTORE-ASKING` sends the keyspace notification `restore` too.
     call.keyspace.begins(Id::Restore);
     let exists = call.keyspace.peek(key).is_some();
     if exists && !options.replaces {

@@ -21,7 +21,7 @@ fn median(values: &mut [f64]) -> f64 {
 fn detect(nodes: usize, loss: f64, seed: u64) -> (f64, f64) {
     let mut net = Network::cluster(nodes, seed);
     net.loss = loss;
-    // The probes of a real cluster are not in step with its crashes.
+    // In a real cluster, a crash happens at a random point of the probe interval.
     let phase = Duration::from_millis(net.rng.random_range(0..1000));
     net.run(phase);
     net.forget_history();
@@ -172,8 +172,8 @@ fn two_partitioned_nodes_reunite() {
         let healed = split_and_heal(2, seed);
         assert!(healed <= 10.0, "seed {seed}: {healed:.1} s");
     }
-    // The nodes also reunite by gossip alone. This needs the announcements of isolated nodes, which
-    // foca lacks.
+    // The nodes also reunite by gossip alone. For that, an isolated node must announce itself to
+    // dead members, which foca does not do by itself.
     let mut net = Network::cluster(2, 3);
     net.quic = false;
     net.hosts[0].side = 1;
@@ -227,7 +227,8 @@ fn a_restart_at_a_higher_generation_is_no_death() {
 
 #[test]
 fn a_refuted_suspicion_makes_nobody_renew() {
-    // foca's own timer would cause a renewal: it reports a death even after a refutation.
+    // foca's own timer would make the member renew, that is, take a higher generation: the timer
+    // reports a death even after a refutation.
     let mut net = Network::cluster(10, 33);
     net.quic = false;
     net.loss = 0.1;

@@ -1,4 +1,4 @@
-//! Calls and answers that are too large for a lane. Each uses a dedicated stream.
+//! Calls and answers that are too large for a lane's shared stream. Each uses a dedicated stream.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ impl Lane {
             state.arriving += usize::from(waiter.is_some());
             waiter
         };
-        // The call was abandoned. Dropping the stream stops it.
+        // The call has already timed out or failed. Dropping the stream stops the transfer.
         let Some(waiter) = waiter else { return };
         let outcome = stream::read_payload(&mut recv, header.payload_len).await;
         self.lock().arriving -= 1;

@@ -11,8 +11,8 @@
 //!
 //! One task per lane dials, writes the requests and reads the answers. It runs while the lane is
 //! dialling, up, or in backoff after a failure. A call is framed only when it is written, so that
-//! the frame carries its remaining budget. A call that times out before it is written is
-//! *certainly* not executed.
+//! the frame carries its remaining *budget*: the time until the call's deadline. A call that times
+//! out before it is written is *certainly* not executed.
 
 mod large;
 
@@ -40,8 +40,8 @@ use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
 use super::stream::ReadError;
 
-/// A lane without a call for this long is closed. The time is long because quiet rounds call each
-/// member only rarely in a large cluster, and a failover must not wait for handshakes with all
+/// A lane without a call for this long is closed. The time is long because the rounds of a large,
+/// idle cluster call each member only rarely, and a failover must not wait for handshakes with all
 /// members.
 const IDLE: Duration = Duration::from_mins(10);
 
@@ -383,8 +383,8 @@ impl Lane {
                 self.gather().await;
             }
             if !out.is_empty() {
-                // A write that waits for flow control sends nothing, so `silence` cannot tell
-                // whether the peer is still there.
+                // A write that waits for flow control sends nothing, so the module `silence`, which
+                // looks for unacknowledged packets, cannot tell whether the peer is still there.
                 match tokio::time::timeout(REQUEST_STALE, send.write_all(&out)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return error.into(),

@@ -1,4 +1,5 @@
-//! The encodings that are not postcard: frames, bundles, records and replication items.
+//! Checks the encodings that are not postcard against the bytes in golden files: frames, bundles,
+//! records and replication items.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The messages of transactions over several slots, and the ledger.
+//! Checks the encodings of the messages of transactions over several slots, and of the ledger,
+//! against the *pinned* bytes in golden files.
 
 use bytes::Bytes;
 
