@@ -1,4 +1,5 @@
-//! The listeners of admin HTTP: TCP for reading, and a Unix socket that also allows actions.
+//! The listeners of admin HTTP: TCP for read-only requests, and a Unix socket that also allows
+//! actions.
 
 use std::fs;
 use std::io;
@@ -231,7 +232,7 @@ impl Connections {
     }
 
     /// Registers a connection. At the limit, closes the oldest connection of the remote host that
-    /// has the most.
+    /// has the most connections.
     fn take(self: &Arc<Self>, from: SocketAddr) -> ConnectionPermit {
         let from = from.into();
         let now = self.clock.now();

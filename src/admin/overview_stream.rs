@@ -1,4 +1,4 @@
-//! The overview as JSON, serialized once for all subscribers.
+//! The overview (the summary of the cluster's health) as JSON, serialized once for all subscribers.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,8 +15,8 @@ use tokio::time::Sleep;
 use crate::limits::ADMIN_CONNECTION_TIMEOUT;
 use crate::overview::Overview;
 
-/// The duration of a stream. It ends shortly before the connection would be cut off, and the client
-/// reconnects.
+/// The duration of a stream of server-sent events. The stream ends shortly before its HTTP
+/// connection reaches the maximum lifetime, and the client reconnects.
 const STREAM_DURATION: Duration = ADMIN_CONNECTION_TIMEOUT.saturating_sub(Duration::from_secs(10));
 /// The delay before the client reconnects.
 const RETRY: Duration = Duration::from_millis(300);
@@ -55,8 +55,8 @@ fn json(part: &impl Serialize) -> String {
     serde_json::to_string(part).expect("an overview has names and numbers only")
 }
 
-/// The start of the history, the number of events, and the text of the newest event, which may
-/// grow.
+/// The start of the history, the number of events, and the text of the newest event. The text is
+/// included because it may change without a new event.
 type PastMark = (u64, usize, Option<String>);
 
 /// The position of one subscriber in the stream.

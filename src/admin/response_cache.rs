@@ -10,7 +10,7 @@ use crate::runtime::clock::{Clock, SystemClock};
 use crate::runtime::tasks::lock;
 use crate::types::Instant;
 
-/// The most recent responses of one route.
+/// The most recent responses of one HTTP route.
 #[derive(Debug, Default)]
 pub(super) struct ResponseCache(Mutex<CacheState>);
 
@@ -20,8 +20,8 @@ struct CacheState {
     last: Bytes,
     /// Earlier responses that clients are still reading.
     in_use: Vec<Bytes>,
-    /// The time by which the route will have been idle for as long as it has spent building
-    /// responses.
+    /// The time until which the route would have to stay idle, for its idle time to equal the time
+    /// that it has spent building responses. If this is too far ahead, the route is overloaded.
     idle_until: Instant,
 }
 

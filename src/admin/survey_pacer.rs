@@ -1,4 +1,4 @@
-//! Limits the load that requests for the usage of the whole cluster put on its nodes.
+//! Limits the load of *surveys*: requests that gather the usage figures of all nodes.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -29,7 +29,8 @@ impl SurveyPacer {
         let pause = lock(&self.next_start).saturating_since(clock.now());
         tokio::time::sleep(pause).await;
         let began = clock.now();
-        // This pause applies if the client disconnects, while the nodes still do the work.
+        // If the client disconnects, this future is dropped, but the nodes still do the work. So
+        // set the longest pause now, and correct it when the survey has ended.
         *lock(&self.next_start) = began + PAUSE_MAX;
         let answer = survey.await;
         let ended = clock.now();

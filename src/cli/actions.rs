@@ -1,4 +1,4 @@
-//! Verbs that change a node or its cluster, through the admin socket.
+//! Subcommands of the program that change a node or its cluster, through the admin socket.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -22,8 +22,8 @@ const SLACK: Duration = Duration::from_secs(10);
 /// How often the node is polled until it has started to leave.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs `leave`. Exits with 1 if the node stays, or if it was forced to leave with the only copy of
-/// some slots.
+/// Runs `leave`. Exits with 1 if the node stays in the cluster, or if it was forced to leave with
+/// the only copy of some slots.
 pub(super) async fn leave(
     admin_client: &AdminClient,
     timeout: Option<Duration>,

@@ -84,7 +84,8 @@ fn journal() -> Result<tracing_journald::Layer, Failure> {
 }
 
 /// Returns whether stderr is the stream that the service manager connected to the journal. The
-/// variable alone proves nothing: a child of a service inherits it even with another stderr.
+/// presence of `JOURNAL_STREAM` alone proves nothing: a child of a service inherits it even with
+/// another stderr.
 fn leads_to_journal() -> bool {
     let Ok(journal_stream) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from);

@@ -9,8 +9,8 @@ use crate::cli::answer::{ABSENT, Field};
 use crate::cli::output::short;
 use crate::types::ByteSize;
 
-/// A line of the report: its label, the metrics that it sums, and whether they are bytes. A name
-/// that ends in `_` is a prefix.
+/// A line of the report: its label, the metrics that it sums, and whether they are bytes. A metric
+/// name that ends in `_` stands for all metrics with that prefix.
 type Line = (&'static str, &'static [&'static str], bool);
 
 /// The lines for counters.

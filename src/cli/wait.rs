@@ -53,7 +53,7 @@ pub(super) async fn wait(
     inspect::status(admin_client, Watch { watch: false }, output).await
 }
 
-/// Waits until the verdict is good, or the node does not answer.
+/// Waits until the node's health verdict is `well` or absent, or the node does not answer.
 async fn good_verdict(admin_client: &AdminClient) {
     while let Ok(status) = admin_client.get::<Value>("/v1/status").await {
         if Field(&status).at("verdict").at("level").text().is_none_or(|level| level == "well") {
@@ -113,7 +113,8 @@ async fn check_each_member(
     Ok(())
 }
 
-/// Returns the status of a ready node. Otherwise the error has its reasons or its phase.
+/// Returns the status of a ready node. If the node is not ready, the error names the reasons, or
+/// else the node's phase.
 async fn ready_status(admin_client: &AdminClient) -> Result<Value, String> {
     let json: Value = admin_client.get("/v1/status").await.map_err(|it| reason(&it))?;
     let status = Field(&json);

@@ -1,5 +1,5 @@
-//! Periodic maintenance of the store: removes expired entries, old tombstones and finished
-//! followers, and updates the gauges that are derived from slot headers.
+//! Periodic maintenance of the store: removes expired entries, old tombstones, and followers that
+//! no longer need a slot's writes, and updates the gauges that are derived from slot headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ const SWEEP_STEP_WITH_EVENTS: usize = 32;
 const SLOW_TASKS_EVERY: u32 = 10;
 /// The number of sweeps between two reviews of the shards' sizes.
 const SIZE_REVIEW_EVERY: u32 = 50;
-/// The maximum number of cleaning steps in one shard between two sweeps.
+/// The maximum number of steps that compact the sparse pages of one shard between two sweeps.
 const TIDY_STEPS_MAX: usize = 32;
 /// The maximum number of steps in which one run removes the old tombstones of a shard.
 const REAP_STEPS_MAX: usize = 8;
@@ -94,7 +94,8 @@ impl ClusterHandle {
 impl ClusterState {
     /// Removes expired entries. If a replica may still have an older value of the key, a tombstone
     /// is left, because a repair would otherwise bring that value back. A value can expire before
-    /// it has been replicated, so the sweep first waits for the writes in flight.
+    /// it has been replicated, so the sweep first waits for the writes in flight, and leaves
+    /// tombstones unless they all arrive.
     async fn sweep(&self) {
         let now = self.clock.wall();
         // The wait visits every member, so it is skipped if nothing will be removed.
@@ -152,8 +153,8 @@ impl ClusterState {
     ///   minute after the delete.
     /// - Otherwise it is removed after `tombstone_grace`, or after a minute while tombstones exceed
     ///   their share of the memory limit. A replica that was unreachable may then still have the
-    ///   deleted entry. A later repair makes that replica drop the entry, because this copy lacks
-    ///   it.
+    ///   deleted entry. A later repair makes that replica drop the entry, because this node's copy
+    ///   lacks it.
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
         let is_incomplete = !self.is_fully_replicated();

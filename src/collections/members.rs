@@ -1,7 +1,7 @@
 //! Finds items by name.
 //!
-//! A small collection is searched linearly, in insertion order. In a large one each leaf holds a
-//! range of hashes.
+//! A small collection is searched linearly, in insertion order. A large one is split into blocks
+//! called *leaves*, and each leaf holds the items whose names hash into one range.
 
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
@@ -52,7 +52,8 @@ impl<'a> Sequence<'a> {
 }
 
 impl Leaves<'_> {
-    /// Sets the payload of a name. Returns whether the name is new.
+    /// Sets the payload of the item with this name: the data after the name, such as a field's
+    /// value. Returns whether the name is new.
     pub(super) fn put(&mut self, name: &[u8], payload: &[u8]) -> bool {
         let layout = self.shape.layout;
         let (location, found) = self.view().find(name);

@@ -14,17 +14,17 @@
 //!           block 7…  leaves: item │ item │ item │ …
 //! ```
 //!
-//! So a change touches a few bytes regardless of the collection's size, and never rebuilds it. A
-//! large sorted set stores its members twice: ordered by score (blocks 1 and 2), and by hash with
-//! their scores (blocks 4 to 6).
+//! So a change touches a few bytes regardless of the collection's size, and never rebuilds the
+//! collection. A large sorted set stores its members twice: ordered by score (blocks 1 and 2), and
+//! by hash with their scores (blocks 4 to 6).
 //!
 //! - `item` is the encoding of items, `score` that of scores.
 //! - `sequence` reads items by position; `leaves` changes them, and splits and joins leaves.
 //! - `members` finds items by name.
 //! - `hash`, `set`, `sorted_set`, `list` and `stream` are the types.
 //!
-//! Every copy of a collection has the same bytes, so the hashes and the resulting order are the
-//! same on every node. Corrupt bytes yield wrong values, never a panic.
+//! Every copy of a collection has the same bytes, so the hashes of its items' names and the
+//! resulting order are the same on every node. Corrupt bytes yield wrong values, never a panic.
 
 mod hash;
 mod item;

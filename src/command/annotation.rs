@@ -19,7 +19,7 @@ pub(crate) enum Annotation {
     /// The key events of the write must carry this tag, which identifies the writing client.
     Writer(WriterTag),
     /// The script's reply must begin with a [`ScriptTrace`](super::script_trace::ScriptTrace),
-    /// which may hold up to this many bytes of commands.
+    /// which may hold up to this many bytes of the commands that the script ran.
     Trace(usize),
 }
 

@@ -19,9 +19,10 @@ pub(crate) type Function = fn(&mut Call<'_, '_>) -> CommandResult;
 pub struct Call<'c, 'e> {
     /// The command's row in the table.
     pub row: &'c CommandSpec,
-    /// The command name and its arguments. A subcommand has both names.
+    /// The command name and its arguments. For a subcommand, it begins with the name of the
+    /// container command and then that of the subcommand.
     pub args: Args<'c>,
-    /// The slot of the command's keys.
+    /// The data of the slot that has the command's keys.
     pub keyspace: &'c mut dyn Keyspace,
     /// The encoder for the reply.
     pub reply: &'c mut Encoder<'e>,

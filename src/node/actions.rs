@@ -15,7 +15,7 @@ use crate::types::{MemberState, NodeId};
 
 use super::admin_source::{NodeSource, count, shown_facts};
 
-/// The most bytes of a key that are shown.
+/// The most bytes that are shown of the key of the largest value.
 const KEY_SHOWN: usize = 100;
 
 impl Actions for NodeSource {
@@ -53,7 +53,7 @@ impl Actions for NodeSource {
     fn forget(&self, member: String) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             let table = self.0.members.table();
-            // A member that has left may have had the same name.
+            // A member that has left may have had the same name, so prefer one that has not left.
             let called = table.members.iter().filter(|known| is_called(known, &member));
             let found = called.min_by_key(|known| known.state == MemberState::Left);
             let Some(found) = found else {

@@ -63,7 +63,7 @@ impl Node {
     }
 }
 
-/// Starts a task on a shard's thread that takes and releases every store lock.
+/// Starts a task on a shard thread that takes and releases every store lock.
 fn pass_locks(inner: &Arc<NodeState>, shard: &ShardHandle) -> oneshot::Receiver<()> {
     let (done, passed) = oneshot::channel();
     let shared = Arc::clone(&inner.shared);

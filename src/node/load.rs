@@ -18,7 +18,7 @@ pub(super) struct LoadSample {
     pub(super) proxied: u64,
 }
 
-/// Turns counters into rates over intervals of at least one span.
+/// Turns counters into rates over intervals of at least `SPAN_SECONDS`.
 #[derive(Debug, Default)]
 pub(super) struct LoadMeter {
     /// The sample that began the current interval.

@@ -46,8 +46,8 @@ impl Storage for SlowDisk {
     }
 }
 
-/// The node file must not be written on the thread that runs the fence's tick: a slow disk would
-/// fence the node every few seconds.
+/// The node file must not be written on the thread that checks for stalls: a slow disk would look
+/// like a stall, and the node would fence itself every few seconds.
 #[tokio::test]
 async fn a_node_on_a_slow_disk_serves_without_a_fence() {
     let storage = Arc::new(SlowDisk::default());
@@ -85,7 +85,7 @@ async fn started(
             protocols: Protocols::OWN,
         };
         match Node::start_in(config.clone(), seams).await {
-            // The previous node has not closed its port yet.
+            // The node's previous run has not closed its port yet.
             Err(Error::Transport(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
             started => return started.unwrap(),
         }

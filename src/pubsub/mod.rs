@@ -107,7 +107,8 @@ impl Channels {
         direct + matching.map(|(_, to)| to.len()).sum::<usize>()
     }
 
-    /// Returns the names of this kind that have subscribers and match `pattern`, if given.
+    /// Returns the channels or patterns of this kind that have subscribers and match `pattern`, if
+    /// given.
     pub fn names(&self, kind: ChannelKind, pattern: Option<&[u8]>) -> Vec<Bytes> {
         let channels = lock(&self.names);
         let names = channels.of(kind).keys();
@@ -115,7 +116,7 @@ impl Channels {
         names.filter(wanted).cloned().collect()
     }
 
-    /// Returns the number of names of this kind that have subscribers.
+    /// Returns the number of channels or patterns of this kind that have subscribers.
     pub fn count(&self, kind: ChannelKind) -> usize {
         lock(&self.names).of(kind).len()
     }
@@ -128,8 +129,8 @@ impl Channels {
 
 /// Key events and client-side caching.
 impl Channels {
-    /// Starts tracking for a client. With `prefixes`, it gets invalidations for all keys that begin
-    /// with one of them; without, for the keys that it reads.
+    /// Starts tracking for a client. With `prefixes` (*broadcast mode*), it gets invalidations for
+    /// all keys that begin with one of them; without, for the keys that it reads.
     pub fn track(&self, client: u64, to: InvalidationTarget, prefixes: Vec<Bytes>) {
         self.tracked.begin(client, to, prefixes);
         self.interest_changed.notify_one();
@@ -195,8 +196,8 @@ impl Channels {
 
     /// Returns whether this node has any consumer of key events.
     pub fn want_events(&self) -> bool {
-        // Notifications count even without subscribers, because no event after a `SUBSCRIBE` may be
-        // missed.
+        // Enabled keyspace notifications count as a consumer even without subscribers. Events must
+        // already be collected when a client subscribes, or it would miss the first ones.
         self.tracked.is_used() || self.notices().are_on() || self.feed.has_subscribers()
     }
 
@@ -214,8 +215,8 @@ impl Channels {
         }
     }
 
-    /// Delivers a key event to the consumers at this node. Call [`Self::end_events`] after the last
-    /// one that has arrived.
+    /// Delivers a key event to the consumers at this node. Call [`Self::end_events`] after each
+    /// batch of events.
     pub fn tell_event(&self, event: Event, db: u8, name: &[u8], writer: Option<WriterTag>) {
         self.tracked.invalidate(name, writer, &|other, names| self.send_redirected(other, names));
         for (channel, message) in self.notices().of(event, db, name) {

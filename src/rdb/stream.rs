@@ -1,4 +1,4 @@
-//! Reads a stream, step by step.
+//! Reads a value of Redis's stream type from RDB data, step by step.
 //!
 //! ```text
 //! stream    nodes │ counters │ groups │ records for idempotent XADD (from type 26)
@@ -8,7 +8,8 @@
 //! consumer  name, times │ ids of its deliveries
 //! ```
 //!
-//! A group lists its deliveries before the consumers that own them, so the reader keeps the
+//! A *node* is a run of entries, and a *delivery* is an entry of a group's pending entries list. A
+//! group lists its deliveries before the consumers that own them, so the reader keeps the
 //! deliveries of one group in memory.
 
 use crate::limits::REQUEST_ARGS_MAX;

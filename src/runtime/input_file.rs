@@ -38,7 +38,8 @@ impl InputFile {
         if metadata.is_dir() {
             return Err(ReadError::Io(io::ErrorKind::IsADirectory.into()));
         }
-        // Reallocation would leave copies of a secret in memory.
+        // Allocate the whole buffer at once: a reallocation would leave copies of a secret in
+        // memory.
         let size = usize::try_from(metadata.len()).ok().filter(|size| *size > 0);
         let capacity = size.unwrap_or(limit).min(limit) + 1;
         let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));

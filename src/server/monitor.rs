@@ -50,7 +50,8 @@ impl Monitors {
     }
 
     /// Sends a command to all monitors. As in Redis, admin commands and commands that may contain
-    /// passwords are skipped. A monitor that does not read is closed, like any subscriber.
+    /// passwords are skipped. A monitor that does not read its output is disconnected, like a
+    /// pub/sub subscriber.
     pub(super) fn show(
         &self,
         row: &CommandSpec,

@@ -1,7 +1,7 @@
 //! Counts, errors and durations of commands.
 //!
-//! A connection counts locally and adds its sums once per batch, so that the shared counters are
-//! rarely touched.
+//! A connection counts locally and adds its sums once per *batch* (the commands that it reads and
+//! answers together), so that the shared counters are rarely touched.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -49,12 +49,12 @@ pub enum CommandClass {
     Other,
 }
 
-/// The place where a command was answered.
+/// Whether a command was executed at once at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// It was answered at once.
+    /// It was executed at once at this node. A write may still have waited for its replicas.
     Local,
-    /// It had to wait for another node.
+    /// It was sent to another node, or had to wait before it could be executed.
     Proxied,
 }
 
@@ -117,7 +117,7 @@ pub struct CommandStats {
     sent: AtomicU64,
     /// The number of clients refused at the connection limit.
     rejected: AtomicU64,
-    /// The values of external counters at the last reset.
+    /// The values that counters kept elsewhere had at the last reset.
     baseline: Mutex<StatsBaseline>,
     durations: [Durations; KINDS.len()],
 }
@@ -267,7 +267,7 @@ impl CommandStats {
         }
     }
 
-    /// Returns the values of external counters at the last reset.
+    /// Returns the values that counters kept elsewhere had at the last reset.
     pub(super) fn baseline(&self) -> StatsBaseline {
         *lock(&self.baseline)
     }

@@ -48,13 +48,13 @@ const STAMP_LEN: usize = TERM_LEN + 4;
 const DEAD_LEN_MIN: usize = CLOCK_AT;
 /// Bytes of an outside value's number.
 const NUMBER_LEN: usize = 4;
-/// The size from which the allocator maps whole pages.
+/// The allocation size from which the C library maps whole pages of the operating system.
 const MAPPED_FROM: usize = 128 * 1024;
 /// The value at which the use counter saturates.
 pub(super) const USES_MAX: u8 = 3;
 
 /// Returns the real cost of allocating `bytes` from the C library: with its header, rounded up to
-/// 16 bytes, or to whole pages for a large allocation.
+/// 16 bytes, or to whole pages of the operating system for a large allocation.
 pub(super) const fn charged_for(bytes: usize) -> usize {
     if bytes == 0 {
         0
@@ -222,8 +222,8 @@ const fn head_len(flags: u8) -> usize {
     HEAD_LENS[flags as usize] as usize
 }
 
-/// The head length for every combination of flags, precomputed because nearly every access needs
-/// it.
+/// The result of `head_len` for every combination of flags, precomputed because nearly every access
+/// needs it.
 static HEAD_LENS: [u8; 256] = {
     let mut lens = [0; 256];
     let mut flags = u8::MAX;
@@ -342,7 +342,8 @@ impl<'a> EntryRef<'a> {
         self.bytes[0] & flag != 0
     }
 
-    /// Returns whether the entry's head has the same fields as the shape's.
+    /// Returns whether the entry has the same flags as the shape, and so the same fields before its
+    /// key.
     pub(super) fn has_head(self, shape: Shape) -> bool {
         self.bytes[0] & !USES == shape.flags
     }

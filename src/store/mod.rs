@@ -9,18 +9,19 @@
 //! ```
 //!
 //! The index of a slot's shard is the slot number modulo the number of shards. A reader or writer
-//! locks the shard, performs one operation and unlocks: nothing here waits, calls a peer or reads a
-//! clock (`now` is an argument). The store keeps *entries*; callers pass in and get back *records*,
-//! with their versions and tombstones. The cluster layer decides whether a write is allowed. That
-//! layer keeps its state for a slot in the slot's header, under the same lock.
+//! locks the shard, performs one operation and unlocks: code in this module must not wait for
+//! anything but a shard lock, call a peer or read a clock (`now` is an argument). The store keeps
+//! *entries*; callers pass in and get back *records*, with their versions and tombstones. The
+//! cluster layer decides whether a write is allowed. That layer keeps its state for a slot in the
+//! slot's header, under the same lock.
 //!
 //! The tests check these invariants against a model:
 //!
 //! - The header's sums (keys, tombstones, digest) match the entries.
 //! - Every byte that grows with the data is charged to the budget.
 //! - The charged bytes never exceed the limit, provided that writes reserve memory first. There are
-//!   two exceptions: a page allocated for the entries that an eviction keeps, and a page allocated
-//!   for a write while flushed entries wait to be freed.
+//!   two exceptions: a page allocated for the entries that an eviction spares and moves, and a page
+//!   allocated for a write while flushed entries wait to be freed.
 //!
 //! The files, in reading order:
 //!
@@ -101,7 +102,8 @@ pub use removal::RemovedEntry as Gone;
 #[doc(hidden)]
 pub use shard::MergeOutcome as Merged;
 
-/// The maximum bytes that a shard moves out of a slab per acquisition of its lock. A single value
+/// The maximum bytes that a shard moves out of a slab per acquisition of the shard's lock. A *slab*
+/// is a large allocation, which can be returned to the system only when it is empty. A single value
 /// may exceed this.
 const EVACUATION_STEP: usize = 512 * 1024;
 
@@ -171,8 +173,8 @@ pub struct Store {
     evicts: AtomicBool,
     /// The highest number of charged bytes that [`Store::totals`] has observed.
     peak: AtomicU64,
-    /// The sum of the eviction queues' clocks (bytes appended) when [`Store::balance`] last counted
-    /// the keys.
+    /// The total bytes that had been appended to the eviction queues when [`Store::balance`] last
+    /// counted the keys.
     balanced_at: AtomicU64,
 }
 
@@ -290,7 +292,8 @@ impl Store {
     }
 
     /// Returns the number of bytes by which the store must shrink: the excess over the soft limit,
-    /// including the bytes that waiting writes have claimed.
+    /// including the bytes that waiting writes need. The *soft limit* is somewhat below the budget,
+    /// and eviction begins above it.
     #[inline]
     pub fn pressure(&self) -> u64 {
         self.budget.pressure()
@@ -320,7 +323,7 @@ impl Store {
         self.budget.set_limit(limit.0);
     }
 
-    /// Returns the number of used bytes above the soft limit.
+    /// Returns the number of used bytes above the soft limit, at which eviction begins.
     pub fn excess(&self) -> u64 {
         self.budget.excess()
     }
@@ -363,8 +366,8 @@ impl Store {
         self.budget.limit()
     }
 
-    /// Returns the stored key of the largest value and its size in bytes; `None` if no value is
-    /// stored outside the pages.
+    /// Returns the stored key of the largest value, and that value's size in bytes. Only values
+    /// that are stored outside the pages are considered; returns `None` if there is none.
     pub fn largest(&self) -> Option<(Vec<u8>, u64)> {
         let of_shards = (0..self.shards()).filter_map(|index| {
             let mut shard = self.lock_shard(index);
@@ -434,7 +437,7 @@ pub struct Totals {
     pub peak_bytes: u64,
     /// The breakdown of `used_bytes`.
     pub memory: MemoryKinds,
-    /// Size of the largest value in bytes; 0 if no value is stored outside the pages.
+    /// Size in bytes of the largest value that is stored outside the pages; 0 if there is none.
     pub largest: u64,
     /// Eviction counters since the store was created.
     pub eviction: EvictionCounts,

@@ -1,5 +1,5 @@
-//! Stores a record in a shard: over the key's existing entry if it fits, otherwise at the end of a
-//! queue.
+//! Stores a record in a shard: over the key's existing entry if it fits, otherwise at the end of
+//! one of the eviction queues.
 //!
 //! The destination is computed once, as a [`Plan`]. A plan also determines the bytes needed, and is
 //! valid until the shard's entries change.
@@ -14,7 +14,7 @@ use super::place::KeyPlace;
 use super::queue::{Queue, Target};
 use super::shard::Shard;
 
-/// The destination and shape of a record.
+/// The destination of a record, and its shape: its layout in a page.
 pub(super) struct Plan {
     slot: Slot,
     hash: u64,
@@ -137,7 +137,8 @@ impl Shard {
         self.queue_for(candidate, old, shape)
     }
 
-    /// Calls `stamp` for the version of a write, which must be above `stored` and above the floors.
+    /// Calls `stamp` for the version of a write, which must be above `stored` and above the slot's
+    /// floor for the key's database.
     pub(super) fn stamp_at(
         &mut self,
         place: &KeyPlace,

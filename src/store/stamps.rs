@@ -29,7 +29,7 @@ impl Stamp {
     }
 
     /// Returns a Fibonacci hash (Knuth, The Art of Computer Programming, volume 3, 6.4), rotated so
-    /// that its best bits are low.
+    /// that its high bits, which are mixed best, become the low bits.
     const fn hash(self) -> u64 {
         let both = (self.origin as u64) << u16::BITS | self.term as u64;
         both.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(u32::BITS)

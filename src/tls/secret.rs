@@ -168,7 +168,8 @@ impl Secret {
     }
 
     /// Derives the connection id key of a node's QUIC port. Without a stable key, a restarted node
-    /// would drop old packets before it considers a reset.
+    /// would discard the packets of its previous connections as invalid, instead of answering them
+    /// with a stateless reset.
     pub(crate) fn connection_id_key(&self, node: NodeId) -> u64 {
         first_word(&self.derive("quic-cid", &[&node.0.to_be_bytes()]))
     }

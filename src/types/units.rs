@@ -93,7 +93,7 @@ pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
 /// The nanoseconds of a second.
 const SECOND: u64 = 1_000_000_000;
 
-/// Returns the nanoseconds of numbers with units, which must be in descending order.
+/// Returns the total nanoseconds of a text such as `1h30m`. The units must be in descending order.
 fn sum_of_parts(mut text: &str) -> Option<u64> {
     let mut total: u64 = 0;
     let mut previous_unit = u64::MAX;

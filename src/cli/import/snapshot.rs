@@ -111,7 +111,7 @@ pub(super) struct Snapshot<'a> {
     name: &'a str,
     reader: FileReader,
     progress: ProgressBar,
-    /// The database in which the writes after the snapshot begin.
+    /// The database that is selected when the replication stream continues after the RDB data.
     stream_db: u64,
 }
 
@@ -153,7 +153,8 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    /// Reads until the converter has a full batch, or to the end.
+    /// Reads until the converter has a full batch, or to the end of the RDB data. Without a
+    /// converter, the data is only verified.
     async fn read(
         &mut self,
         feed: &mut impl Feed,

@@ -1,10 +1,10 @@
 //! Bundles the commands of one connection that go to the same node into one call.
 //!
-//! A connection starts all commands of a batch before it waits for any. The commands for other
-//! nodes are collected here. They are sent when the connection waits, or before a request that must
-//! not overtake them. One future returns all replies of a bundle.
+//! A connection starts all commands that it has read together before it waits for any. The commands
+//! for other nodes are collected here. They are sent when the connection waits, or before a request
+//! that must not overtake them. One future returns all replies of a bundle.
 //!
-//! A command that was not executed is retried on its own, as if it had been sent alone.
+//! A command that was not executed is retried outside any bundle, as if it had been sent alone.
 
 use std::mem;
 use std::sync::Mutex;
@@ -33,7 +33,8 @@ use super::route::Target;
 pub(in crate::cluster) const REPLY: u8 = 0;
 pub(in crate::cluster) const RESPONSE: u8 = 1;
 
-// A longer bundle would bypass the lane, and later commands could overtake it.
+// A longer bundle would be too large for the ordered lane and be sent separately, so later commands
+// could overtake it.
 const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
@@ -86,7 +87,7 @@ pub struct SentBundle {
 pub enum BundleReply {
     /// The encoded reply.
     Reply(Bytes),
-    /// The command got no reply. The future retries it on its own if that is safe.
+    /// The command got no reply. If that is safe, the future retries it outside any bundle.
     Retry(BoxFuture<'static, Bytes>),
 }
 

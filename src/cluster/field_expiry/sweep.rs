@@ -1,8 +1,9 @@
 //! Removes expired hash fields at the primary.
 //!
-//! The sweep checks the hashes that the index reports as due. It also scans all entries, a few each
+//! The sweep checks the hashes that are due according to `FieldExpiryIndex`, which orders hashes
+//! with expiring fields by the time of their next check. It also scans all entries, a few each
 //! second, for hashes that the index lacks: those that came from another node, or did not fit into
-//! the index.
+//! the index. In this file, a *round* is one call of `remove_expired_fields`.
 
 use crate::cluster::ClusterHandle;
 use crate::cluster::field_expiry::index::FieldExpiryIndex;
@@ -22,11 +23,11 @@ const HASHES_PER_ROUND: usize = 8_192;
 const FIELDS_PER_ROUND: usize = 200_000;
 /// The number of hashes that are checked without yielding.
 const HASHES_PER_STEP: usize = 16;
-/// The number of fields visited per acquisition of a lock.
+/// The number of fields, or of entries in the background scan, visited per acquisition of a lock.
 const STEP: usize = 500;
 /// The minimum interval between two checks of a hash, in milliseconds.
 const PAUSE: u64 = 1_000;
-/// The interval grows by one millisecond for every `FIELDS_PER_MILLI` fields of the hash.
+/// `PAUSE` is lengthened by one millisecond for every `FIELDS_PER_MILLI` fields of the hash.
 const FIELDS_PER_MILLI: u64 = 10;
 /// The number of entries after which a round of the background scan ends.
 const ENTRIES_PER_ROUND: usize = 5_000;
@@ -69,7 +70,8 @@ impl ClusterHandle {
                 next = [next, scan.next].into_iter().flatten().min();
                 if !scan.expired.is_empty() {
                     self.drop_fields(&key, &scan.expired);
-                    // Check again: the removal may have been refused.
+                    // Schedule another check of this hash, because the removal may have been
+                    // refused.
                     next = Some(now);
                 }
                 if cursor == 0 {

@@ -133,7 +133,8 @@ impl EventLog {
     }
 }
 
-/// Counts and logs the events between two positions of a node's log, which this node missed.
+/// Counts and logs the events that this node missed: those from `from` to `next` in the log of
+/// `node`.
 fn count_gap(
     shared: &ClusterState,
     node: NodeId,
@@ -145,7 +146,8 @@ fn count_gap(
         // The first request only finds the end of the log.
         return;
     }
-    // The length of a log that has ended is not known.
+    // If the cursors belong to different logs, `node` has begun a new log. The length of the old
+    // one is unknown, and so is the number of missed events.
     let events = (from.log == next.log).then(|| next.position.saturating_sub(from.position));
     shared.metrics.cluster.events_dropped.increment(events.unwrap_or(0));
     if shared.channels.notices().are_on()

@@ -1,6 +1,6 @@
 //! Rules that keep the work small when many nodes start at once.
 //!
-//! No rule changes who may acknowledge a write or take a role, so none can lose data.
+//! None of these rules changes who may acknowledge a write or take a role, so none can lose data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,14 +15,16 @@ use super::round::effect::SilentMember;
 
 /// The time that each other joining member adds to the wait before activation, in milliseconds.
 const WAIT_PER_JOINER: u64 = 150;
-/// The time after its start at which a node stops waiting for the others, in milliseconds.
+/// The time after its own start at which a joining node stops waiting for other joining nodes, in
+/// milliseconds.
 const WAIT_MAX: u64 = 30_000;
 /// The data in a cluster up to which syncs are so short that all joining nodes finish together.
 const LITTLE_DATA: u64 = 16 << 20;
 
 impl ClusterState {
-    /// Makes this joining node sync all slots that it would hold without the other joining nodes,
-    /// if the cluster has more than [`LITTLE_DATA`]. Returns whether that changed the view.
+    /// Makes this joining node sync all slots that it would hold if it were the only joining node.
+    /// It does so only if the cluster has more than [`LITTLE_DATA`]. Returns whether that changed
+    /// the view.
     ///
     /// Long syncs end at different times. The first node to become active would otherwise lack most
     /// of its slots for a long time, and their writes would reach too few copies.
@@ -54,8 +56,8 @@ pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<Nod
 ///
 /// Nodes that become active together change the placement once. Otherwise each group would move
 /// slots that the next group moves again. The wait counts from the arrival of the latest joining
-/// node, so all joining nodes end it at about the same time. It adds nothing to a sync that takes
-/// longer.
+/// node, so all joining nodes end it at about the same time. A node whose sync takes longer than
+/// the wait is not delayed at all.
 pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
     let joiners = view.fellow_joiners();
     let since = |node: &NodeId| view.table.get(*node).map(|member| member.since);
@@ -69,11 +71,12 @@ pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
         && is_within(since(&view.me), WAIT_MAX)
 }
 
-/// If many members are silent, exempts from pings those that are alive and have never reported.
+/// If many members are unresponsive (`silent`), exempts from pings those that gossip considers
+/// alive and that have never sent this node a slot report.
 ///
-/// Such members are most likely still being dialled. Their pings would dial further lanes at each
-/// witness, and could cause false failovers. One that has really failed soon becomes suspect, and
-/// is then pinged.
+/// Such members are most likely still being dialled. Pinging them would make each witness dial
+/// further lanes, and could cause false failovers. A member that has really failed soon becomes
+/// suspect, and is then pinged.
 pub(super) fn skip_strangers(
     silent: &mut Vec<SilentMember>,
     view: &View,

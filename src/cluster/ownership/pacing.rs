@@ -3,8 +3,8 @@
 //! A full round asks every member, so its cost in the cluster grows with the square of the number
 //! of nodes. Two rules bound that cost:
 //!
-//! - A node starts rounds at a limited rate of requests. It may exceed the rate briefly, so that a
-//!   failover in a quiet cluster never waits.
+//! - A node spaces its rounds so that it sends a limited number of requests per second. It may
+//!   exceed the rate briefly, so that a failover in a quiet cluster never waits.
 //! - If many members answer late in the same round, the likely cause is load and not their failure.
 //!   The node then stretches its timeouts, and lowers its rate by the same factor.
 //!
@@ -48,7 +48,7 @@ impl Default for Pacing {
 }
 
 impl Pacing {
-    /// Returns the factor for timeouts: 1 while this node is healthy.
+    /// Returns the factor for timeouts: 1 unless recent rounds suggested overload.
     pub(super) const fn stretch(&self) -> u32 {
         self.stretch
     }
@@ -59,8 +59,8 @@ impl Pacing {
         self.used_until.saturating_since(now).saturating_sub(burst)
     }
 
-    /// Returns the time until the next round, if nothing requests one. Idle rounds take at most
-    /// half of the rate, which leaves room for a burst.
+    /// Returns the time until the next round, unless one is requested earlier. Idle rounds take at
+    /// most half of the rate, which leaves room for a burst.
     pub(super) fn pause(&self, is_idle: bool) -> Duration {
         if is_idle { RECONCILE_INTERVAL.max(self.sustained_interval() * 2) } else { BUSY_INTERVAL }
     }

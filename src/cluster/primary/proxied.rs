@@ -52,8 +52,8 @@ impl ClusterHandle {
         let mut is_busy = false;
         let mut grows = |more| {
             if is_exec {
-                // Some of the operation's commands have already run, so only the client's reply
-                // limit bounds the reply.
+                // Some commands of the `EXEC` have already run, so it must not be refused for lack
+                // of transient memory. Only the client's reply limit bounds the reply.
                 *permit = permit
                     .take()
                     .or_else(|| self.shared.transient_memory.charge(more + LANE_PAYLOAD_MAX));

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The entries that this node removed on its own, since it started.
+/// The entries that this node has removed by expiry or eviction since it started.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct RemovalCounts {
     expired: AtomicU64,

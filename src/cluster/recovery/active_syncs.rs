@@ -6,14 +6,16 @@ use std::sync::Mutex;
 use crate::runtime::tasks::lock;
 use crate::types::{Slot, SlotSet};
 
-/// The number of attempts to prove an existing copy equal, before the whole slot is sent.
+/// The number of syncs that may try to keep this node's existing copy of a slot, by proving it
+/// equal to the source's copy. After that, the whole slot is sent.
 pub(in crate::cluster) const TRIES_MAX: u8 = 2;
 
 /// The slots that are being synced to this node, each by one sync.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct ActiveSyncs {
     slots: Mutex<SlotSet>,
-    /// For each slot, the number of attempts to prove this node's existing copy equal.
+    /// For each slot, the number of attempts to prove this node's existing copy equal to the
+    /// source's.
     tries: Mutex<BTreeMap<Slot, u8>>,
 }
 
@@ -42,7 +44,8 @@ impl ActiveSyncs {
         lock(&self.slots).remove(slot);
     }
 
-    /// Counts an attempt to prove a slot's copy equal. Returns `false` if no attempt is left.
+    /// Counts an attempt to prove this node's copy of a slot equal to the source's. Returns `false`
+    /// if no attempt is left.
     pub(in crate::cluster) fn may_try(&self, slot: Slot) -> bool {
         let mut tries = lock(&self.tries);
         let tried = tries.entry(slot).or_default();

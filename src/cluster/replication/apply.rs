@@ -1,4 +1,5 @@
-//! Applies replicated operations on a replica.
+//! Applies replicated operations on a replica. They arrive in *groups*: the items that one
+//! operation produced at the primary. An item is a write, or a notice such as the end of a sync.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,9 @@ use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 use super::group::is_large;
 
 impl ClusterState {
-    /// Applies a batch from the primary `from`, group by group. An empty answer means that all
-    /// items were applied to in-sync copies. No part of a corrupt batch is acknowledged.
+    /// Applies a batch from the primary `from`, group by group. An empty list of outcomes in the
+    /// response means that all items were applied to in-sync copies. No part of a corrupt batch is
+    /// acknowledged.
     pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
         let mut outcomes = Vec::new();
         let mut count = 0;
@@ -91,9 +93,10 @@ impl ClusterState {
         if !header.copy.is_in_sync() && !self.is_wanted(slot) {
             return all(ApplyOutcome::Unwanted);
         }
-        // Two nodes took the role under the same term counter. The node tag in the term breaks the
-        // tie, but only on a write: the slot report of one of the two nodes may predate that node's
-        // fence.
+        // In a tie, two nodes took the primary role under the same term counter. The node tag in
+        // the term breaks the tie, but only on a write. A mere notice must not break it, because
+        // the slot report of one of the two nodes may be outdated: that node may have fenced itself
+        // since.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
         let is_write = !matches!(
@@ -104,9 +107,11 @@ impl ClusterState {
             let is_in_sync = header.copy.is_in_sync();
             return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
-        // These operations may end a sync or a repair, which has filled any gap.
+        // These notices may end a sync or a repair, which has supplied any writes that were
+        // missing.
         let is_repaired = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
-        // A write carries its own number. Other operations carry the number of the last write.
+        // The primary numbers the writes of a slot. A write carries its own number, and a notice
+        // carries the number of the last write.
         let before = number.map(|number| number.wrapping_sub(u32::from(!is_repaired)));
         let previous = header.copy.term();
         let lost = header.copy.follow(item.term, Some(from), before);
@@ -134,8 +139,9 @@ impl ClusterState {
         }
     }
 
-    /// Applies only a group's changes to large values. Otherwise two large values that always
-    /// change together could never both finish their transfers.
+    /// Applies only those items of a group that concern large values, which are transferred in
+    /// parts. This is for a group that lacks a base version. If all of it were skipped, two large
+    /// values that always change together could never both finish their transfers.
     fn apply_large_changes(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
         for Item { slot, op, .. } in items {
             let is_of_large = match op {

@@ -4,7 +4,9 @@
 //!    script to the slot's primary like any operation. A script that declares no keys runs at the
 //!    coordinator until it touches one.
 //! 2. The primary (`primary`) runs the script without locks on a *draft*, a private view of the
-//!    keyspace that buffers its writes. A slow script runs on the script thread (`long`).
+//!    keyspace that buffers its writes. A *long* script, one that would block a shard thread, runs
+//!    on a script thread instead (`long`). There are two: the main one, called "the script thread"
+//!    below, and a spare one.
 //! 3. The writes are applied atomically if nothing that the script read has changed. After a
 //!    conflict the script runs again under key locks, which block other writers.
 //!
@@ -53,7 +55,8 @@ slot, or all keys: that is for the client port";
 /// over several slots.
 const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
 
-/// An upper bound on the work that any machine does in a microsecond.
+/// An upper bound on the units of work, as the interpreter counts them, that any machine does in a
+/// microsecond.
 const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 
 /// The memory limit of a script on the spare thread is the limit on the main script thread divided
@@ -174,14 +177,14 @@ fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The right to use the script thread for one run.
+/// The right to use the main or the spare script thread for one run.
 pub(super) struct ThreadPermit<'s> {
     _permit: Option<SemaphorePermit<'s>>,
     is_spare: bool,
 }
 
 impl ThreadPermit<'_> {
-    /// Runs a script on the script thread. Returns `None` if the node is stopping.
+    /// Runs a script on the thread of this permit. Returns `None` if the node is stopping.
     pub(super) async fn run<T: Send + 'static>(
         self,
         shared: &Arc<ClusterState>,

@@ -1,4 +1,5 @@
-//! One attempt of a transaction at its coordinator: the locks that it holds, and their values.
+//! One attempt of a transaction at its coordinator: the locks that it holds, and the values of the
+//! locked keys.
 //!
 //! Locks are requested from all slots at once, without waiting. If a slot is busy, the attempt
 //! releases that slot and all higher ones, waits for the busy slot, and requests the rest again. So
@@ -32,7 +33,8 @@ use super::rounds::{Envelope, Messenger};
 /// The base values of the locked keys: their stored values when the locks were granted.
 pub(super) type LockedValues = BTreeMap<Key, Arc<BaseValue>>;
 
-/// The keys that a program needs, and whether it needs their values.
+/// The keys that a program (a command, a script or a `MULTI`) needs, and whether it needs their
+/// values.
 pub(super) type WantedKeys = BTreeMap<Key, bool>;
 
 /// The reason why an attempt has ended without a commit.
@@ -142,9 +144,10 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let mut pending = self.pending(wanted.iter());
             let now = shared.clock.wall();
             let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
-            // If only one slot is left, waiting in its queue costs no extra round trip. For a slot
-            // that is probably busy, the extra round trip is worthwhile as long as the attempt
-            // holds no locks yet.
+            // If only one slot is left, waiting in its queue costs no extra round trip. Otherwise
+            // waiting does cost one, because the higher slots are requested afterwards. That is
+            // worthwhile for a slot that is probably busy, as long as the attempt holds no locks
+            // yet.
             let is_worth_waiting = |slot: &Slot| {
                 pending.len() == 1 || highest.is_none() && contention.is_busy(*slot, now)
             };
@@ -295,7 +298,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
             return Ok(());
         }
         let responses = self.cache.send_round(self.id, envelopes, Duration::ZERO).responses().await;
-        // A release that arrives late would end the locks that are granted next.
+        // An unconfirmed release may still arrive, and would then end the locks that this attempt
+        // is granted next. So give up the attempt.
         if responses.contains(&SlotResponse::Unconfirmed) {
             return Err(Interruption::Retry(NO_PRIMARY));
         }
@@ -305,8 +309,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
         Ok(())
     }
 
-    /// Fetches the missing blocks of locked values, and all blocks that the *traced* commands read:
-    /// the commands that missed a block.
+    /// Fetches blocks of locked values that the program needed but this node does not have.
+    /// `missing` lists each such key with the encoded commands that needed a block. The primary
+    /// also returns all other blocks that those commands read.
     pub(super) async fn fetch(
         &mut self,
         missing: Vec<(Key, Vec<Bytes>)>,
@@ -318,7 +323,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         for (key, commands) in missing {
             let slot = slot_of(key.name());
             let node = lock(&self.leases.0).get(&slot).copied();
-            // The slot may have been released since the run.
+            // The slot may have been released since the program ran.
             let (Some(base), Some(node)) = (self.values.get(&key), node) else { continue };
             let wanted = base.take_wanted();
             bytes += wanted.len().saturating_mul(base.bytes() / base.count().max(1));
@@ -331,7 +336,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         if !self.permit.grow(bytes) {
             return Err(Interruption::Retry(MEMORY_BUSY));
         }
-        // A command that missed a block may read the whole value.
+        // A command that needed a missing block may read the whole value.
         let max_bytes = bases.iter().map(|base| base.bytes()).sum();
         let round = self.cache.send_round(
             self.id,

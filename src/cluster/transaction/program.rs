@@ -17,11 +17,11 @@ use crate::types::{Db, Key};
 use super::attempt::WantedKeys;
 use super::runner::Runner;
 
-/// The work that is counted for each command of a `MULTI`.
+/// The units of work that each command of a `MULTI` counts towards the limits for scripts.
 const STEP_WORK: usize = 200;
 
-/// A program that outlives its request. `args` has the form of an operation on one slot, with the
-/// full source of its scripts instead of their hashes.
+/// A program that owns its arguments, so that it can outlive its request. `args` has the form of an
+/// operation on one slot, with the full source of its scripts instead of their hashes.
 #[derive(Debug)]
 pub(in crate::cluster) struct Program {
     pub(in crate::cluster) row: &'static CommandSpec,
@@ -50,7 +50,7 @@ impl Program {
         }
     }
 
-    /// Calls `visit` with the program as one step.
+    /// Calls `visit` with the whole program as a single `Step`, even if it is a `MULTI`.
     pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
         let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
         visit(Step { row: self.row, db: self.db, args: &args })
@@ -116,7 +116,7 @@ pub(super) fn run(
     }
     let commands = || all().filter(|step| step.compared().is_none());
     reply.array(commands().count());
-    // A script's source is sent only once: later steps refer to it by its hash.
+    // A script's source is sent only once: later commands of the `MULTI` refer to it by its hash.
     let mut texts = BTreeMap::new();
     for step in commands() {
         let row = step.row.id.row();

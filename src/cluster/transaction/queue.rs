@@ -31,9 +31,9 @@ use super::locks::SlotLocks;
 
 /// Bytes that a waiter takes apart from its request.
 const WAITER_OVERHEAD: usize = 512;
-/// How often a response that waits for acknowledgements is polled, at least.
+/// The longest interval between two polls of a response that waits for acknowledgements.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long one call drains a queue.
+/// The time after which `drain` leaves the rest of a queue to a new task.
 const DRAIN_TIME: Duration = Duration::from_millis(1);
 /// The error of a request that has waited too long.
 pub(super) const LOCKED: &str = "another transaction holds the keys";
@@ -187,7 +187,10 @@ impl ClusterHandle {
         None
     }
 
-    /// Drains the queue again once the woken clients that a pop would overtake have had their turn.
+    /// If the operation is a pop, arranges for the queue to be drained again when the current turn
+    /// at each of its keys ends. A *turn* lasts from the wake-up of a blocked client until that
+    /// client runs its command. The pop waits meanwhile, so that it does not take the client's
+    /// item.
     fn drain_after_turns(&self, row: &CommandSpec, run: &SlotOperation<'_>) {
         let waits = &self.shared.waits;
         let keys = blocking::popped_keys(row, &run.args);
@@ -202,8 +205,9 @@ impl ClusterHandle {
     }
 
     /// Fails the waiters of a slot that have waited too long. If a transaction with a lease blocks
-    /// them, they may wait as long as a script may run. If an intent without a lease blocks them,
-    /// they may wait as long as for a failover.
+    /// them, they may wait for the operation timeout plus the time limit of a script. If an intent
+    /// without a lease blocks them, they may wait only for the operation timeout, as they would for
+    /// a failover.
     pub(super) fn expire_waiters(&self, slot: Slot) {
         let shared = &self.shared;
         let now = self.shared.clock.now();
@@ -235,8 +239,9 @@ impl ClusterHandle {
         }
     }
 
-    /// Calls `park` and returns the ticket for its response; `None` if no ticket can be given. A
-    /// node of cluster level 1 could not collect the response.
+    /// Calls `park` and returns the ticket for its response; `None`, without calling `park`, if no
+    /// ticket is available or the cluster is at level 1. At that level, a peer may be unable to
+    /// collect a response by its ticket.
     pub(in crate::cluster) fn issue_ticket(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
@@ -250,7 +255,7 @@ impl ClusterHandle {
         Some(number)
     }
 
-    /// Calls `park` for another node, and answers with the response or with its ticket.
+    /// Queues a peer's request by calling `park`, and answers with the response or with its ticket.
     pub(in crate::cluster) fn serve_parked(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,

@@ -1,8 +1,9 @@
 //! The membership state that two members exchange in a push-pull, and the node metadata in it.
 //!
-//! A push-pull begins with a fingerprint. The state is pulled only if the fingerprints differ, and
-//! pushed back only if the pulled state was incomplete. The fingerprint excludes suspicions and
-//! incarnations, because they change often and spread by gossip.
+//! A push-pull begins with a *fingerprint*, a hash of the state. The state is pulled only if the
+//! fingerprints differ, and pushed back only if the pulled state lacked something that this node
+//! knows. The fingerprint excludes suspicions and incarnations, because they change often and
+//! spread by gossip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

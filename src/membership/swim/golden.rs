@@ -1,4 +1,4 @@
-//! Pins the bytes of gossip, plain and sealed (see `crate::golden`).
+//! Pins the bytes of gossip, plain and encrypted (*sealed*; see `crate::golden`).
 
 use std::collections::BTreeSet;
 

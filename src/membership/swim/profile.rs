@@ -1,4 +1,4 @@
-//! foca's timings for a profile, a probe interval and a number of members.
+//! The timings of foca, the SWIM library, for a profile, a probe interval and a number of members.
 //!
 //! Some values grow with the logarithm of the cluster size: the number of times an update is
 //! repeated, and the duration of a suspicion. They are recomputed when the number of members
@@ -18,7 +18,7 @@ use crate::membership::swim::seal::SEAL_OVERHEAD;
 /// and never with 10.
 const TRANSMISSIONS_MIN: u8 = 10;
 
-/// The largest packet before it is sealed.
+/// The largest size of a packet before it is encrypted.
 const PACKET_MAX: usize = GOSSIP_DATAGRAM_MAX - SEAL_OVERHEAD;
 
 /// Returns foca's configuration for a cluster of `nodes`, including this one.
@@ -35,9 +35,9 @@ pub(super) fn config_for(
     config.max_packet_size = NonZeroUsize::new(PACKET_MAX).unwrap_or(NonZeroUsize::MIN);
     config.max_transmissions =
         config.max_transmissions.max(NonZeroU8::new(TRANSMISSIONS_MIN).unwrap_or(NonZeroU8::MIN));
-    // Push-pull delivers the full state, and the engine's housekeeping forgets dead members. foca's
-    // periodic feeds would add a tenth to the idle traffic, and its cleanup would add a timer per
-    // dead member.
+    // Push-pull delivers the full state, and this crate's own code forgets dead members. So foca
+    // need do neither: its periodic announcements, which fetch member lists, would add a tenth to
+    // the idle traffic, and its cleanup would add a timer per dead member.
     config.periodic_announce = None;
     config.remove_down_after = None;
     if let Some(interval) = probe_interval.filter(|interval| !interval.is_zero()) {

@@ -1,8 +1,10 @@
 //! The warm restart: a node loads its snapshot file, so that its peers send only the changes since
 //! that snapshot.
 //!
-//! A file that is not loaded completely is set aside (see `disk`) before the node may write a new
-//! one. The cluster layer decides whether an outdated file is used (`cluster::recovery::outdated`).
+//! A file that is not loaded completely is *set aside*, that is, renamed (see `disk`), before the
+//! node may write a new one. Unless the cluster has a newer state, it then counts as *unused*, and
+//! stays until an operator removes it. The cluster layer decides whether an outdated file is used
+//! (`cluster::recovery::outdated`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use crate::types::Phase;
 use super::NodeState;
 use super::snapshots::BATCH_BYTES;
 
-/// Pieces that are loaded before the task yields.
+/// The number of pieces (chunks of the file's records) that are loaded before the task yields.
 const PIECES_PER_YIELD: usize = 4;
 /// How often unused files are counted again while there are any.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
@@ -70,7 +72,8 @@ impl LoadResult {
 
 impl NodeState {
     /// Starts the task that loads the snapshot file. Must be called before this node joins, so that
-    /// no peer concludes that it has no data. `last_write` is the clock from the node file.
+    /// no peer concludes that this node has no data. `last_write` comes from the node file: no
+    /// write of the previous run had a higher clock.
     pub(super) fn begin_warm_start(self: &Arc<Self>, last_write: u64, control: &Executor) {
         if !self.is_new {
             self.shared.note_restart(last_write);
@@ -154,8 +157,9 @@ impl NodeState {
         }
     }
 
-    /// Describes the snapshot if it is outdated, that is, if tombstones since its time may be gone.
-    /// A snapshot from the future is outdated too, because one of the two clocks was wrong.
+    /// Describes the snapshot if it is outdated, that is, if the tombstones of later deletions may
+    /// already have been removed. A snapshot from the future is outdated too, because this node's
+    /// clock is wrong now or was wrong then.
     fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
         // A file may be newer than its data: copies from an earlier snapshot may have been saved
         // again before they were verified.
@@ -203,8 +207,8 @@ impl NodeState {
     }
 
     /// Removes the file once this node is active: after a crash, the file would resurrect keys that
-    /// were deleted since it was written. With `snapshot.interval` the operator accepts that, and
-    /// the file stays.
+    /// were deleted since it was written. With `snapshot.interval` the operator accepts that risk,
+    /// and the file stays.
     async fn retire_snapshot(&self) {
         let mut views = self.shared.view_changes();
         while self.shared.view().phase != Phase::Active {

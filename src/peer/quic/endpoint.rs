@@ -31,8 +31,9 @@ use super::handshake_times::TIMEOUT_MAX;
 use super::stream::{self, ReadError};
 use super::{Context, TransportError, TransportOptions};
 
-/// The largest path MTU in use. One system call sends ten segments. If their total exceeds 65,507
-/// bytes, the kernel rejects the call and all its packets are silently lost.
+/// The largest path MTU in use. With segmentation offload, one system call sends up to ten packets.
+/// If their total exceeds 65,507 bytes, the kernel rejects the call and all its packets are
+/// silently lost.
 pub(super) const MTU_MAX: u16 = 6500;
 
 /// The smallest MTU that QUIC allows.
@@ -42,7 +43,8 @@ const MTU_MIN: u16 = 1200;
 const PACKET_HEADERS: u16 = 48;
 
 /// The QUIC idle timeout of a lane, which sends no keep-alives. It is longer than the time after
-/// which an unused lane is closed. `silence` detects a broken lane.
+/// which an unused lane is closed. So it cannot detect a broken lane; the `silence` module does
+/// that.
 const LANE_IDLE_TIMEOUT_MILLIS: u32 = 11 * 60_000;
 
 /// The QUIC idle timeout of all other connections. Membership detects failures faster; this timeout
@@ -91,8 +93,9 @@ impl TimeSource for NodeTime {
     }
 }
 
-/// Returns the settings for dialling a bulk stream or an address. The shorter idle timeout of a
-/// connection's two ends applies to both.
+/// Returns the settings for dialling a bulk stream, or an address whose node is unknown. QUIC uses
+/// the shorter idle timeout of a connection's two ends, so the one set here overrides the
+/// listener's long one.
 pub(super) fn keep_alive_config(
     options: &TransportOptions,
 ) -> Result<TransportConfig, TransportError> {
@@ -201,8 +204,8 @@ pub(super) fn server_config(
 }
 
 /// Binds the node's peer port. The keys for stateless resets and connection ids derive from the
-/// secret. They survive a restart, so peers learn within milliseconds that their connections are
-/// gone.
+/// secret. So the keys are the same after a restart, and peers learn within milliseconds that their
+/// old connections are gone.
 pub(super) fn bind_server(
     options: &TransportOptions,
     server: ServerConfig,
@@ -291,7 +294,7 @@ impl Dialer {
     }
 
     /// Dials and waits for the acknowledgement of the hello, for at most `timeout` or
-    /// [`DIAL_TIMEOUT`], whichever is shorter.
+    /// [`DIAL_TIMEOUT`], whichever is shorter. The latter is lengthened while handshakes are slow.
     pub(super) async fn dial(
         &self,
         address: SocketAddr,
@@ -393,7 +396,8 @@ impl Context {
     ///
     /// Data is exchanged only at the cluster's level. A call to an address may use any version, so
     /// that the join of an older node reaches a member. The member can then refuse the join, which
-    /// keeps that node from forming a second cluster. A refused hello would not.
+    /// keeps that node from forming a second cluster. If the hello were refused instead, the node
+    /// could still form one.
     pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
         match purpose {
             Purpose::Address => self.protocols,

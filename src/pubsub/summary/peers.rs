@@ -1,7 +1,8 @@
 //! The summaries that this node holds of its peers' subscriptions, and its leases on them.
 //!
-//! Only a published message renews leases, so an idle node sends nothing. A lease counts from the
-//! moment of its request, and so ends here before it ends at the peer.
+//! This node requests leases only when it publishes a message, so an idle node sends nothing. It
+//! counts a lease from the moment of its request, so the lease ends here before it ends at the
+//! peer. Meanwhile the peer *announces* each new subscription to this node, as a `SummaryEntry`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -120,7 +121,8 @@ impl PeerSummaries {
 }
 
 impl PeerSummary {
-    /// Returns whether the peer certainly has no confirmed subscription for a channel.
+    /// Returns whether the peer certainly has no subscription for a channel, apart from any that it
+    /// has not yet confirmed to its client.
     fn excludes(&self, channel: &[u8], now: Instant) -> bool {
         now < self.until && self.filter.as_ref().is_some_and(|filter| !filter.covers(channel))
     }

@@ -22,7 +22,7 @@ pub enum Stop {
     Memory,
     /// It was killed on request.
     Killed,
-    /// It must be restarted from the beginning.
+    /// It cannot continue in this run. The caller must run it again from the beginning.
     Restart,
 }
 

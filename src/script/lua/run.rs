@@ -42,7 +42,8 @@ fn jump(next: usize, by: i32) -> usize {
 }
 
 impl Vm<'_> {
-    /// Runs until the entry frame returns. Returns the stack index and the number of its results.
+    /// Runs until the *entry frame* returns: the frame of the Lua function that native code called.
+    /// Returns the stack index and the number of its results.
     pub(super) fn run(&mut self) -> Result<(usize, usize), Error> {
         loop {
             if let Next::Finished(results) = self.run_function()? {
@@ -151,7 +152,8 @@ impl Vm<'_> {
         self.index(&of, &key)
     }
 
-    /// Returns the number of values that an instruction takes, resolving [`OPEN`].
+    /// Returns the number of values that an instruction takes. A `count` of [`OPEN`] stands for all
+    /// values from stack index `at` up to `self.end`.
     const fn count(&self, at: usize, count: u8) -> usize {
         if count == OPEN { self.end.saturating_sub(at) } else { count as usize }
     }
@@ -232,8 +234,8 @@ impl Vm<'_> {
         if frame.is_entry { Next::Finished((to, wanted)) } else { Next::Frame }
     }
 
-    /// Replaces the running frame with a tail call. Anything but a script function is called
-    /// normally, and the next instruction returns its results.
+    /// Replaces the running frame with a tail call. Anything but a function written in Lua is
+    /// called normally, and the next instruction returns its results.
     fn tail_call(&mut self, base: usize, at: Register, count: u8) -> Result<bool, Error> {
         let at = base + usize::from(at);
         let count = self.count(at + 1, count);

@@ -1,5 +1,5 @@
-//! `ACL`: inspects users and their denials, and reloads their file.
-//! Users can be changed only in the file.
+//! `ACL`: inspects users and the log of denied requests, and reloads the ACL file. Users can be
+//! changed only in the file.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -184,8 +184,8 @@ fn show(user: &User, reply: &mut Encoder<'_>) {
     }
 }
 
-/// Returns the fields that describe a selector. Only Valkey has `databases`, so that field is
-/// omitted unless the selector restricts the databases.
+/// Returns the fields that describe a selector. Valkey has the field `databases` but Redis does
+/// not, so that field is omitted unless the selector restricts the databases.
 fn rule_fields(rules: &SelectorRules) -> Vec<(&'static str, String)> {
     let mut fields = vec![
         ("commands", rules.commands_text()),

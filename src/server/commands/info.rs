@@ -348,8 +348,8 @@ fn cluster_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut Str
     lines!(text, "cluster_enabled": u8::from(context.port == Port::Cluster));
 }
 
-/// Writes the key counts: of the whole cluster for a plain client, and of the slots that this node
-/// serves for a cluster client.
+/// Writes the key counts: of the whole cluster on the client port, and of the slots that this node
+/// serves on the cluster port.
 fn keyspace_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let databases = match context.port {
         Port::Client => &facts.cluster_databases,

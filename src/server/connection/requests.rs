@@ -38,7 +38,7 @@ pub(super) struct Requests {
     parser: RequestParser,
     /// The requests that have not run.
     pub(super) group: Vec<ParsedRequest>,
-    /// The store position of each request's first key, if it is known.
+    /// The location in the store of each request's first key, if it is known.
     key_positions: Vec<Option<KeyPlace>>,
 }
 
@@ -65,12 +65,14 @@ impl Requests {
         self.parser.set_limits(limits);
     }
 
-    /// Discards the state of a partly parsed request, because parsing resumes at an earlier one.
+    /// Discards the state of a partly parsed request, for when parsing is to resume at an earlier
+    /// request.
     pub(super) fn start_over(&mut self) {
         self.parser.reset();
     }
 
-    /// Returns the store position of the first key of the request at index `at`, if it is known.
+    /// Returns the location in the store of the first key of the request at index `at`, if it is
+    /// known.
     pub(super) fn key_position(&self, at: usize) -> Option<&KeyPlace> {
         self.key_positions.get(at)?.as_ref()
     }

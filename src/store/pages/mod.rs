@@ -11,9 +11,12 @@
 //! An entry is addressed by its page and offset. Only its slot's table points at it, so any entry
 //! can be moved by changing one handle. A removed entry leaves a dead range until its page is
 //! freed. That happens when all entries in the page are dead, or when eviction or cleaning has
-//! moved the remaining live entries to another page.
+//! moved the remaining live entries to another page. *Cleaning* gathers the live entries of sparse
+//! pages in a *compacted* page, which a queue has open in addition to its last page.
 //!
-//! `segments` tracks the age of the entries within a page.
+//! A large value is stored *outside* the pages, and only a small entry, its *head*, is in a page.
+//! The *weight* of an entry is its bytes, including its outside value. `segments` tracks the age of
+//! the entries within a page.
 
 mod segments;
 
@@ -35,9 +38,10 @@ use segments::{Position, Segments};
 
 pub(super) use segments::Segment;
 
-/// An entry takes at most 1/N of its page; a larger value is stored outside.
+/// An entry takes at most 1/N of its page; a larger value is stored outside the pages.
 const INSIDE_DIVISOR: usize = 8;
-/// Page numbers reserved for the entries that evictions keep, and for records from other nodes.
+/// The number of page numbers that are still free when a shard counts as full. They are for the
+/// entries that eviction spares and moves, and for records from other nodes.
 const PAGES_MARGIN: usize = 4096;
 
 /// A page and its metadata.
@@ -76,8 +80,8 @@ pub(super) struct Log {
     weight: [usize; Queue::COUNT],
     /// Live entries by queue.
     entries: [usize; Queue::COUNT],
-    /// The bytes appended to each queue that have not been added to the queue's store-wide clock
-    /// yet.
+    /// The bytes appended to each queue that have not been added to the queue's clock yet. That
+    /// clock counts the bytes that all shards have appended to the queue.
     unreported: [usize; Queue::COUNT],
     /// Bytes without a live entry in pages that are not open.
     dead: usize,
@@ -158,8 +162,8 @@ impl Log {
         bytes <= self.pool.page_size() / INSIDE_DIVISOR
     }
 
-    /// Returns whether a key and a value of these lengths are stored outside, whatever the size of
-    /// the head.
+    /// Returns whether a key and a value of these lengths are certain to be stored outside, however
+    /// few bytes the entry's metadata takes.
     pub(super) fn is_outside(&self, key: usize, value: usize) -> bool {
         key > usize::from(u8::MAX) || !self.is_inside(key + value)
     }
@@ -213,7 +217,7 @@ impl Log {
         self.pages[usize::from(number)].queue
     }
 
-    /// Counts a use.
+    /// Counts an access to an entry, for the eviction policy.
     pub(super) fn touch(&mut self, handle: Handle) {
         entry::touch(self.bytes_mut(handle));
     }
@@ -239,7 +243,7 @@ impl Log {
         &self.side_tables.outside
     }
 
-    /// Returns the outside values mutably, for changing one that has no entry.
+    /// Returns the outside values mutably, for changing one that no entry in a page refers to.
     pub(super) const fn outside_mut(&mut self) -> &mut OutsideValues {
         &mut self.side_tables.outside
     }
@@ -267,7 +271,8 @@ impl Log {
         self.subtract_live(handle.page(), left);
     }
 
-    /// Adds a reference to a stamp and returns its number; 0 if the shape stores the stamp inline.
+    /// Adds a reference to a stamp (the term and origin of a version) and returns its number; 0 if
+    /// the shape stores the stamp inline.
     fn intern_stamp(&mut self, stamp: Stamp, shape: Shape) -> u16 {
         let number =
             if shape.is_numbered() { self.side_tables.stamps.take(stamp) } else { Some(0) };
@@ -539,7 +544,8 @@ impl Log {
         self.pool.deallocate(bytes);
     }
 
-    /// Moves about `limit` bytes of pages and outside values out of a slab.
+    /// Moves about `limit` bytes of pages and outside values out of a slab, one of the large
+    /// allocations from which the pool takes their memory.
     pub(super) fn evacuate_slab(&mut self, slab: u32, limit: usize) {
         let pages = self.pages.iter_mut().map(|page| &mut page.bytes);
         let leaving =
@@ -576,7 +582,8 @@ impl Log {
     }
 
     /// Returns the pages that are due for an expiry scan, and the time when the next one is due.
-    /// The victim page `taken_out` is considered too.
+    /// `taken_out` is the page that eviction is emptying, if any: it is in no queue, but is
+    /// considered too.
     pub(super) fn due(&self, now: WallMillis, taken_out: Option<u16>) -> (Vec<u16>, u64) {
         let mut due = Vec::new();
         let mut next = NEVER;

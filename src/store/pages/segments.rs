@@ -3,8 +3,8 @@
 //! A page is too coarse a unit of age in two cases: it holds the small in-page entries (heads) of
 //! hundreds of large values, or its shard gets few writes. So a page consists of *segments*: runs
 //! of entries that were appended at about the same time, each with a *ticket*, the value of its
-//! queue's clock at that time ([`Order::ticket`]). A page of small entries under an even load is
-//! one segment.
+//! queue's clock at that time ([`Order::ticket`]). That clock counts the bytes that all shards have
+//! appended to the queue. A page of small entries under an even load is one segment.
 //!
 //! [`Order::ticket`]: crate::store::order::Order::ticket
 
@@ -24,7 +24,7 @@ struct Mark {
     ticket: u64,
 }
 
-/// The segments of a page that eviction has not passed yet.
+/// The segments of a page that eviction has not processed yet.
 #[derive(Debug)]
 pub(super) struct Segments {
     first: Mark,
@@ -115,7 +115,7 @@ impl Log {
         }
     }
 
-    /// Returns a page to the front of its queue, without its oldest segment.
+    /// Puts a page back at the front of its queue, without its oldest segment.
     pub(in crate::store) fn put_back(&mut self, number: u16) {
         let page = &mut self.pages[usize::from(number)];
         page.segments.first = page.segments.later.remove(0);

@@ -13,10 +13,12 @@ use super::*;
 
 /// Bytes of every value.
 const VALUE: usize = 200;
-/// The overhead of an entry beyond its key and value, including table and ghost.
+/// The overhead of an entry beyond its key and value, including its share of the hash table and of
+/// the ghost queue.
 const ENTRY_OVERHEAD: usize = 30;
-/// Returns the tolerated loss of hit ratio, in hundredths of a percent. Three pages are always
-/// partly filled or partly emptied, which matters more in a store of few pages.
+/// Returns the tolerated loss of hit ratio, in hundredths of a percent. At any time, three of the
+/// store's pages are only partly used, because they are being filled or emptied. That matters more
+/// in a store of few pages.
 fn loss_max(capacity: usize) -> i64 {
     if capacity < 1_800 { 150 } else { 60 }
 }
@@ -27,7 +29,7 @@ struct Reference {
     small: VecDeque<u64>,
     main: VecDeque<u64>,
     ghost: VecDeque<(u64, u64)>,
-    /// The time of the last eviction of each key in the ghost.
+    /// The time of the last eviction of each key in the ghost queue, as a value of `evicted`.
     remembered: HashMap<u64, u64>,
     evicted: u64,
     uses: HashMap<u64, u8>,

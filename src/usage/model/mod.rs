@@ -2,11 +2,12 @@
 //!
 //! The model *tracks* the keys whose fingerprint is below a threshold, and sees all operations on
 //! them (SHARDS: Waldspurger et al., "Efficient MRC construction with SHARDS", FAST 2015). It runs
-//! them through one `miniature` cache for each size, scaled down by the share of tracked keys. The
-//! miniature of the actual size calibrates the others against the misses that really occurred.
+//! them through one simulated cache (a `miniature`) for each memory size, scaled down by the share
+//! of tracked keys. The miniature of the actual size calibrates the others against the misses that
+//! really occurred.
 //!
-//! The model assumes that an application writes a key after it has missed it. The share of tracked
-//! keys is halved whenever they need too much memory or too much CPU time.
+//! The model assumes that an application writes a key after a read of that key has missed. The
+//! share of tracked keys is halved whenever they need too much memory or too much CPU time.
 
 mod miniature;
 #[cfg(test)]
@@ -31,11 +32,11 @@ const ACTUAL: usize = 2;
 const KEYS_MAX: usize = 8_192;
 /// At first, one of 2^N keys is tracked.
 const FIRST_SHIFT: u32 = 2;
-/// The operations a second above which fewer keys are tracked.
+/// The operations per second on tracked keys above which fewer keys are tracked.
 const EVENTS_PER_SECOND_MAX: u64 = 5_000;
-/// Above that rate, the share of tracked keys is always halved until one of 2^N keys is tracked. It
-/// is halved further only while many keys are tracked, because too few would not represent the
-/// cache.
+/// Above `EVENTS_PER_SECOND_MAX`, the share of tracked keys is always halved until one of 2^N keys
+/// is tracked. It is halved further only while many keys are tracked, because too few would not
+/// represent the cache.
 const AFFORDABLE_SHIFT: u32 = 5;
 /// The lowest number of operations between two sweeps.
 const SWEEP_INTERVAL_MIN: usize = 64;
@@ -69,7 +70,7 @@ struct TrackedKey {
 /// The model of one node's cache.
 #[derive(Debug, Default)]
 pub(crate) struct CacheModel {
-    /// How often the share of tracked keys was halved.
+    /// The number of times that the share of tracked keys was halved.
     halvings: u32,
     /// The tracked keys, by fingerprint.
     keys: BTreeMap<u32, TrackedKey>,
@@ -131,7 +132,8 @@ impl CacheModel {
                 continue;
             }
             self.simulated_misses[size] += scale;
-            // No write follows a real hit, so simulate the one that would follow this miss.
+            // If the real cache had a hit, the application does not write the key. At this size the
+            // read missed, so simulate the write that would have followed.
             if let Some(value) = found {
                 let expires_at = ttl.map(|ttl| now.saturating_add(ttl.into())).or(value.expires_at);
                 miniature.write(index, StoredValue { expires_at, ..value });
@@ -150,7 +152,8 @@ impl CacheModel {
         for miniature in &mut self.miniatures {
             match value {
                 None => miniature.remove(index),
-                // The read would have hit at this size, and the write would not have happened.
+                // This write follows a miss in the real cache. At this size that read would have
+                // hit, so the write would not have happened.
                 Some(_) if is_fill && miniature.holds(index, now) => {}
                 Some(value) => miniature.write(index, value),
             }
@@ -220,7 +223,8 @@ impl CacheModel {
         }
     }
 
-    /// Removes expired values, and forgets the keys that no miniature needs.
+    /// Removes expired values, and stops tracking the keys that are above the threshold, or that no
+    /// miniature has as a live value or in its ghost queue.
     fn sweep(&mut self, now: WallMillis) {
         self.events_since_sweep = 0;
         let threshold = self.threshold();

@@ -2,8 +2,8 @@
 //!
 //! It stamps versions, reserves memory, and records writes for replication. An edit reports how
 //! much memory it needs. If that is not available and the operation has written nothing yet, the
-//! operation runs again after eviction. `change` edits collections, and `event` names the keyspace
-//! events.
+//! operation runs again after eviction. The submodule `change` edits collections, and `event` names
+//! the keyspace events.
 
 mod change;
 mod event;
@@ -66,7 +66,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     db: Db,
     /// The command that runs.
     command: Id,
-    /// The caching client whose command it is, for its events.
+    /// The tag of the client that sent the command, if that client uses client-side caching. The
+    /// command's key events carry the tag.
     writer: Option<WriterTag>,
     now: WallMillis,
     term: Term,
@@ -221,15 +222,15 @@ impl<'a> SlotKeyspace<'a> {
         if self.shared.events.are_wanted() || self.shared.waits.has_waiters() {
             match event::of_write(self.command) {
                 Some(event) => self.notify(event, name),
-                // Wake the next consumer.
+                // `XREADGROUP` has no keyspace event, but must wake the group's next consumer.
                 None if self.command == Id::XReadGroup => self.wake_blocked(name),
                 None => {}
             }
         }
     }
 
-    /// Reports an expired value before a write replaces it. The sweep will no longer find it, and
-    /// clients may still cache it.
+    /// Reports an expired value before a write replaces it. The background sweep, which normally
+    /// reports expiries, will no longer find it, and clients may still cache it.
     fn notify_if_expired(&self, name: &[u8]) {
         if self.shared.events.are_wanted()
             && let Some(entry) = self.look(name)
@@ -335,8 +336,9 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Edits the live value of a key, if the store and the transient memory have capacity. An edit
-    /// that `has_begun` is never refused.
+    /// Edits the live value of a key, if the store and the transient memory have capacity.
+    /// `has_begun` means that the command has already created the value; the edit is then never
+    /// refused.
     fn edit(&mut self, name: &[u8], edit: &Edit<'_>, has_begun: bool) -> Result<(), CommandError> {
         let place = self.place(name);
         let Some(entry) = self.shard.look(&place).filter(|_| self.shortage.is_none()) else {
@@ -430,7 +432,8 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Returns whether a delta may be replicated instead of the value: most of the value is
-    /// unchanged, and every receiver is in sync.
+    /// unchanged, and every receiver is in sync. `value` and `part` are the lengths of the whole
+    /// value and of its changed part.
     fn can_send_delta(&self, value: usize, part: usize) -> bool {
         let Some(view) = self.view.filter(|_| value >= DELTA_VALUE_MIN && part <= value / 2) else {
             return false;
@@ -632,8 +635,8 @@ impl Keyspace for SlotKeyspace<'_> {
         let found = self.look(name).filter(|_| self.shortage.is_none());
         let is_kept = found.is_some_and(|entry| entry.is_live(self.now));
         let was_live = found.is_some_and(|entry| is_visible(entry, self.now));
-        // The sweep removes a hash whose last field has expired. Like an expired key, it needs a
-        // tombstone only for other members.
+        // The background sweep uses `HDEL` to remove a hash whose last field has expired. Like an
+        // expired key, such a hash needs a tombstone only if the cluster has other members.
         let is_swept = is_kept && !was_live && self.command == Id::HDel;
         let is_alone = || self.view.is_some_and(|view| view.table.members.len() == 1);
         if self.leaves_tombstones() && !(is_swept && is_alone()) {

@@ -2,8 +2,8 @@
 //!
 //! Datagrams take 0.1 to 1 ms and are lost with a given probability. The service's QUIC calls
 //! (join, push-pull, fallback ping, renew notice) have the same latency but are never lost: each
-//! lost packet adds a retransmission delay, which starts at 100 ms and doubles. Partitioned nodes
-//! receive nothing. The merging of states is the real code.
+//! lost packet adds a retransmission delay, which starts at 100 ms and doubles. Nothing crosses a
+//! partition. The exchanged member tables are merged by the production code.
 //!
 //! `goals` measures detection and healing times, and `hostile` tests forged datagrams.
 
@@ -221,7 +221,8 @@ impl Network {
             && self.hosts[from].side == self.hosts[to].side
     }
 
-    /// Drains a core, as its owner must after every call.
+    /// Takes the pending datagrams, events and next timeout from a node's state machine, as its
+    /// owner must after every call.
     fn drain_core(&mut self, node: usize) {
         let Some(mut core) = self.hosts[node].core.take() else { return };
         let own_addr = core.identity().gossip;
@@ -414,7 +415,7 @@ impl Network {
         (0..self.hosts.len()).filter(|node| self.hosts[*node].core.is_some())
     }
 
-    /// Returns whether every running node sees `node` in `state`.
+    /// Returns whether every other running node sees `node` in `state`.
     fn all_see(&self, node: usize, state: MemberState) -> bool {
         self.alive().filter(|observer| *observer != node).all(|observer| {
             self.core(observer)
