@@ -92,8 +92,11 @@ fn value_of(argument: &str) -> Result<Vec<u8>, Failure> {
         return Ok(argument.as_bytes().to_vec());
     }
     let mut value = Vec::new();
-    let read = std::io::stdin().lock().take(VALUE_MAX).read_to_end(&mut value);
+    let read = std::io::stdin().lock().take(VALUE_MAX + 1).read_to_end(&mut value);
     read.map_err(|error| Failure::Failed(format!("cannot read stdin: {error}")))?;
+    if value.len() as u64 > VALUE_MAX {
+        return Err(Failure::Usage(format!("the value on stdin exceeds {} MiB", VALUE_MAX >> 20)));
+    }
     Ok(value)
 }
 
@@ -172,8 +175,7 @@ async fn ttl(client: &mut RespClient, key: &str, output: Output) -> Result<(), F
     output.page(&Page { json, head: &[], rows: vec![vec![said]] })
 }
 
-/// Prints the matching keys, one per line (as JSON strings in the JSON format). A key may appear
-/// twice while slots move.
+/// Prints the matching keys, one per line (as JSON strings in the JSON format).
 async fn scan(client: &mut RespClient, pattern: &str, output: Output) -> Result<(), Failure> {
     let mut cursor = b"0".to_vec();
     loop {

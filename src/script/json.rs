@@ -370,6 +370,7 @@ impl Reader<'_> {
             if !(0xd800..0xdc00).contains(&first) {
                 return char::from_u32(first).map(|character| (character, 4));
             }
+            self.text.get(self.at + 4..self.at + 6).filter(|it| *it == b"\\u")?;
             let second = group(self.at + 6).filter(|it| (0xdc00..0xe000).contains(it))?;
             let code = 0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00);
             char::from_u32(code).map(|character| (character, 10))

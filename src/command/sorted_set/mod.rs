@@ -121,12 +121,12 @@ fn increment(
 ) -> CommandResult {
     let old = call.keyspace.sorted(key)?.score(member);
     let score = old.unwrap_or(0.0) + by;
-    if score.is_nan() {
-        return Err(NAN);
-    }
     if !options.allow(old, score) {
         call.reply.null();
         return Ok(());
+    }
+    if score.is_nan() {
+        return Err(NAN);
     }
     call.keyspace.change_sorted(key, |sorted| sorted.put(member, score))?;
     call.reply.double(score);

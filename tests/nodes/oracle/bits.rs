@@ -217,6 +217,15 @@ fn geo_commands() {
          georadiusbymember_ro s Palermo 200 km asc withcoord");
 }
 
+#[test]
+fn zadd_nx_skips_an_increment_whose_result_is_not_a_number() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.same(&[b"zadd", b"z", b"inf", b"m"], "");
+    for option in [b"nx", b"gt"] {
+        pair.same(&[b"zadd", b"z", option, b"incr", b"-inf", b"m"], "");
+    }
+}
+
 /// `GEOSEARCH` finds all nearby points, anywhere on the globe.
 #[test]
 fn geo_search_finds_all_nearby_points() {
