@@ -103,7 +103,7 @@ impl NodeFile {
     /// its generation above every earlier one. The new generation is on disk when this returns.
     ///
     /// The generation is at least the wall-clock time in milliseconds. So it still grows if the
-    /// file was lost and the id was kept elsewhere.
+    /// file is replaced by an older copy, such as a backup.
     pub fn begin(
         storage: &dyn Storage,
         wall: WallMillis,

@@ -1,7 +1,10 @@
 //! Keeps the in-flight commands of one connection in order, so that they appear to run in the order
 //! in which the client sent them.
 //!
-//! A local command runs immediately. A command for another node is queued behind the connection's
+//! A command for a slot that this node serves runs immediately, unless an earlier command of the
+//! connection on that slot is still in flight.
+//!
+//! A command for another node is queued behind the connection's
 //! earlier commands on the same slot. It may be sent while those are still in flight on one
 //! condition: it goes to the same node, in the same lane, under the same term. A node never regains
 //! a term that it has lost, so if that node refuses the first command, it also refuses the later

@@ -205,9 +205,9 @@ impl ClusterHandle {
     }
 
     /// Fails the waiters of a slot that have waited too long. If a transaction with a lease blocks
-    /// them, they may wait for the operation timeout plus the time limit of a script. If an intent
-    /// without a lease blocks them, they may wait only for the operation timeout, as they would for
-    /// a failover.
+    /// them, they may wait for the operation timeout plus the time limit of a script. If no
+    /// transaction has a lease on the slot, and an intent still blocks them, for example because
+    /// its coordinator died, they may wait only for the operation timeout, as for a failover.
     pub(super) fn expire_waiters(&self, slot: Slot) {
         let shared = &self.shared;
         let now = self.shared.clock.now();
