@@ -1,4 +1,5 @@
-//! The verbs and their flags. The flags for settings are generated from the table of settings.
+//! The program's subcommands (*verbs*) and their flags. The flags for settings are generated from
+//! the table of settings.
 
 use std::path::PathBuf;
 use std::time::Duration;

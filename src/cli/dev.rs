@@ -107,7 +107,7 @@ async fn any_ended(nodes: &mut [DevNode]) -> (usize, io::Result<ExitStatus>) {
     .await
 }
 
-/// Returns the hint with three commands to try.
+/// Returns the message that suggests three commands to try.
 fn things_to_try(nodes: &[DevNode], ready: &[Status]) -> String {
     let program = std::env::args().next().unwrap_or_else(|| "chickadee".to_owned());
     let client = ready.first().map_or(0, |status| status.addresses.client.port());

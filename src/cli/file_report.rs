@@ -35,8 +35,8 @@ pub(super) enum FileVerdict {
     /// The user who runs this command is not permitted to read a file that the settings name.
     Denied(String),
     /// It is unknown whether the node would start. The permissions of a file stop this process, but
-    /// may not stop a node that runs as a service: that node has its own user, and gets private
-    /// copies of its credentials.
+    /// may not stop a node that runs as a service: that node has its own user, and the service
+    /// manager passes it private copies of its secret files (*credentials*).
     Unchecked(String),
     /// The node would not start.
     Bad(String),

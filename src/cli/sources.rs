@@ -18,14 +18,16 @@ const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
 /// The largest settings file.
 const FILE_MAX: usize = 1 << 20;
 
-/// The variable that names the folder of credentials from the service manager.
+/// The variable that names the folder of *credentials*: private copies of secret files, which
+/// systemd passes to a service.
 pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
 /// The folder from which the systemd units load the credentials. Each file has the name of its
 /// credential.
 const UNIT_FILES: &str = "/etc/chickadee";
 
-/// Returns the facts about this machine, with the user's folders and the process's credentials.
+/// Returns the properties of this machine, including the user's folders and the folder of this
+/// process's credentials.
 pub(super) fn machine() -> Machine {
     machine_with(std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from))
 }
@@ -47,7 +49,7 @@ pub(super) fn settings(file: Option<&Path>, flags: &[Flag], form: bool) -> Resul
 }
 
 /// Loads settings as `serve` does under systemd. If this process has no credentials, it uses the
-/// files that the units would pass.
+/// files in `UNIT_FILES`, which systemd would pass as credentials.
 pub(super) fn service_settings(file: Option<&Path>, flags: &[Flag]) -> Result<Loaded, Failure> {
     let handed = std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from);
     let credentials = handed.unwrap_or_else(|| PathBuf::from(UNIT_FILES));
@@ -88,8 +90,8 @@ fn environment() -> BTreeMap<String, String> {
     std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }
 
-/// Returns the names of Kubernetes service variables that look like settings, or `None` if there
-/// are none.
+/// Returns the names of the environment variables that have the prefix of settings, but are ignored
+/// because Kubernetes set them to describe a service. Returns `None` if there are none.
 pub(super) fn ignored_variables() -> Option<String> {
     let environment = environment();
     let names = service_variables(&environment);

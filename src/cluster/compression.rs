@@ -1,4 +1,5 @@
-//! Compresses the bulk data that this node sends to its peers, as `peer.compression` says.
+//! Compresses the replication batches, sync messages and fetched records that this node sends to
+//! its peers, as `peer.compression` says.
 //!
 //! The sender alone decides, and marks each compressed message. So the nodes of a cluster need not
 //! have the same setting.
@@ -19,7 +20,7 @@ use crate::types::NodeId;
 /// The cluster level from which nodes understand compressed messages.
 const COMPRESSION_LEVEL: u16 = 2;
 
-/// The links on which this node compresses.
+/// The peers for which this node compresses. A *link* is here the network path to one peer.
 #[derive(Clone, Copy)]
 enum CompressedLinks {
     None,

@@ -39,7 +39,8 @@ pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
     ROWS.iter().find(|row| row.id.wire() == number)
 }
 
-/// Returns the encoded rights of a script, or `None` if it is unrestricted.
+/// Returns the encoded rights of the user who sent a script, or `None` if `row` is not a restricted
+/// variant.
 pub(crate) fn rights<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     by_number(row.id.wire()).map(|_| args.first().copied().unwrap_or_default())
 }

@@ -6,7 +6,7 @@ use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
 use super::*;
 
-/// A slot of one database in a map.
+/// A keyspace for tests: the keys of one slot and one database, stored in a map.
 #[derive(Default)]
 struct Memory {
     now: WallMillis,

@@ -1,5 +1,6 @@
-//! Pins the files of the data folder, and the keys derived from the secret (see `crate::golden`).
-//! The pieces within a snapshot file are pinned by `cluster::golden`.
+//! Tests that *pin* the files of the data folder and the keys derived from the secret: they compare
+//! them with recorded bytes (see `crate::golden`). The pieces within a snapshot file are pinned by
+//! `cluster::golden`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,8 @@ fn secret() -> Secret {
     Secret::from_random(*b"thirty-two bytes of a new secret")
 }
 
-/// Checks the file `name` of `written`, and returns a storage that has the pinned file.
+/// Compares the file `name` of `written` with the bytes recorded as `line`. Returns a storage in
+/// which that file has the recorded bytes.
 fn check_file(golden: &mut Golden, line: &str, name: &str, written: &dyn Storage) -> MemoryStorage {
     let pinned = MemoryStorage::default();
     pinned.write(name, &golden.check(line, &written.read(name).unwrap().unwrap())).unwrap();

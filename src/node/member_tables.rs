@@ -89,7 +89,7 @@ fn join_window(members: usize) -> Option<Duration> {
     (members > SMALL_CLUSTER).then_some(window.min(JOIN_WINDOW_MAX))
 }
 
-/// Returns whether no member has changed other than by being admitted, or by ending its join.
+/// Returns whether the only changes are new members, and joining members that have become active.
 fn differs_only_by_joins(last: &MemberTable, next: &MemberTable) -> bool {
     let is_unchanged = |last: &MemberInfo| {
         next.get(last.identity.node).is_some_and(|next| {

@@ -7,8 +7,8 @@ use crate::config::MinorityPolicy;
 use crate::overview::Minority;
 use crate::runtime::tasks::lock;
 
-/// The latest count of the voters (the members that count towards a majority), and the policy that
-/// applies in a minority.
+/// Whether this node was in a minority when it last counted the members that answer it, and the
+/// policy that applies in a minority.
 #[derive(Debug)]
 pub(super) struct MinorityGuard {
     state: Mutex<GuardState>,
@@ -40,7 +40,8 @@ impl MinorityGuard {
         lock(&self.state).minority.clone()
     }
 
-    /// Records a new count, and logs the loss or the return of the majority.
+    /// Records the result of a new count (`None` for a majority), and logs the loss or the return
+    /// of the majority.
     pub(super) fn record(&self, minority: Option<Minority>) {
         let mut state = lock(&self.state);
         match (&state.minority, &minority) {

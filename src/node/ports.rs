@@ -186,7 +186,8 @@ async fn resolve_seed(net: Net, seed: &str) -> Vec<SocketAddr> {
     resolved.unwrap_or_default()
 }
 
-/// The source addresses of this host's routes to the seeds, and of its default routes.
+/// The source addresses of this host's routes to the seeds or the last known members (`seeds`), and
+/// of its default routes (`out`).
 #[derive(Default)]
 struct Routes {
     seeds: HostAddresses,
@@ -258,8 +259,8 @@ pub(super) fn is_reachable(address: SocketAddr, peer: SocketAddr) -> bool {
     !address.ip().is_loopback() || peer.ip().is_loopback()
 }
 
-/// Returns the addresses for cluster clients: as configured, else the client port + 10000, else any
-/// free port.
+/// Returns the addresses for cluster clients: as configured, or else the client port + 10000. If
+/// the client port is 0 or that sum exceeds 65535, any free port is used.
 fn cluster_listen(config: &Config, client: &[TcpListener]) -> Result<Vec<SocketAddr>, Error> {
     if !config.client.cluster_listen.is_empty() {
         return Ok(config.client.cluster_listen.clone());

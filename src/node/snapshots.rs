@@ -20,7 +20,7 @@ fn seconds(wall: WallMillis) -> f64 {
     Duration::from_millis(wall.0).as_secs_f64()
 }
 
-/// Snapshot pieces that are not written yet.
+/// Snapshot pieces that are not written yet. A piece holds some or all records of one slot.
 #[derive(Default)]
 struct PieceBuffer {
     pieces: Vec<Vec<u8>>,
@@ -63,7 +63,8 @@ pub(super) enum SnapshotError {
     /// The existing file is not loaded yet, so overwriting it would lose the node's data.
     #[error("the existing file was not loaded yet")]
     NotLoaded,
-    /// An operator must remove files first.
+    /// The data folder has too many earlier snapshots that the node could not use, or one that it
+    /// could not rename. An operator must remove them first.
     #[error("its unused snapshots must be removed first")]
     Blocked,
     /// The data folder cannot be written.
@@ -143,7 +144,7 @@ impl NodeState {
                 let (entries, next) = self.shared.snapshot_piece(slot, hash, &mut piece);
                 if !piece.is_empty() {
                     waiting.push(piece);
-                    // Let gossip run in between.
+                    // Yield after each piece, so that gossip, which shares this thread, can run.
                     tokio::task::yield_now().await;
                 }
                 if waiting.bytes >= BATCH_BYTES {

@@ -1,9 +1,9 @@
 //! An in-memory transport: nodes in one process call each other through channels.
 //!
-//! The tests of all layers above the transport use it. It gives the guarantees of [`Peers`]. Links
-//! can be cut and healed, and nodes can be removed and restarted. Over a cut link, calls time out
-//! and bulk streams are aborted. Calls to a removed node fail at once. On a single-threaded
-//! runtime, a run is deterministic.
+//! The tests of all layers above the transport use it. It gives the guarantees of [`Peers`]. A
+//! *link* is here the network path between two nodes. Links can be cut and healed, and nodes can be
+//! removed and restarted. Over a cut link, calls time out and bulk streams are aborted. Calls to a
+//! removed node fail at once. On a single-threaded runtime, a run is deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -233,7 +233,7 @@ async fn deliver(
     }
 }
 
-/// One node's view of a [`MemoryNetwork`].
+/// One node's access to a [`MemoryNetwork`].
 struct MemoryPeers {
     shared: Arc<NetworkInner>,
     own: Caller,

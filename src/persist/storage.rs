@@ -20,7 +20,8 @@ pub enum StorageError {
     /// folder.
     #[error("{0} is in use by another process: give each node a `node.data_dir` of its own")]
     InUse(String),
-    /// An I/O operation failed. A file that was being written still has its old contents.
+    /// An I/O operation failed. A file that was being replaced still has its old contents, unless
+    /// only the final sync of the folder failed.
     #[error("{what} {path}: {source}")]
     Io {
         /// The operation that failed, such as "cannot read".
@@ -45,7 +46,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Replaces the contents of `name` atomically. Once this returns, they survive a power cut.
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError>;
 
-    /// Starts a new file that is written incrementally. It is not synced to disk.
+    /// Starts a new file that is written incrementally. Unlike `write`, its commit does not sync it
+    /// to disk, so it may not survive a power cut.
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError>;
 
     /// Opens `name` for incremental reading; `None` if the file does not exist.

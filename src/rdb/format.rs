@@ -2,7 +2,8 @@
 //!
 //! Redis and Valkey share them up to version 11. Types from 22 on and opcode 243 mean different
 //! things in the two. Neither server ever changes the meaning of one of its own numbers, so this
-//! module also accepts versions that are newer than it knows, and fails only at an unknown type.
+//! module also accepts versions that are newer than it knows, up to `VERSION_MAX`. Such a file
+//! fails only if it contains something unknown, such as a new value type.
 
 /// The maximum length of a string in a file, which is also Redis's default limit.
 pub const STRING_MAX: usize = 512 * 1024 * 1024;

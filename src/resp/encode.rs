@@ -79,7 +79,8 @@ impl<'a> Encoder<'a> {
         Self { out, proto, start, end, granted: end, grows: None, is_over: false }
     }
 
-    /// Returns this encoder, changed so that a long reply grows only with the approval of `grows`.
+    /// Returns this encoder, changed so that a reply grows beyond `LANE_PAYLOAD_MAX` bytes only
+    /// with the approval of `grows`.
     #[must_use]
     pub fn asking(mut self, grows: GrowthCheck<'a>) -> Self {
         self.granted = self.end.min(self.start.saturating_add(LANE_PAYLOAD_MAX));
@@ -387,7 +388,7 @@ impl<'a> Encoder<'a> {
 const WHOLE_MAX: f64 = 4_503_599_627_370_496.0;
 /// The number of trailing zeros up to which a large number is written without an exponent.
 const ZEROS_MAX: i32 = 7;
-/// The number of decimal places up to which a small number is written without an exponent.
+/// A fraction with fewer decimal places than this is always written without an exponent.
 const PLACES_MAX: i32 = 7;
 
 /// Returns the shortest text that parses back to `value`, formatted as in Redis 7.2 and later.

@@ -143,8 +143,9 @@ pub(crate) fn try_again(why: &str) -> String {
 /// because its requests may predate the stall.
 pub(crate) const NODE_STALLED: &str = "TRYAGAIN this node was stalled: reconnect";
 
-/// Returns the error for a script or `MULTI` that fails after a part of it was committed. It is
-/// never `TRYAGAIN`, which would tell the client that nothing was executed.
+/// Returns the error for a script or `MULTI` that is committed in several parts, and fails after
+/// one of them was committed. It is never `TRYAGAIN`, which would tell the client that nothing was
+/// executed.
 pub(crate) fn after_writes(error: &str) -> String {
     let (code, cause) = error.split_once(' ').unwrap_or(("ERR", error));
     let cause = cause.strip_suffix("; nothing that it wrote was stored").unwrap_or(cause);

@@ -61,7 +61,7 @@ pub(crate) fn crc16(bytes: &[u8]) -> u16 {
 }
 
 /// Returns the part of a name that determines its slot: the bytes between the first `{` and the
-/// next `}` if there are any, otherwise the whole name.
+/// next `}`. If there are no such braces, or they are empty, returns the whole name.
 pub(crate) fn hash_tag(name: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', name) else { return name };
     let after = &name[open + 1..];

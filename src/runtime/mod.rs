@@ -1,7 +1,7 @@
 //! Access to the host. The simulation replaces the clock, the randomness and the sockets.
 //!
 //! - `clock`: monotonic and wall-clock time.
-//! - `beat`: the pauses of periodic tasks.
+//! - `beat`: the waits between the runs of periodic tasks.
 //! - `rng`: seedable randomness.
 //! - `net`: TCP and UDP sockets.
 //! - `input_file`: the files that an operator provides.

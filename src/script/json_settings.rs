@@ -72,7 +72,7 @@ pub(super) fn reset(table: &Table) {
 /// The values that a setting takes.
 #[derive(Clone, Copy)]
 enum Domain {
-    /// A boolean, or one of these words by position.
+    /// One of these words, stored as its index, or a boolean, stored as 0 or 1.
     Words(&'static [&'static str]),
     Integers {
         min: usize,

@@ -25,7 +25,8 @@ struct Density {
     keys: u64,
 }
 
-/// The keys of a node, by the role of their slots.
+/// The key counts of a node, by the role of their slots. It is unrelated to the census of usage
+/// reports.
 #[derive(Clone, Copy, Debug, Default)]
 struct Census {
     primary: Density,
@@ -55,9 +56,9 @@ impl Census {
 }
 
 impl Store {
-    /// Adapts the eviction to the roles of the slots: sets the margin, and schedules a search of
-    /// the replica entries for those whose slot now has this node as its primary. Call it a few
-    /// times a second.
+    /// Adapts the eviction to the roles of the slots: sets the margin, and schedules a search for
+    /// entries that this node stored as a replica, in slots of which it has since become the
+    /// primary. Call it a few times a second.
     pub fn balance(&self) {
         if !self.evicts() || self.has_free(self.budget.page_size() as u64) {
             return self.budget.set_margin(0);

@@ -14,9 +14,9 @@ const WAYS: usize = 8;
 const TENTHS: usize = 9;
 /// The ghost is oversized if it could remember this many times as many keys as it should.
 const OVERSIZED_FACTOR: usize = 4;
-/// The lowest bit of the key hash that selects the bucket.
+/// The bits of the key hash from this position upwards select the bucket.
 const BUCKET_BITS_FROM: u32 = 24;
-/// The lowest bit of the key hash that forms the fingerprint.
+/// The 16 bits of the key hash from this position upwards form the fingerprint.
 const FINGERPRINT_BITS_FROM: u32 = 8;
 
 /// An approximate set of recently evicted keys.
@@ -95,8 +95,9 @@ impl Ghost {
         if buckets > self.buckets.len() { grown - self.bytes() } else { 0 }
     }
 
-    /// Resizes the ghost for `entries` entries. Growing copies the buckets to both halves. The
-    /// extra copy of a fingerprint is harmless, because the key's hash selects the other half.
+    /// Resizes the ghost for `entries` entries. Growing doubles the array of buckets, and both
+    /// halves start as copies of the old array. The extra copy of a fingerprint is harmless,
+    /// because the key's hash selects the other half.
     fn fit(&mut self, entries: usize) {
         let wanted = target_len(entries);
         if self.buckets.is_empty() {

@@ -5,7 +5,8 @@
 //! - Derived from the secret. A certificate then identifies a single node.
 //! - Supplied by an operator (issued by the `chickadee cert` command, or by another authority). A
 //!   certificate then identifies only the cluster, as `peer.<cluster>.chickadee`. The node id that
-//!   its holder claims is trusted, just as any node with the secret is trusted.
+//!   its holder claims is accepted without proof. That is no weaker than the first kind, where any
+//!   node with the secret can issue a certificate for any node id.
 
 use std::fmt;
 use std::path::Path;
@@ -225,7 +226,7 @@ const ALGORITHMS: &[&dyn rustls::pki_types::SignatureVerificationAlgorithm] = &[
 
 fn describe_rejection(error: &webpki::Error) -> String {
     match error {
-        // An invalid signature means another authority with the same name.
+        // An invalid signature means that the signer only has the same name as a trusted authority.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             format!("is signed by no authority of {}", keys::CA_FILE)
         }

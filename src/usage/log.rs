@@ -9,7 +9,7 @@ pub(super) const NAME_MAX: usize = 256;
 /// The average name length for which a log has capacity. With longer names it holds fewer samples,
 /// and so covers less time.
 const NAME_AVERAGE: usize = 48;
-/// The time that rates cover.
+/// The length of a *window*: the recent period over which rates are computed.
 const WINDOW_MILLIS: u64 = 10_000;
 /// The minimum length of a window when a rate is computed.
 const WINDOW_MILLIS_MIN: u64 = 1_000;
@@ -123,8 +123,8 @@ impl SampleLog {
     }
 }
 
-/// Returns the length of a window. It begins at its oldest sample, so that rates are right after a
-/// load has started, and when the log holds less than the whole window.
+/// Returns the length of a window. It begins at its oldest sample, so that rates are correct even
+/// if the traffic has only just started, or if the log holds less than the whole window.
 pub(super) fn window_millis(oldest: Option<WallMillis>, now: WallMillis) -> u64 {
     oldest.map_or(WINDOW_MILLIS, |at| now.saturating_since(at).max(WINDOW_MILLIS_MIN))
 }
@@ -166,7 +166,7 @@ pub(super) mod tests {
     use super::*;
     use crate::ring::slot_of;
 
-    /// Appends a read of 100 bytes that hit.
+    /// Appends the sample of a read that found its key and transferred 100 bytes.
     pub(in crate::usage) fn push(log: &mut SampleLog, name: &str, weight: u32, at: u64) {
         let name = name.as_bytes();
         let sample = Sample {

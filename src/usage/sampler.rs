@@ -32,7 +32,8 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// Creates a sampler that takes every event up to about this rate.
+    /// Creates a sampler that takes about `samples_per_second` samples each second, or every event
+    /// if there are fewer.
     pub(crate) const fn new(samples_per_second: u64) -> Self {
         let samples_per_tick = samples_per_second * TICK_MILLIS / 1_000;
         Self { samples_per_tick, interval: 1, tick_start: WallMillis(0), samples: 0, events: 0 }

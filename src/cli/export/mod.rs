@@ -1,8 +1,9 @@
 //! `export`: writes the keys and function libraries of the whole cluster to an RDB file.
 //!
-//! It is a client of one node's client port, so it works with nodes of any release. Each value is
-//! read atomically with its expiry, unless it exceeds the size limit of a reply. The file is not a
-//! snapshot of one instant: it has every key that exists throughout the export, as `SCAN` does.
+//! The export is an ordinary client of one node's client port, so it works with nodes of any
+//! release. Each value is read atomically with its expiry, unless it exceeds the size limit of a
+//! reply. The file is not a snapshot of one instant: it has every key that exists throughout the
+//! export, as `SCAN` does.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -51,7 +51,8 @@ impl Feed for FileFeed {
     }
 
     async fn read_more(&mut self) -> io::Result<bool> {
-        // The read blocks this thread, so the connections and the signals get their turn first.
+        // The read blocks this thread, so first let the thread serve the connections and handle
+        // signals.
         tokio::task::yield_now().await;
         let start = self.buffer.len();
         self.buffer.resize(start + READ_BYTES, 0);
@@ -72,7 +73,8 @@ impl FileFeed {
     }
 
     /// Imports the file. The checksum is at its end, so the file is first read once to verify it,
-    /// without writing to the cluster.
+    /// without writing to the cluster. A pipe cannot be read twice, so it is imported without that
+    /// first pass.
     pub(super) async fn import(&mut self, job: Job<'_>) -> Result<(), Failure> {
         let name = self.name.clone();
         if self.length.is_some() {

@@ -18,7 +18,8 @@ use crate::resp::Reply;
 use crate::runtime::clock::Clock;
 use crate::types::Db;
 
-/// How long an import waits for a server that makes no progress, and how often it tries.
+/// How long an import waits for a server that makes no progress, and the interval between its
+/// retries.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -30,7 +31,7 @@ const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 const CUT_OFF: &str = "CLUSTERDOWN";
 /// The errors after which a command has certainly not run, and may succeed later.
 const NOT_RUN: [&str; 4] = ["TRYAGAIN", "LOADING", "BUSY ", CUT_OFF];
-/// The errors after which a command may have run.
+/// The errors after which the import assumes that a command may have run.
 const MAY_HAVE_RUN: [&str; 2] = ["ERR outcome unknown", "NOREPLICAS"];
 
 /// The result of a write.
@@ -225,7 +226,8 @@ impl<'a> Target<'a> {
         Ok(result)
     }
 
-    /// Stores a batch of values. Each key has one write in it, or consecutive pieces.
+    /// Stores a batch of values. The batch has either one write for a key, or, if the value is
+    /// large, consecutive writes that each add a piece of it.
     pub(super) async fn store(&mut self, batch: &Batch) -> Result<(), Failure> {
         let writes = batch.writes();
         let is_piece = |write: &Write<'_>| matches!(write.purpose, Purpose::Piece { .. });
@@ -265,7 +267,7 @@ impl<'a> Target<'a> {
         self.settle(vec![piece], is_repeatable, &mut |_, settled| result = settled).await?;
         let key: SourceKey = piece.key();
         match result {
-            // Only an `XCLAIM` that finds no entry has this reply.
+            // Only an `XCLAIM` that finds no entry replies with an empty array.
             Ok(replies) if replies.contains(&Reply::Array(Vec::new())) => {
                 self.report.warn(&key, "pending entries that have left the stream are not copied");
             }

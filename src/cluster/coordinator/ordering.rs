@@ -60,7 +60,7 @@ pub(in crate::cluster) enum CommandOutcome {
     NotRun,
 }
 
-/// The effect of a command, which decides whether it can be reordered or repeated.
+/// How a command uses its keys, which decides whether it can be reordered or repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Effect {
     /// It only reads.
@@ -80,7 +80,8 @@ pub(in crate::cluster) enum SendDecision {
         /// timeout of this command restarted.
         served_before: bool,
     },
-    /// A later command has run, or may have, so this one must not run.
+    /// A later command on the slot has run, or may have, and running this one after it would
+    /// visibly change their order. So this one must not run.
     Overtaken,
 }
 
@@ -184,8 +185,8 @@ impl CommandOrder {
         self.watches.load(Ordering::Relaxed)
     }
 
-    /// Ends a blocked command as if it had timed out. An attempt that is already taking an item
-    /// completes normally.
+    /// Ends a blocked command as if it had timed out. If the command is already being executed and
+    /// finds an item, it completes normally.
     pub fn unblock(&self) {
         self.unblock_requested.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
@@ -354,7 +355,8 @@ impl OrderEntries {
         self.wake_first(at);
     }
 
-    /// Wakes the slot's first command, which may be waiting for the outcome of the one at `at`.
+    /// Wakes the slot's earliest unfinished command, which may be waiting for the outcome of the
+    /// one at `at`.
     fn wake_first(&mut self, at: u32) {
         let mut first = at;
         while let OrderEntry { is_first: false, previous: Some(previous), .. } = *self.at(first) {

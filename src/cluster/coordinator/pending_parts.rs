@@ -71,7 +71,8 @@ impl PendingParts {
         }
     }
 
-    /// Merges the replies of a bundle. A part that got none stays in flight, with its own call.
+    /// Merges the replies of a bundle. A part that must be retried stays in flight, and gets its
+    /// own call.
     fn merge_bundle(
         &mut self,
         number: u32,

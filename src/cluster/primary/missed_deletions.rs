@@ -1,7 +1,8 @@
 //! Remembers recent deletions that found no value, so that `WATCH` need not count them as changes.
 //!
-//! Such a deletion still writes a tombstone, because an outdated copy may have the key. The table
-//! is small and lossy: a key that has dropped out of it counts as changed.
+//! Such a deletion still writes a tombstone, because another copy of the slot may have missed an
+//! earlier deletion and still have the key. The table is small and lossy: a key that has dropped
+//! out of it counts as changed.
 
 use std::sync::Mutex;
 
@@ -30,7 +31,8 @@ impl Default for MissedDeletions {
 }
 
 impl MissedDeletions {
-    /// Records that a deletion took a missing key from the version `before` to `after`.
+    /// Records that a deletion found no value, and raised the key's version from `before` to
+    /// `after`.
     pub(super) fn record(&self, key_hash: u64, before: Version, after: Version) {
         let mut known = lock(self.cell(key_hash));
         let earlier = known.filter(|it| it.key_hash == key_hash && it.last == before);
@@ -38,8 +40,8 @@ impl MissedDeletions {
             Some(Absence { key_hash, first: earlier.map_or(before, |it| it.first), last: after });
     }
 
-    /// Returns whether only deletions that found no value took a key from the version `before` to
-    /// `after`.
+    /// Returns whether the key's version is known to have risen from `before` to `after` only
+    /// through deletions that found no value.
     pub(super) fn explain(&self, key_hash: u64, before: Version, after: Version) -> bool {
         lock(self.cell(key_hash)).is_some_and(|it| {
             it.key_hash == key_hash && it.last == after && (it.first..=it.last).contains(&before)

@@ -1,7 +1,8 @@
 //! Warm restart: the copies that a node keeps over a restart. They are written to the snapshot file
 //! slot by slot, and loaded as *unconfirmed*: out of sync, so that they serve no client. A sync
 //! then compares their digests with those of the primary, and transfers the missing records. This
-//! file also calls them *kept* copies.
+//! file also calls unconfirmed copies *kept* copies. Each *piece* of the snapshot holds records of
+//! one slot, in the layout below. The copy is complete up to the clock `as_of`.
 //!
 //! ```text
 //! slot u16 | as_of u64 | floors u8 | { database u8 (255: all) | version 12 } … | records …
@@ -28,10 +29,11 @@ use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 /// budget divided by this number.
 const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
 
-/// A snapshot assumes that every write older than this has arrived at this node. The value exceeds
-/// the time that a write can stay in a replication queue.
+/// When an in-sync copy is saved, it is assumed to have every write that is older than this. The
+/// value exceeds the time that a write can stay in a replication queue.
 const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
-/// The clock reported during loading, so that no other node considers its own copies the newest.
+/// The clock that this node puts in its slot report while it loads its snapshot, so that no other
+/// node considers its own copies the newest.
 pub(in crate::cluster) const LOADING: u64 = u64::MAX;
 /// The clock of copies that must count as older than every other copy.
 pub(crate) const UNKNOWN_CLOCK: u64 = 1;
@@ -106,8 +108,8 @@ impl WarmRestart {
     }
 
     /// Returns the clock for this node's slot report: the clock of the copies kept over the
-    /// restart, or else the clock of its last run. A peer with an outdated snapshot needs this
-    /// value until every slot has a primary.
+    /// restart, or else the clock at which its run before the restart ended. A peer with an
+    /// outdated snapshot needs this value until every slot has a primary.
     pub(in crate::cluster) fn reported_clock(&self) -> u64 {
         match self.until() {
             0 => self.last_run.load(Ordering::SeqCst),
@@ -265,8 +267,9 @@ impl ClusterState {
     /// before [`settle_outdated`](Self::settle_outdated).
     pub fn begin_loading_outdated(&self) {
         *lock(&self.recovery.warm_restart.outdated) = OutdatedState::Pending;
-        // If the clock was ahead, it was corrected before any entry expired too early. The other
-        // nodes need the true time of the snapshot.
+        // If this node's clock was ahead and has been corrected, that happened before loading, so
+        // no entry of the snapshot expired too early. Clear the flag, so that `loaded` reports the
+        // snapshot's true clock, which the other nodes need.
         self.recovery.warm_restart.clock_was_ahead.store(false, Ordering::SeqCst);
     }
 
@@ -348,7 +351,7 @@ impl Recovery {
         }
     }
 
-    /// Stops reporting the clock of the last run once every slot has a primary.
+    /// Stops reporting the clock of the run before the restart, once every slot has a primary.
     pub(in crate::cluster) fn forget_last_run(&self, ownership: &Ownership, own: &SlotSet) {
         if self.warm_restart.last_run.load(Ordering::SeqCst) == 0 || self.warm_restart.is_loading()
         {

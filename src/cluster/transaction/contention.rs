@@ -1,8 +1,8 @@
 //! The slots in which this node's transactions recently had to wait.
 //!
-//! A transaction that meets a busy slot has to release its locks in slots with higher numbers,
-//! after those locks have needlessly blocked other transactions. So later transactions queue at the
-//! busy slot before they take those other locks.
+//! A slot is *busy* if a transaction has to wait for locks there. That transaction has to release
+//! its locks in slots with higher numbers, after those locks have needlessly blocked other
+//! transactions. So later transactions queue at the busy slot before they take those other locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -15,7 +15,7 @@ use crate::resp::{Encoder, Reply};
 use crate::store::{Cursor, Store};
 use crate::types::Db;
 
-/// Bytes that a recorded command takes apart from its reply.
+/// The bytes that are charged for a recorded command in addition to its reply.
 const RECORD_OVERHEAD: usize = 48;
 /// The factor by which the `COUNT` of each `ScanPage` exceeds that of the previous one.
 const PAGE_GROWTH: u64 = 8;
@@ -38,8 +38,8 @@ pub(super) struct Record {
     reply: Bytes,
 }
 
-/// The keys that one large `SCAN` has found. The script gets them in portions of its own `COUNT`,
-/// so a loop over the keyspace needs few round trips.
+/// The keys that one large `SCAN` has found. The script gets them in portions, each of the `COUNT`
+/// that the script asked for, so a loop over the keyspace needs few round trips.
 #[derive(Clone)]
 struct ScanPage {
     db: Db,
@@ -47,9 +47,10 @@ struct ScanPage {
     kind: Option<Vec<u8>>,
     /// The number of keys that were examined for this page.
     count: u64,
-    /// The cursor at which the page begins, and the one after it; 0 at the end of the keyspace.
+    /// The cursors at which this page and the next one begin. The second is 0 if this page reaches
+    /// the end of the keyspace.
     cursors: (u64, u64),
-    /// Pairs of a cursor and a name, sorted by cursor.
+    /// Each key's position in the scan, as a cursor, and its name. Sorted by cursor.
     names: Vec<(u64, Vec<u8>)>,
 }
 
@@ -79,7 +80,7 @@ impl Record {
         self.reply.len() + RECORD_OVERHEAD
     }
 
-    /// Returns the recorded reply; `None` if the script now runs another command.
+    /// Returns the recorded reply; `None` if `args` differ from the recorded command.
     pub(super) fn reply_to(&self, args: &[&[u8]]) -> Option<&[u8]> {
         (self.digest == digest(args)).then_some(&self.reply)
     }

@@ -29,7 +29,7 @@ use crate::types::{Instant, Key, Slot};
 
 use super::locks::SlotLocks;
 
-/// Bytes that a waiter takes apart from its request.
+/// The bytes that are charged for a waiter in addition to its request.
 const WAITER_OVERHEAD: usize = 512;
 /// The longest interval between two polls of a response that waits for acknowledgements.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -122,7 +122,8 @@ impl ClusterHandle {
         self.drain(slot);
         Box::pin(async move {
             let Ok(served) = receiver.await else { return Response::NotPrimary(None).encode() };
-            // A response notices its timeout only when it is polled.
+            // A response that waits for acknowledgements notices its timeout only when it is
+            // polled, so poll it at intervals.
             let mut response = std::pin::pin!(served.ready());
             loop {
                 if let Some(response) = within(POLL_INTERVAL, &mut response).await {
@@ -204,10 +205,10 @@ impl ClusterHandle {
         }
     }
 
-    /// Fails the waiters of a slot that have waited too long. If a transaction with a lease blocks
-    /// them, they may wait for the operation timeout plus the time limit of a script. If no
-    /// transaction has a lease on the slot, and an intent still blocks them, for example because
-    /// its coordinator died, they may wait only for the operation timeout, as for a failover.
+    /// Fails the waiters of a slot that have waited too long. If any transaction holds locks in the
+    /// slot under a lease, they may wait for the operation timeout plus the time limit of a script.
+    /// If none does, and an intent still blocks them, for example because its coordinator died,
+    /// they may wait only for the operation timeout, as for a failover.
     pub(super) fn expire_waiters(&self, slot: Slot) {
         let shared = &self.shared;
         let now = self.shared.clock.now();

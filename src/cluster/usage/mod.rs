@@ -3,7 +3,7 @@
 //! Every key is counted at its primary, so copies are not counted twice.
 //!
 //! - `recorder` owns the samples of this node.
-//! - `hooks` feeds it from the data path.
+//! - `hooks` passes samples from the data path to the recorder.
 //! - `gather` builds this node's reports, and collects those of all members.
 
 mod gather;

@@ -31,7 +31,7 @@ const ITSELF: &[u8] = b"#";
 struct SortOptions<'a> {
     descends: bool,
     by_text: bool,
-    /// Whether the elements keep their order.
+    /// Whether sorting is skipped, because the pattern of `BY` has no `*`.
     keeps_order: bool,
     /// The pattern of the keys that hold the weights.
     weights: Option<&'a [u8]>,
@@ -157,7 +157,9 @@ fn look_up(keyspace: &mut dyn Keyspace, pattern: &[u8], element: &[u8]) -> Optio
     }
 }
 
-/// Returns the elements of the list, set or sorted set at `key`, in their stored order.
+/// Returns the elements of the list, set or sorted set at `key`, in their stored order. If sorting
+/// is skipped, `DESC` reverses a list or a sorted set, and for a set `options` is changed to sort
+/// it as text.
 fn read_elements(
     keyspace: &mut dyn Keyspace,
     key: &[u8],

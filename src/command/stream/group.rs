@@ -262,7 +262,7 @@ struct Claim {
     last: EntryId,
 }
 
-/// The result of a claim.
+/// The entries that `XCLAIM` or `XAUTOCLAIM` has selected.
 #[derive(Debug, Default)]
 struct ClaimResult {
     ids: Vec<(EntryId, u32)>,

@@ -30,7 +30,7 @@ const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
 
 /// The arguments of XREAD and XREADGROUP.
 pub(in crate::command) struct ReadOptions<'a> {
-    /// The time to wait for entries, or `None` to wait indefinitely.
+    /// The time to wait for entries: zero without `BLOCK`, and `None` to wait indefinitely.
     pub(in crate::command) timeout: Option<Duration>,
     /// The maximum number of entries from each stream.
     count: usize,

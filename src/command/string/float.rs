@@ -18,7 +18,8 @@ const TEXT_MAX: usize = 5 * 1024;
 /// The range of the exponent of the leading bit.
 const EXPONENT_MAX: i32 = 16_383;
 const EXPONENT_MIN: i32 = -16_445;
-/// Beyond these powers of ten every number is infinite, or zero.
+/// Powers of ten that bound the format: a larger number would overflow, and a smaller one would
+/// round to zero.
 const DECIMAL_MAX: i64 = 4_940;
 const DECIMAL_MIN: i64 = -5_000;
 /// The number of digits printed after the decimal point.
@@ -348,7 +349,8 @@ impl Natural {
         self.0.len().cmp(&other.0.len()).then_with(by_words)
     }
 
-    /// Returns the quotient as 65 or 66 bits and a power of two, and whether there is a remainder.
+    /// Returns `(bits, power, is_inexact)`. The quotient, rounded down, is `bits × 2^power`, where
+    /// `bits` is 65 or 66 bits long.
     fn divide(self, divisor: Self) -> Option<(u128, i32, bool)> {
         let above = self.length();
         let below = divisor.length();

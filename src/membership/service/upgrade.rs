@@ -18,7 +18,8 @@ use crate::types::{Identity, Instant, LevelReport, MemberState, NodeId};
 /// The interval at which a pending upgrade is checked.
 pub(super) const LEVEL_TICK: Duration = Duration::from_secs(1);
 
-/// The time for which a version mismatch is reported. A refused node asks again well within it.
+/// The time for which a version mismatch is reported. A node that was refused repeats its request
+/// well within this time, which renews the report.
 const MISMATCH_SHOWN: Duration = Duration::from_secs(45);
 
 /// An error in raising the level. Nothing changed.
@@ -46,7 +47,8 @@ pub(crate) enum UpgradeError {
     Stopping,
 }
 
-/// The members from before this node's restart that it has not seen since.
+/// The members that this node knew before its restart, and has not seen since. They block an
+/// upgrade, because they may run an older release.
 #[derive(Debug)]
 pub(super) struct FormerMembers {
     pub(super) nodes: BTreeSet<NodeId>,
@@ -102,7 +104,8 @@ impl MembershipTask {
     }
 
     /// Lowers this node's level to that of the cluster that a join comes from. This happens only if
-    /// this node has just formed its own cluster, of the same name, and has no other member.
+    /// the join's sender is already in a cluster of the same name, while this node has just formed
+    /// its own and has no other member.
     pub(super) fn yield_to_older_cluster(&mut self, now: Instant, join: &Join) {
         let is_alone = self.core.members().next().is_none();
         let is_member = join.formed && join.cluster == self.facts.name;
@@ -118,7 +121,8 @@ impl MembershipTask {
         if let Some(others) = self.throttles.mismatch.try_log(now) {
             tracing::warn!(%peer, reason, others, "version mismatch with another node");
         }
-        // Several nodes that ask in turn must not change the published table each time.
+        // Keep reporting one peer until its report expires. Otherwise the published member table
+        // would change with each request if several incompatible nodes took turns.
         if self.mismatch.as_ref().is_none_or(|known| known.peer == peer || known.until <= now) {
             let text = format!("{peer}: {reason}");
             self.changed |= self.mismatch.as_ref().is_none_or(|known| known.text != text);
@@ -127,8 +131,9 @@ impl MembershipTask {
         self.rounds.level = self.rounds.level.or(Some(now + LEVEL_TICK));
     }
 
-    /// Asks members for their ranges, and raises the level after the grace period. Schedules itself
-    /// again only while an upgrade is pending or a version mismatch is reported.
+    /// Asks members for their ranges, and raises the level after the grace period: a delay that
+    /// begins when all members support a higher level, and still allows a rollback. Schedules
+    /// itself again only while an upgrade is pending or a version mismatch is reported.
     pub(super) fn level_round(&mut self, now: Instant) {
         self.changed |= self.mismatch.take_if(|known| known.until <= now).is_some();
         let is_pending = self.level.is_pending();

@@ -1,5 +1,6 @@
 //! [`Membership`], a state machine around foca, the library that implements SWIM. Its inputs are
-//! packets and timers, and its outputs are packets and events.
+//! packets and timers, and its outputs are packets and events. To *seal* a packet is to encrypt it,
+//! and to *open* it is to decrypt it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -39,7 +40,7 @@ const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
 /// The number of suspicion timeouts after which this node declares a member dead, if this node
 /// learned of the suspicion by gossip. This leaves time for either the member's refutation, or the
-/// verdict of the node that raised the suspicion, to arrive.
+/// death notice from the node that raised the suspicion, to arrive.
 const SECONDHAND_SUSPICION_FACTOR: u32 = 2;
 
 /// The options of a [`Membership`].
@@ -83,8 +84,8 @@ pub enum Event {
         /// The generation that died.
         generation: Generation,
     },
-    /// This node's identity changed. Persist its generation, because the next start must be above
-    /// it.
+    /// This node's identity changed. Persist its generation, because the next start must use a
+    /// higher one.
     Identity(Identity),
     /// This node refuted a suspicion, or took a new generation because it was declared dead. Others
     /// may have taken over its primary roles.
@@ -173,9 +174,9 @@ pub(super) type Swim = Foca<Identity, PacketCodec, StdRng, NoticeHandler>;
 
 /// The membership protocol of one node.
 ///
-/// It has three kinds of methods: *inputs* (`handle_*`), *commands* (plain verbs) and *outputs*
-/// (`poll_*`). After every input or command, drain [`poll_event`](Self::poll_event), then
-/// [`poll_transmit`](Self::poll_transmit). Then arm one timer for
+/// It has three kinds of methods: *inputs* (`handle_*`), *commands* (such as `leave` and `forget`)
+/// and *outputs* (`poll_*`). After every input or command, drain [`poll_event`](Self::poll_event),
+/// then [`poll_transmit`](Self::poll_transmit). Then arm one timer for
 /// [`poll_timeout`](Self::poll_timeout), and call [`handle_timeout`](Self::handle_timeout) when it
 /// fires. After a stall, pass in the queued packets before the timeout, so that answers that have
 /// already arrived count.
@@ -396,7 +397,7 @@ impl Membership {
     }
 
     /// Updates the health score from the result of the last probe, and from other members'
-    /// suspicions of this node.
+    /// suspicions of this node. The worse this node's score, the more slowly it probes.
     fn watch_health(&mut self) {
         let (finished, incarnation) =
             self.back.with(|back| (back.take_finished(), back.incarnation()));
@@ -479,8 +480,9 @@ impl Membership {
         }
         if revived {
             // This node considered the member dead, but the member has meanwhile announced a later
-            // revision, which foca treats as a new identity. Ask the member to take a later
-            // generation. If it was removed from the ring, it stays off until then.
+            // revision of its identity (a change of phase, weight or zone), which foca treats as a
+            // new identity. Ask the member to take a later generation. If it was removed from the
+            // ring, it stays off until then.
             self.dispute(now, node, generation);
         }
     }
@@ -568,7 +570,8 @@ impl Membership {
             self.accused.remove(&identity.node);
             self.drive(now, |swim, outbox| swim.handle_timer(Timer::RemoveDown(identity), outbox));
         }
-        // foca stops all its timers when no member is left, and would stay alone forever.
+        // foca stops all its timers when it knows no other live member, and would stay alone
+        // forever.
         if self.swim.num_members() == 0 {
             self.announce_to_dead(now);
         }

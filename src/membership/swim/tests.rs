@@ -134,9 +134,10 @@ fn a_suspect_that_sends_a_packet_is_notified() {
     assert_eq!(accused(&mut node, now + Duration::from_secs(1)), 1);
 }
 
-/// A stalled node may remove a member from the ring while that member moves to a later revision.
-/// The revision makes the member alive again, but does not put it back on the ring. Unless the
-/// member renews (takes a higher generation), the nodes' placements would differ permanently.
+/// A stalled node may remove a member from the ring while that member raises the revision of its
+/// identity, as it does when its phase, weight or zone changes. The revision makes the member alive
+/// again, but does not put it back on the ring. Unless the member renews (takes a higher
+/// generation), the nodes' placements would differ permanently.
 #[test]
 fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
     let mut node = core(identity(1, 5), 1, Instant::ORIGIN);

@@ -90,7 +90,7 @@ impl SlotOperation<'_> {
     }
 }
 
-/// The number of [`Request::RunAll`] on the wire.
+/// The variant number of [`Request::RunAll`] on the wire.
 pub(super) const RUN_ALL: u8 = 2;
 
 /// A request from one node to another.
@@ -249,7 +249,8 @@ pub enum Request<'a> {
         /// Whether to encode it in RESP3.
         resp3: bool,
     },
-    /// Deletes the matching keys of one page, and waits for the replicas. Returns their number.
+    /// Deletes the matching keys of one page of a key scan, and waits for the replicas. Returns the
+    /// number of deleted keys.
     DeleteKeys(KeysRequest<'a>),
     /// Asks for the summary of the receiver's subscriptions, and for a lease on it.
     Summary {
@@ -270,8 +271,8 @@ pub enum Request<'a> {
 pub enum RoundNotice {
     /// The sender has seen a change or a problem, so the receiver must ask all members again.
     Alarm,
-    /// The sender's statistics have changed. They end in a trailer, so the notice must stay the
-    /// last field of the request.
+    /// The sender's statistics have changed. Their encoding ends in a trailer, so the notice must
+    /// stay the last field of the request.
     Figures(Box<Figures>),
 }
 
@@ -309,7 +310,7 @@ pub struct WaitRequest<'a> {
     pub ticket: Ticket,
     /// The slot of the keys.
     pub slot: Slot,
-    /// The number of the value type that the command consumes.
+    /// The value type that the command consumes, as its `Kind::number`.
     pub kind: u8,
     /// The stored keys.
     #[serde(borrow)]
@@ -352,14 +353,15 @@ pub struct KeyNameFilter<'a> {
     /// The pattern that the names must match.
     #[serde(borrow)]
     pub pattern: Raw<'a>,
-    /// The number of the value type, with 0 for strings; `None` for any type.
+    /// The value type as its `Kind::number`, with 0 for strings; `None` for any type.
     pub kind: Option<u8>,
 }
 
 /// The node status that accompanies every answer to a slot report request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportExtras {
-    /// The responder's wall time.
+    /// The responder's wall time, from the node's own clock, which does not follow every step of
+    /// the system clock.
     pub wall: WallMillis,
     /// The milliseconds by which the responder's system clock is ahead of `wall`.
     pub lead: i64,
@@ -391,7 +393,8 @@ pub struct CopyDescription {
     pub term: Term,
     /// The digest of the slot.
     pub digest: u64,
-    /// The number of writes applied to the copy.
+    /// The number of the slot's writes that the copy has, as counted by the slot's primaries. It
+    /// wraps around.
     pub writes: u32,
     /// Whether the copy is stale.
     pub is_stale: bool,
@@ -455,16 +458,16 @@ pub struct SlotReport {
     pub fenced: bool,
     /// The slots in which the node is in sync, but may have missed writes while it was fenced.
     pub doubtful: SlotSet,
-    /// The clock up to which the node's retained copies are complete. Retained copies are those
-    /// that are out of sync because the node restarted.
+    /// The clock up to which the node's kept (unconfirmed) copies are complete: those that are out
+    /// of sync because the node restarted.
     ///
-    /// The value is `u64::MAX` while the node is loading its snapshot. Without retained copies, it
-    /// is the clock at which the node's previous run ended. That value is reported until every slot
+    /// The value is `u64::MAX` while the node is loading its snapshot. Without kept copies, it is
+    /// the clock at which the node's previous run ended. That value is reported until every slot
     /// has a primary, and 0 afterwards.
     pub kept: u64,
-    /// The slots with retained copies.
+    /// The slots with kept copies.
     pub kept_slots: SlotSet,
-    /// The node's placement id.
+    /// The id of the placement in the node's view: a hash of the inputs from which it was computed.
     pub placement: u64,
 }
 
@@ -501,7 +504,8 @@ pub struct CopyOfKey {
 /// One page of a key scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysPage<'a> {
-    /// The key names that match or may match the filter, without the database prefix.
+    /// The key names that match the filter, without the database prefix. It also includes names
+    /// that were too costly to match, which the coordinator must check.
     #[serde(borrow)]
     pub names: Args<'a>,
     /// The number of keys visited or counted.
@@ -573,8 +577,8 @@ pub enum Response<'a> {
         next: EventCursor,
         /// Whether no event is missing since the requested position.
         is_whole: bool,
-        /// A `wire::bundle` with the number and the stored key of each event. The number 0 means
-        /// that any key may have changed.
+        /// A `wire::bundle` with the `Event::number` and the stored key of each event. The number 0
+        /// means that any key may have changed.
         events: Raw<'a>,
     },
     /// One response for each request of a round.

@@ -33,7 +33,7 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// Returns the version number of a payload.
+    /// Returns the RDB version number, as a `DUMP` payload states it.
     pub(crate) const fn version(self) -> u16 {
         match self {
             Self::Common => 10,
@@ -60,7 +60,8 @@ impl Dialect {
         }
     }
 
-    /// Appends what precedes the number of fields of a hash.
+    /// Appends the bytes that precede a hash's field count. Only `Self::Redis` has any: the base
+    /// time of the expiries.
     pub(crate) fn put_hash_head(self, out: &mut Vec<u8>) {
         if self == Self::Redis {
             // Each expiry is stored as `expiry - base + 1`. With a base of 1, the stored number is

@@ -3,7 +3,8 @@
 use super::number::{Notation, c_text};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// The work units charged for formatting a number with hundreds of digits.
+/// The work units charged for formatting a number with hundreds of digits. One unit is about the
+/// time of one Lua instruction.
 const LONG_NUMBER_WORK: usize = 7_000;
 
 /// The flags, width and precision of one conversion.

@@ -36,7 +36,8 @@ struct TableData {
     index: HashTable<u32>,
     /// The number of removed entries.
     removed: usize,
-    /// An upper bound of the `nil` values set in the array since it was last empty.
+    /// An upper bound on the number of `nil` values in the array. It is reset only when the array
+    /// becomes empty.
     holes: usize,
     /// The bytes currently charged for these allocations.
     charged: usize,
@@ -129,7 +130,7 @@ impl Table {
     pub(super) fn set_list(&self, start: usize, values: impl ExactSizeIterator<Item = Value>) {
         let mut parts = self.parts.borrow_mut();
         if parts.array.len() < start {
-            // The earlier items ended with nil, and were trimmed.
+            // The last of the first `start` items were `nil`, so `trim` removed them. Restore them.
             parts.holes += start - parts.array.len();
             parts.array.resize(start, Value::Nil);
         }
@@ -180,8 +181,9 @@ impl Table {
         Ref::map(self.parts.borrow(), |parts| parts.array.as_slice())
     }
 
-    /// Inserts `value` before the item at `at` and returns `nil`, or removes and returns that item
-    /// if `value` is `None`. Later items are shifted. Returns `None` if there is no such item.
+    /// Inserts `value` before the array item at the 0-based index `at` and returns `nil`, or
+    /// removes and returns that item if `value` is `None`. Later items are shifted. Returns `None`
+    /// if there is no such item.
     pub(super) fn splice(&self, at: usize, value: Option<Value>) -> Option<Value> {
         let mut parts = self.parts.borrow_mut();
         if at >= parts.array.len() {

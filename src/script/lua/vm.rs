@@ -20,7 +20,8 @@ const DEPTH_MAX: usize = 180;
 const FRAMES_MAX: usize = 20_000;
 /// Maximum registers of all frames on one stack.
 const STACK_MAX: usize = 500_000;
-/// Work units between two checks of the time and memory limits: about ten microseconds.
+/// Work units between two checks of the time and memory limits: about ten microseconds. A *work
+/// unit* is the cost of one instruction.
 const CHECK_INTERVAL: usize = 1_000;
 /// Bytes that can be copied in the time of one instruction.
 pub(super) const BYTES_PER_WORK_UNIT: usize = 64;
@@ -84,7 +85,8 @@ pub(crate) struct Vm<'h> {
     pub(super) results: Vec<Value>,
     /// The first unused stack index.
     pub(super) top: usize,
-    /// The stack index after the last value of a variable-length list.
+    /// The stack index after the last value of a list whose length is known only at run time, such
+    /// as all results of a call.
     pub(super) end: usize,
     /// The number of nested interpreter loops.
     pub(super) depth: usize,
@@ -272,7 +274,8 @@ impl<'h> Vm<'h> {
         Ok(first.map(std::mem::take).unwrap_or_default())
     }
 
-    /// Calls a function on top of the stack. Returns the stack index and the number of its results.
+    /// Pushes a function and its arguments on the stack, and calls it. Returns the stack index of
+    /// its first result, and the number of results.
     fn call_above(
         &mut self,
         function: &Value,
@@ -312,9 +315,9 @@ impl<'h> Vm<'h> {
         ran
     }
 
-    /// Calls the value at stack index `at`, with the `count` arguments after it. The results
-    /// replace it. Returns `true` if it is a script function, whose frame has been pushed but has
-    /// not run yet.
+    /// Calls the value at stack index `at`, with the `count` arguments after it. The results are
+    /// stored from `at` on, and `wanted` is their number, or `OPEN` for all of them. Returns `true`
+    /// if the value is a script function, whose frame has been pushed but has not run yet.
     pub(super) fn call_at(&mut self, at: usize, count: usize, wanted: u8) -> Result<bool, Error> {
         match self.at(at) {
             Value::Function(function) => {

@@ -119,7 +119,7 @@ fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
     // In a range specification, `lastkey` is relative to the first key.
     let last = i64::from(keys.last) - if keys.last < 0 { 0 } else { i64::from(keys.first) };
     let (start, kind, how) = if keys.streams_from > 0 {
-        // The keys are followed by an equal number of ids.
+        // After `STREAMS`, the keys are followed by an equal number of entry ids.
         (keys.streams_from, "range", [("lastkey", -1), ("keystep", 1), ("limit", 2)])
     } else if keys.counted_at == 0 {
         let step = i64::from(keys.step);

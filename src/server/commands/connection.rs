@@ -32,7 +32,8 @@ pub(in crate::server) fn run(
     context: &mut CommandContext<'_>,
     out: &mut Vec<u8>,
 ) -> AfterCommand {
-    // `HELLO` replies in the requested protocol. All errors use the previous protocol.
+    // `HELLO` replies in the requested protocol. An error is encoded in the protocol that the
+    // connection had before the command.
     let proto = context.session.proto;
     match execute(row, args, context, out) {
         Ok(after) => after,
@@ -276,7 +277,8 @@ fn valid_name(name: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the reply to `WAIT`. It never blocks, because a client gets the reply to a write only
-/// after the replicas have acknowledged it.
+/// once the replicas that `cluster.acks` requires have acknowledged it, or none is left to wait
+/// for.
 fn wait(count: &[u8], timeout: &[u8], context: &CommandContext<'_>) -> Result<usize, ErrorReply> {
     parse_integer(count)?;
     check_timeout(timeout)?;
@@ -462,7 +464,8 @@ enum ClientType {
     Normal,
     /// A client with a subscription.
     PubSub,
-    /// Replication links. They match nothing, because peers do not connect as clients.
+    /// Redis's types `master` and `replica`. They match no client, because peers do not connect as
+    /// clients.
     Replication,
 }
 

@@ -35,14 +35,14 @@ pub(super) struct Session {
     /// The version of the node's user list from which `user` was taken. A reload changes the
     /// version.
     users_version: u64,
-    /// Whether it has logged in, or did not need to.
+    /// Whether the client has logged in, or did not need to.
     pub(super) authenticated: bool,
     /// Whether the user has all rights, so that permission checks can be skipped.
     pub(super) is_unrestricted: bool,
     /// Whether the connection is on a sentinel port, which serves no keys.
     pub(super) is_sentinel: bool,
-    /// `READONLY`: a cluster client reads from replicas too. It does not affect whether this node
-    /// serves a read.
+    /// Whether the client has sent `READONLY`. This is only shown as a flag of the client, and does
+    /// not change where its reads are served.
     pub(super) reads_replicas: bool,
     /// The mode set by `CLIENT REPLY`.
     pub(super) reply_mode: ReplyMode,
@@ -52,9 +52,10 @@ pub(super) struct Session {
     pub(super) watches: Watches,
     /// The memory used by the watched keys, in bytes.
     pub(super) watched_bytes: usize,
-    /// Receives the previous database if a transaction that contains `SELECT` does not run.
+    /// A `SELECT` in a transaction changes `db` before the transaction's outcome is known. If the
+    /// transaction then does not run, this channel delivers the database to restore.
     pub(super) former_db: Option<oneshot::Receiver<Db>>,
-    /// The queue of its push messages, once it can receive any.
+    /// The queue of the client's push messages, once the client can receive any.
     pub(super) mailbox: Option<Arc<Mailbox>>,
     /// Whether it has any subscription.
     pub(super) is_subscribed: bool,

@@ -65,7 +65,7 @@ impl Fixture {
         View::build(Arc::new(self.table.clone()), &BTreeMap::new(), None)
     }
 
-    /// Puts every slot in sync on its replica set, with the first member as the primary.
+    /// Puts every slot in sync on its replica set, with the first node of that set as the primary.
     fn settled(mut self) -> Self {
         let placement = Arc::clone(&self.view().placement);
         for slot in Slot::all() {
@@ -150,8 +150,8 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     assert!(scene.plan().takes.is_empty());
 }
 
-/// The primary may have joined while this node was isolated. Taking its slots would lose the writes
-/// that it acknowledged.
+/// A member that this node does not know may have joined while this node was isolated, and may now
+/// be the primary of a slot. Taking that slot would lose the writes that the member acknowledged.
 #[test]
 fn a_slot_is_free_only_where_every_member_is_known() {
     let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);

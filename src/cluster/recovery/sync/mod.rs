@@ -3,9 +3,9 @@
 //! 1. The target opens a bulk stream to the primary, which is the source, and names the slots.
 //! 2. For each slot the source registers the target as a follower, under the shard lock. From then
 //!    on the target also gets every write to the slot. The source then scans the slot.
-//! 3. When the scan has ended and the target has answered those writes, the source sends `Synced`
-//!    on the stream. The target is then in sync, and its watermark is the clock `as_of` in that
-//!    message.
+//! 3. When the scan has ended and the target has answered the writes that were sent meanwhile, the
+//!    source sends `Synced` on the stream. The target is then in sync, and its watermark is the
+//!    clock `as_of` in that message.
 //!
 //! A source that is not the primary, or has failed to deliver a write to the target, sends
 //! `Declined`. If the stream breaks, the target keeps the records that have arrived, and asks again
@@ -52,10 +52,11 @@ use super::chunked::TransferPurpose;
 use super::watermarks;
 
 /// The age of a message's oldest data at which the message is sent, even if it is not full. This
-/// limit is needed because the target abandons a stream whose messages appear to have been delayed.
+/// limit is needed because the target aborts the stream if it receives a message whose data was
+/// read `limits::BULK_STALE` ago or earlier.
 const MESSAGE_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// The number of scan steps between two yields. Together they take less than a millisecond.
+/// The number of scan steps between two yields. That many steps take less than a millisecond.
 const STEPS_AT_ONCE: u32 = 32;
 
 /// The first message of a sync's stream, from the target.
@@ -467,7 +468,7 @@ impl ClusterState {
         had.collect()
     }
 
-    /// Applies one message of a sync to the slots that are `left`.
+    /// Applies one message of a sync to the slots in `left`, and removes those whose sync it ends.
     fn receive_sync(
         &self,
         source: NodeId,

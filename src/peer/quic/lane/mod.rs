@@ -104,7 +104,8 @@ enum Phase {
     Idle,
     Dialling,
     Up,
-    /// No dial before `until`. Calls with an earlier deadline fail at once with `error`.
+    /// No dial before `until`. New calls whose deadline is not after `until` fail at once with
+    /// `error`.
     Backoff {
         until: Instant,
         error: CallError,
@@ -200,7 +201,8 @@ impl Lane {
         Ok(())
     }
 
-    /// Fails all calls because the peer is dead. The connection registry closes the connection.
+    /// Fails all calls because the peer is dead. This does not close the connection: the caller
+    /// closes it through `Context::connections`.
     pub(super) fn abandon(&self) {
         let (waiting, in_flight) = self.lock().take_all();
         end_all(waiting, in_flight, &CallError::Unreachable("peer is dead".to_owned()));
@@ -261,9 +263,10 @@ impl Lane {
         self.dialer.dial_lane(address, self.node).await
     }
 
-    /// Dials again once the peer has dialled this node, which shows that the peer is back. A dial
-    /// that began while the peer was down would take too long: it retransmits at growing intervals,
-    /// while writes are already waiting for the peer.
+    /// Dials again once the peer has dialled this node, which shows that the peer is back.
+    /// Connections are numbered in ascending order, and only one numbered `first` or higher counts.
+    /// A dial that began while the peer was down would take too long: it retransmits at growing
+    /// intervals, while writes are already waiting for the peer.
     async fn dial_back(&self, first: u64) -> Result<OutgoingConnection, CallError> {
         tokio::time::sleep(self.context.stretch(BACKOFF_MIN)).await;
         self.context.connections.arrival(self.node, first).await;
@@ -297,8 +300,8 @@ impl Lane {
         }
         tokio::select! {
             biased;
-            // The peer may be reachable again. End the backoff, so that a probe on behalf of
-            // another node makes a real attempt to connect.
+            // The peer may be reachable again. End the backoff, so that the next call really tries
+            // to connect. That matters if this node pings the peer as a witness for another node.
             () = self.context.connections.arrival(self.node, first) => self.lock().failures = 0,
             () = sleep_until(&*self.context.clock, until) => {}
         }
@@ -395,8 +398,8 @@ impl Lane {
         }
     }
 
-    /// Yields while other tasks keep adding calls to the next packet. A packet costs as much as
-    /// several commands. An idle thread sends after one yield.
+    /// Yields while other tasks keep adding calls to the next packet. Sending a packet costs as
+    /// much CPU time as several commands. If no other task adds a call, this yields only once.
     async fn gather(&self) {
         let mut calls = 1;
         for _ in 0..GATHER_TURNS {

@@ -1,6 +1,6 @@
 //! Commands and categories of Redis, Valkey and their modules that do not exist here.
 //!
-//! A rule may name them, and then has no effect. Any other unknown name is refused, because a
+//! An ACL rule may name them, and then has no effect. Any other unknown name is refused, because a
 //! misspelt denial would leave the command allowed.
 
 use crate::command::table;
@@ -28,18 +28,20 @@ const SUBCOMMANDS: &str = "\
 /// Categories that have no command here.
 const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
 
-/// Returns whether another server knows `command` or `command|subcommand`, given in lower case.
+/// Returns whether `name` exists only in Redis, Valkey or a module. It has the form `command` or
+/// `command|subcommand`, in lower case.
 pub(super) fn is_command(name: &str) -> bool {
     let command = name.split('|').next().unwrap_or(name);
     let exists = |command: &str| table::lookup(command.as_bytes()).is_some();
     if exists(command) {
         return has(SUBCOMMANDS, name);
     }
-    // Modules name their commands `module.command`. `config.set` is a mistyped subcommand.
+    // Modules name their commands `module.command`. But if the part before the dot is a command
+    // here, as in `config.set`, the name is a mistyped subcommand.
     has(COMMANDS, command) || command.split_once('.').is_some_and(|(module, _)| !exists(module))
 }
 
-/// Returns whether another server knows the category, given in lower case.
+/// Returns whether the category, given in lower case, exists only in Redis, Valkey or a module.
 pub(super) fn is_category(name: &str) -> bool {
     has(CATEGORIES, name)
 }

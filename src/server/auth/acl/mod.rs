@@ -6,8 +6,8 @@
 //! ```
 //!
 //! [`Users`] is immutable. A reload replaces it, and each connection looks up its user again by
-//! name before it runs its next requests. A connection whose user has all rights is not checked at
-//! all.
+//! name before it runs its next requests. If that user has all rights, the requests skip the
+//! permission checks.
 
 mod file;
 mod foreign;
@@ -32,7 +32,8 @@ pub struct Users {
 }
 
 impl Users {
-    /// Creates only the user `default`, with all rights. It needs one of `passwords`, if given.
+    /// Creates only the user `default`, with all rights. If `passwords` is given, a client must log
+    /// in with one of them.
     pub fn with_passwords(passwords: Option<Passwords>) -> Self {
         Self::of(Vec::new(), passwords)
     }
