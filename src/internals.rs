@@ -1,8 +1,8 @@
 //! Items of private modules that the integration tests and fuzz targets use.
 //!
 //! They are not part of the library's interface, and change with any release. An item of these
-//! modules is `pub` only if a test needs it or the crate root reaches it. All others are
-//! `pub(crate)`, so that the compiler reports dead code.
+//! modules is `pub` only if a test needs it or it is reachable through the crate's public API. All
+//! others are `pub(crate)`, so that the compiler reports dead code.
 
 pub mod limits {
     pub use crate::limits::*;

@@ -1,8 +1,9 @@
 //! The responses of admin HTTP. These structs define its JSON and the tables of the command line.
 //!
-//! Their names are a contract with scripts and dashboards: fields are added, never renamed. Times
-//! are in RFC 3339, durations in seconds, and sizes in bytes. If a field needs a better name, a new
-//! field is added, and the old one stays as a deprecated alias with the same value.
+//! The names of their fields are a contract with scripts and dashboards: fields are added, never
+//! renamed. Times are in RFC 3339, durations in seconds, and sizes in bytes. If a field needs a
+//! better name, a new field is added, and the old one stays as a deprecated alias with the same
+//! value.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -155,7 +156,7 @@ pub struct Facts {
 pub struct KeyRow {
     /// Its id.
     pub id: u8,
-    /// Whether packets are encrypted with this key.
+    /// Whether this is the key with which the node encrypts the packets that it sends.
     pub primary: bool,
     /// Eight hex digits that identify the key.
     pub fingerprint: String,
@@ -270,10 +271,10 @@ pub struct Addresses {
     /// The TLS address for Redis Cluster clients, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_tls: Option<SocketAddr>,
-    /// Sentinel clients, if they have a port of their own.
+    /// The address for Sentinel clients, if they have a port of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<SocketAddr>,
-    /// Sentinel clients over TLS, if they have a port of their own.
+    /// The TLS address for Sentinel clients, if they have a port of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_tls: Option<SocketAddr>,
     /// The address for gossip.
@@ -295,7 +296,7 @@ pub struct Member {
     pub state: MemberState,
     /// The phase that it last reported.
     pub phase: Phase,
-    /// The time at which it entered this state.
+    /// The time at which the responding node saw it enter `state`.
     pub since: Stamp,
     /// Its gossip address.
     pub gossip: SocketAddr,
@@ -320,7 +321,7 @@ pub struct Member {
     pub supported_level: Option<u16>,
     /// The smoothed round-trip time, if there is a connection.
     pub rtt_seconds: Option<f64>,
-    /// Whether it is the node that answers.
+    /// Whether it is the node that sent this response.
     #[serde(rename = "self")]
     pub is_self: bool,
 }
@@ -419,11 +420,12 @@ pub struct Explained {
     pub key: String,
     /// Its slot.
     pub slot: u16,
-    /// One row for each member of the replica set, the preferred primary first.
+    /// One row for each member of the replica set that is not gone, the preferred primary first.
+    /// Any other members that still have a live value for the key follow.
     pub copies: Vec<Copy>,
 }
 
-/// The answer of one member of a key's replica set, which may be the primary.
+/// One member's description of its copy of a key. The member may be the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
     /// The replica's name.
@@ -451,7 +453,7 @@ pub struct Copy {
 pub struct Convergence {
     /// Whether every member that is neither dead nor left is ready and has the same placement.
     pub converged: bool,
-    /// Whether every slot has all of its copies as well.
+    /// Whether `converged` is true and every slot has all of its copies.
     pub replicated: bool,
     /// The unmet conditions, one sentence each.
     pub missing: Vec<String>,
@@ -531,7 +533,7 @@ pub struct Peer {
     pub last_seen: Option<Stamp>,
     /// The amount by which its wall clock is ahead of this node's, if known.
     pub clock_offset_seconds: Option<f64>,
-    /// The error of the last failed call to it.
+    /// Meant for the error of the last failed call to it. Nodes currently always report `None`.
     pub last_error: Option<String>,
 }
 

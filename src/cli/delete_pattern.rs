@@ -1,4 +1,5 @@
-//! `del --pattern`: repeats `DELMATCH` until the cursor has passed all slots.
+//! `del --pattern`: repeats `DELMATCH` until the cursor has passed all slots. One call of
+//! `DELMATCH` is a *step*, and the steps from the first slot to the last are a *pass*.
 //!
 //! A deletion that only its primary has applied is undone if that node fails. So a pass over the
 //! slots is repeated if a node stopped during it, or if the outcome of a deletion is unknown.

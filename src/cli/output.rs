@@ -23,7 +23,7 @@ pub(super) enum Format {
     Plain,
 }
 
-/// The output of a verb, for all formats.
+/// The output of a subcommand, in a form that can be printed in any format.
 #[derive(Debug)]
 pub(super) struct Page {
     /// The output for `--format json`.
@@ -107,7 +107,7 @@ impl Output {
     }
 }
 
-/// Writes raw bytes to stdout. A broken pipe ends the verb with exit code 0.
+/// Writes raw bytes to stdout. A broken pipe ends the subcommand with exit code 0.
 pub(super) fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {

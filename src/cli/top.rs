@@ -1,6 +1,6 @@
 //! `top`: a full-screen overview of the cluster, refreshed every second.
 //!
-//! If the node's release has no overview, it shows the tables of `status` and `members`.
+//! If the node's release has no overview, `top` shows the tables of `status` and `members`.
 
 use std::collections::BTreeSet;
 use std::io;

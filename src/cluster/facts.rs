@@ -22,7 +22,7 @@ pub struct GoneCounts {
     pub evicted: u64,
 }
 
-/// Counts of the slots that moved to a node.
+/// Counts of the slots that moved to a node, and of its fences.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MoveCounts {
     /// Slots that the node took over while they had no primary.
@@ -70,13 +70,14 @@ pub struct SlotFacts {
     pub primary: bool,
     /// Whether this node's copy is in sync.
     pub in_sync: bool,
-    /// Live keys.
+    /// The number of keys, including expired ones that are not removed yet.
     pub keys: u64,
-    /// Digest of the live keys.
+    /// The digest of those keys' records.
     pub digest: u64,
     /// The clock up to which the last sync brought the copy.
     pub as_of: u64,
-    /// The term that this node follows, or has as the primary.
+    /// The term of the slot's primary, as this node's copy records it. The primary may be this
+    /// node.
     pub term: Term,
 }
 

@@ -1,7 +1,8 @@
 //! Measures how late a periodic timer fires, which is the first sign of CPU starvation.
 //!
 //! The worst delay is kept for 15 to 30 seconds, so that a scrape every ten seconds misses none.
-//! There are two windows: the previous one is dropped when the current one is full.
+//! The result is the worst delay of two windows, the current one and the previous one. A new window
+//! begins every 15 seconds.
 
 use std::time::Duration;
 

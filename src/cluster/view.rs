@@ -1,5 +1,5 @@
-//! A node's snapshot of the members and the placement. It is published as one immutable value that
-//! hot paths read without a lock.
+//! The view: the members and the placement, as one node knows them at one moment. It is published
+//! as one immutable value that hot paths read without a lock.
 //!
 //! A view says which node *should* hold a slot and be its primary. The slot's header says whether
 //! this node *is* the primary.
@@ -30,7 +30,7 @@ pub struct Placed {
     pub(super) link: Option<Arc<Link>>,
 }
 
-/// A snapshot of the members and the placement.
+/// The members and the placement, as this node knows them at one moment.
 #[derive(Debug)]
 pub struct View {
     /// This node.
@@ -85,10 +85,11 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 
 /// Returns the members with which a joining node expects to enter the ring, including itself.
 ///
-/// Usually that is the node alone, so that it has all its slots whichever node finishes first. In a
-/// mass join, each node would then sync far more slots than it keeps, so all joining members are
-/// returned unless `alone` is set. If one of them becomes active before the others, it is assigned
-/// more slots than it has synced. It then syncs those as it would after the death of a member.
+/// Usually that is the node alone. It then syncs every slot that it could be assigned, whichever of
+/// the joining nodes becomes active first. In a mass join, each node would then sync far more slots
+/// than it keeps, so all joining members are returned unless `alone` is set. If one of them becomes
+/// active before the others, it is assigned more slots than it has synced. It then syncs those as
+/// it would after the death of a member.
 fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
     let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
     let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
@@ -223,8 +224,8 @@ impl View {
         self.placement.custodian(slot) == Some(self.me)
     }
 
-    /// Returns whether another member is paused and still on the ring. Its snapshot may hold the
-    /// newest copy of any slot, because a primary need not be in the replica set.
+    /// Returns whether another member is paused and still on the ring. That member's snapshot file
+    /// may hold the newest copy of any slot, because a primary need not be in the replica set.
     pub(super) fn awaits_paused(&self) -> bool {
         let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
         others.any(|member| member.identity.phase == Phase::Paused && member.is_placed())
@@ -272,9 +273,10 @@ impl View {
         self.others().map(|member| member.identity.node)
     }
 
-    /// Returns the other joining members, if this node is joining a large cluster that has an
-    /// active member. This node needs nothing from those members, and in a mass join the calls
-    /// between them would starve the few nodes that serve the syncs.
+    /// Returns the other joining members, if this node is joining a cluster that has more than
+    /// `SMALL_CLUSTER` members, one of them active and alive. This node needs nothing from those
+    /// members, and in a mass join the calls between them would starve the few nodes that serve the
+    /// syncs.
     pub(super) fn fellow_joiners(&self) -> BTreeSet<NodeId> {
         let in_phase = |phase| self.others().filter(move |it| it.identity.phase == phase);
         let is_mass_join = self.phase == Phase::Joining

@@ -2,8 +2,8 @@
 //!
 //! A stream is a list of records, each a key followed by a value. In this file, *entry*, *record*
 //! and *key* refer to the contents of one stream, not of the store. The records are sorted by their
-//! bytes, so one binary search finds any of them. Each starts with a byte for its kind, and the
-//! other numbers are sizes in bytes:
+//! bytes, so one binary search finds any of them. In the diagram, the first number of a record is
+//! the value of its first byte, which gives its kind. All other numbers are sizes in bytes:
 //!
 //! ```text
 //!   0                                │ last id 16 │ entries added 8 │ highest id removed 16

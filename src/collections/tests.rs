@@ -35,7 +35,8 @@ impl BlocksMut for ReplicatedBlocks {
 }
 
 impl ReplicatedBlocks {
-    /// Applies the logged splices to the copy and verifies every table. Returns the size of the
+    /// Applies the logged splices to the copy and checks that it equals the original. For a large
+    /// collection, also checks the leaves of each sequence in `shapes`. Returns the size of the
     /// splices.
     fn check(&mut self, shapes: &[SequenceShape]) -> usize {
         let splices = std::mem::take(&mut self.log);

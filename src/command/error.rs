@@ -31,13 +31,13 @@ pub enum CommandError {
     /// An error specific to one command family. Holds the whole reply.
     #[error("{0}")]
     Refused(&'static str),
-    /// The sum does not fit in 64 bits.
+    /// The result of an increment or a decrement does not fit in 64 bits.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
     /// The decrement cannot be negated in 64 bits.
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
-    /// The sum is NaN or infinite.
+    /// The result of a floating-point increment is NaN or infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
     /// The expiry time is out of range. Holds the name of the command.
@@ -99,8 +99,8 @@ pub enum CommandError {
          switching between policies at runtime LRU and LFU data will take some time to adjust."
     )]
     NoIdleTimes,
-    /// The memory budget is exhausted and nothing can be evicted. Redis refuses fewer commands in
-    /// this state.
+    /// The memory budget is exhausted and nothing can be evicted. Some commands that get this error
+    /// here would still run in a Redis that is out of memory.
     #[error("{}", errors::OOM)]
     OutOfMemory,
     /// Deleting a missing key would exceed the capacity for tombstones. Redis has no such error,

@@ -60,7 +60,8 @@ pub trait Keyspace {
         false
     }
 
-    /// Returns whether the commands so far have reached the write limit of one operation.
+    /// Returns whether the commands so far have written more bytes than one operation may write. At
+    /// a primary, that limit is the size of the transient memory.
     fn is_full(&self) -> bool {
         false
     }
@@ -141,7 +142,7 @@ pub trait Keyspace {
 pub struct EntryStats {
     /// A measure of the recent accesses, which grows more slowly than their number.
     pub uses: u8,
-    /// The size in bytes, including the key and the entry's share of the tables.
+    /// The size in bytes, including the key and the entry's share of the store's hash tables.
     pub bytes: usize,
 }
 

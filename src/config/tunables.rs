@@ -47,7 +47,7 @@ pub(crate) struct Tunables {
 }
 
 impl Tunables {
-    /// Returns the values in a node's settings.
+    /// Returns the values that `config` gives these settings.
     pub(crate) const fn of(config: &Config) -> Self {
         Self {
             notices: config.client.notices,
@@ -58,7 +58,8 @@ impl Tunables {
         }
     }
 
-    /// Overrides one value. The error is the reason for the client, and nothing has changed then.
+    /// Overrides one value. On failure, changes nothing and returns the reason to show to the
+    /// client.
     ///
     /// The memory limit cannot be set above the node's own `memory.limit`, because that setting
     /// reflects the size of the node's host.

@@ -74,7 +74,7 @@ impl NodeSource {
     }
 
     /// Describes the problem of a member. `cli/copies` matches on the wording of some of these
-    /// sentences, so it must change with them.
+    /// sentences, so change that module when you change them.
     fn describe_lack(&self, node: NodeId, lack: MemberProblem) -> String {
         let name = self.name(node);
         match lack {
@@ -313,7 +313,7 @@ impl AdminSource for NodeSource {
                         Ok(copy) => (Some(copy), None),
                         Err(error) => (None, Some(error.to_string())),
                     };
-                    // Former replicas are shown as long as they hold a copy.
+                    // A member outside the replica set is shown only if it has a live value.
                     let shown = place.is_some() || copy.as_ref().is_some_and(|copy| copy.present);
                     shown.then(|| {
                         let version = copy.as_ref().and_then(|copy| copy.version);

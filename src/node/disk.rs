@@ -86,7 +86,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Sets the snapshot file aside because it may hold data that no node has.
+    /// Sets the snapshot file aside because it may hold the only copy of some data.
     pub(super) async fn set_aside_unused(&self, reason: &str) {
         match self.files.run(|storage| aside::set_aside(storage, NAME)).await {
             Ok(file) => {

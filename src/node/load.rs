@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::types::{FigureId, Figures, Instant, SPAN_SECONDS};
 
 /// The least change of CPU use that is reported, in thousandths of a core. Figures that have
-/// changed are sent to all peers, so the noise of an idle node would cause traffic.
+/// changed are sent to all peers, so without this threshold the small fluctuations of an idle node
+/// would cause traffic.
 const CPU_CHANGE_MIN: u64 = 10;
 
 /// The counters of a node at one moment.

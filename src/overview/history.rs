@@ -1,4 +1,4 @@
-//! The activity of the last ten minutes, summed from the reports of all nodes.
+//! The activity of the last ten minutes, summed from the figures that all nodes send.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,14 +16,15 @@ const SPANS_OF_POINT: u64 = 3;
 pub(super) struct History {
     /// Spans of all nodes together, oldest first. Some may be missing.
     spans: VecDeque<Span>,
-    /// Commands of each node, in points of three spans.
+    /// The data points of each node, oldest first: the point's number, and the commands and proxied
+    /// operations that the node served in the point's spans.
     nodes: BTreeMap<NodeId, VecDeque<(u64, u64)>>,
     /// The last span that was added for each node.
     added: BTreeMap<NodeId, u64>,
 }
 
 impl History {
-    /// Adds the spans that the members reported since the last call. A repeated report counts once.
+    /// Adds the latest span in each member's figures, unless an earlier call has already added it.
     pub(super) fn note(&mut self, scene: &Scene) {
         let oldest = Span::number_at(scene.now).saturating_sub(SPANS);
         for member in &scene.members {

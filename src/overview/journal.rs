@@ -1,5 +1,5 @@
-//! The journal of cluster events, derived by comparing each scene (a snapshot of the cluster's
-//! state) with the previous one.
+//! The journal of cluster events, derived by comparing each scene (what this node knows about the
+//! cluster at one moment) with the previous one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -101,8 +101,8 @@ impl Journal {
     }
 
     /// Records takeovers of slots. Nodes take over a failed member's slots one after the other, so
-    /// they share one event. If no member is missing, a node is only taking back its own slots,
-    /// which is not recorded.
+    /// takeovers within `TAKEOVER_MERGE_MILLIS` are merged into one event. If all members are alive
+    /// and answer, a node is only taking back its own slots, which is not recorded.
     fn note_takeovers(&mut self, scene: &Scene, last: &PreviousScene) {
         if scene.members.iter().all(Member::is_well) {
             return;
@@ -186,7 +186,8 @@ fn news(scene: &Scene, before: Option<&Member>, now: &Member) -> Option<(Kind, L
         _ if before.is_placed && !now.is_placed && now.state == MemberState::Dead => {
             (Kind::Took, Level::Soft, "did not come back. Its copies are being restored")
         }
-        // The member may already have stopped answering when its phase is seen.
+        // These phases are checked before suspicion, because the member may already have stopped
+        // answering when this node learns of its phase.
         (before, Phase::Paused) if before != Phase::Paused => {
             (Kind::Paused, Level::Soft, "stops for a restart and hands its slots over")
         }

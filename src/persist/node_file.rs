@@ -4,9 +4,10 @@
 //! bytes of xxh3 over all preceding bytes, little-endian. Never add a field to an existing version.
 //! A changed layout is a new version with its own struct, and the old one stays readable.
 //!
-//! Version `2` has the cluster level after the fields of version `1`. It is written only above
-//! level 1. So a release that knows only version `1` can read the file while the cluster is at
-//! level 1 and a rollback is allowed. Once the level is raised, that release refuses to start.
+//! Version `2` has the cluster level after the fields of version `1`. Version `2` is written only
+//! when the cluster level is above 1. So a release that knows only version `1` can read the file
+//! while the cluster is at level 1 and a rollback is allowed. Once the level is raised, that
+//! release refuses to start.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -44,7 +45,7 @@ pub struct Seed {
 pub struct NodeFile {
     /// The node's permanent id.
     pub node: NodeId,
-    /// The number of its current start.
+    /// Its generation, which grows with each start.
     pub generation: Generation,
     /// An upper bound of all hybrid clock values that this node has issued.
     pub clock_high: u64,

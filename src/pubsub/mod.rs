@@ -141,8 +141,8 @@ impl Channels {
         self.tracked.end(client);
     }
 
-    /// Sets the tag of a tracking client's writes. The events of those writes send that client no
-    /// invalidations.
+    /// Sets the tag that marks key events as caused by this tracking client's writes. The events of
+    /// those writes send that client no invalidations.
     pub fn tag_writes(&self, client: u64, tag: WriterTag) {
         self.tracked.set_tag(client, tag);
     }
@@ -153,7 +153,7 @@ impl Channels {
         self.tracked.record_read(client, name, &|other, names| self.send_redirected(other, names))
     }
 
-    /// Stops tracking a key that a client has not read after all.
+    /// Undoes `keeps` for a key that the client did not read after all.
     pub fn forgets(&self, client: u64, name: &[u8]) {
         self.tracked.forget(client, name);
     }
@@ -174,7 +174,9 @@ impl Channels {
         self.tracked.prefixes()
     }
 
-    /// Sends a redirected invalidation to `client`, if it subscribes to the invalidation channel.
+    /// Sends an invalidation to `client`, which a tracking client has named in
+    /// `CLIENT TRACKING REDIRECT`. It is sent only if `client` subscribes to the invalidation
+    /// channel.
     fn send_redirected(&self, client: u64, keys: Option<&[Bytes]>) {
         let names = lock(&self.names);
         let listeners = names.of(ChannelKind::Plain).get(INVALIDATE);

@@ -73,7 +73,7 @@ impl Server {
     ) {
         // Connections in the listen backlog may predate a stall, in which the process did not run.
         // So accepted connections get the stall count from when the backlog was last seen empty,
-        // and those that may predate a stall are closed as stale.
+        // and a connection whose count is outdated is closed instead of running its requests.
         let mut stops = stall_count(self.clock.now());
         loop {
             let before = stall_count(self.clock.now());
@@ -92,7 +92,8 @@ impl Server {
                     () = stop.stopped() => return,
                     accepted = listener.accept() => accepted,
                     () = self.stalled.notified() => {
-                        // The backlog is visible only after the runtime has polled the system.
+                        // `accept` sees the connections in the backlog only after the runtime has
+                        // polled the operating system.
                         sleep_until(&*self.clock, self.clock.now() + IO_POLL_DELAY).await;
                         continue;
                     }

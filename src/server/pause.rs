@@ -37,7 +37,8 @@ const fn counts_as_write(row: &CommandSpec) -> bool {
 /// The pause of a node's clients, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    /// Whether `until` must be checked. Usually there is no pause.
+    /// Whether a pause was begun and not ended by `end`; it may have run out since. While this is
+    /// false, commands skip the slower check of `until`.
     is_on: AtomicBool,
     until: watch::Sender<PauseDeadlines>,
 }

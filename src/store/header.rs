@@ -29,9 +29,10 @@ pub struct SlotHeader {
     /// removed before every replica had seen them. If this copy lacks a record whose clock is at or
     /// below the watermark, the record may have been evicted or deleted.
     pub forgotten: u64,
-    /// Whether any key of the slot is locked, or any request waits for one.
+    /// Whether any key of the slot is locked, or any request is in the slot's queue for key locks.
     pub has_locks: bool,
-    /// The number of ledger entries: 0 or 1, or 2 while a new one replaces the old one.
+    /// The number of stored entries that are this slot's ledger: 0 or 1, or 2 while a new version
+    /// of the ledger replaces the old one.
     ledgers: u8,
     floors: Floors,
     sums: ThinVec<(Db, Sums)>,
@@ -63,7 +64,8 @@ impl SlotHeader {
         self.has_ledger() || self.sums.iter().any(|(_, sums)| sums.keys > 0 || sums.tombstones > 0)
     }
 
-    /// Returns whether the slot has records of open transactions.
+    /// Returns whether the slot has a ledger, which holds the intents and commit records of
+    /// unfinished transactions.
     pub const fn has_ledger(&self) -> bool {
         self.ledgers > 0
     }
@@ -222,7 +224,7 @@ impl SlotHeader {
     }
 
     /// Returns an upper bound of the entries' term counters. An entry merged after a network
-    /// partition may be above the terms that this copy followed.
+    /// partition may have a higher term than any primary that this copy has had.
     pub fn newest_term(&self) -> u16 {
         self.sums.iter().map(|(_, sums)| sums.newest.term).max().unwrap_or_default()
     }

@@ -172,7 +172,8 @@ pub(super) struct OutsideValues {
     /// The values that are still arriving in parts and have no entry yet.
     pub(super) arrivals: Vec<Arrival>,
     bytes: usize,
-    /// The size and number of the largest value; `None` if it must be recomputed.
+    /// The bytes charged for the largest value, and that value's number; `None` if it must be
+    /// recomputed.
     largest: Option<(usize, u32)>,
 }
 
@@ -199,7 +200,7 @@ impl OutsideValues {
         Some((bytes, self.key(number)))
     }
 
-    /// Returns the end of the range of numbers, which includes vacant ones.
+    /// Returns a bound that all value numbers are below. Some numbers below it may be vacant.
     pub(super) fn numbers(&self) -> u32 {
         u32::try_from(self.values.len()).unwrap_or(u32::MAX)
     }

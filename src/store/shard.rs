@@ -5,7 +5,7 @@
 //! Every change goes through this module, so that the entries always agree with the *sums* in the
 //! headers (counts and digests) and with the bytes charged to the memory budget. Nothing here
 //! blocks. Unless documented otherwise, a call walks at most one part (a bounded range of key
-//! hashes) of a slot's table.
+//! hashes) of a slot's hash table.
 
 use std::mem;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ pub struct Shard {
     pub(super) layout: ShardLayout,
     pub(super) seeds: Seeds,
     pub(super) policy: Policy,
-    /// Prefixes of the names that are never evicted.
+    /// Keys whose names start with one of these prefixes are never evicted.
     pub(super) protected: Arc<[Vec<u8>]>,
     pub(super) slots: Box<[SlotData]>,
     pub(super) sums: Box<HeaderSums>,
@@ -88,7 +88,8 @@ pub struct Shard {
     used: usize,
     /// Bytes of tombstones last reported to the budget.
     tombstones: usize,
-    /// Bytes reserved in the budget for the next writes.
+    /// The *reservation*: bytes taken from the budget in advance for the next writes. Unlocking the
+    /// shard returns the unused rest.
     pub(super) reserved: usize,
     pub(super) garbage: Garbage,
     pub(super) eviction: Eviction,
@@ -274,7 +275,7 @@ impl Shard {
         self.entry_count += 1;
     }
 
-    /// Removes an entry from its slot's table and sums, and marks it dead.
+    /// Removes an entry from its slot's table and sums, and marks its space in the page as unused.
     pub(super) fn remove_entry(&mut self, slot: Slot, hash: u64, handle: Handle) {
         if let Some(value) = self.take_value(slot, hash, handle) {
             self.log.free_value(value);
@@ -309,8 +310,8 @@ impl Shard {
         }
     }
 
-    /// Returns an upper bound of the bytes that storing this record adds. Pass it to
-    /// [`Shard::reserve`] first.
+    /// Returns an upper bound of the bytes that storing this record adds. Pass the result to
+    /// [`Shard::reserve`] before storing the record.
     pub fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
         let hash = self.key_hash(record.key);
         let old = self.data(slot).table.find(&self.log, hash, record.key);

@@ -28,7 +28,8 @@ use crate::types::{ClusterName, NodeId, WallMillis};
 
 use super::secret::{Secret, write_hex};
 
-/// How far a peer's clock may be behind and still accept a new leaf.
+/// How far a peer's clock may be behind this node's without that peer rejecting a new leaf as not
+/// yet valid.
 const SKEW_ALLOWED: Duration = Duration::from_hours(24);
 
 /// The lifetime of a leaf, which must outlast any process. Its key exists only in memory, and

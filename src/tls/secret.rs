@@ -88,7 +88,8 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// Reads a secret file. Only the owner and the group may have access to it.
+    /// Reads a secret file. Fails if its group can write it, or if other users have any access to
+    /// it.
     pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
         let file = InputFile::read(path, FILE_MAX).map_err(|error| match error {
             ReadError::Io(error) if error.kind() == ErrorKind::NotFound => {
@@ -101,8 +102,8 @@ impl Secret {
         if mode & FORBIDDEN_MODE != 0 {
             return Err(SecretError::Exposed { path: path.to_owned(), mode });
         }
-        // Warn about bytes that an editor has probably added, but keep them in the secret.
-        // Otherwise nodes that already run with this file would reject this node.
+        // Warn about bytes that an editor has probably added, but keep them in the secret. If they
+        // were removed, nodes that already run with this file would reject this node.
         if let Some(cause) = incidental_bytes(file.bytes()) {
             tracing::warn!(
                 file = %path.display(),
@@ -302,8 +303,8 @@ mod tests {
         assert_eq!(format!("{:?}", secret()), "Secret(…)");
     }
 
-    /// Running clusters may have derived their keys from a file with the mark, so removing it would
-    /// change those keys.
+    /// Running clusters may have derived their keys from a file with a byte-order mark, so removing
+    /// the mark would change those keys.
     #[test]
     fn a_byte_order_mark_is_noticed_and_stays_part_of_the_secret() {
         let text = format!("\u{feff}{}", "07".repeat(SECRET_MIN));

@@ -72,7 +72,7 @@ impl Source {
         Self { client, clock: SystemClock::new(), timeout }
     }
 
-    /// Returns the connection, for a pipeline.
+    /// Returns the connection, so that the caller can send a pipeline of commands itself.
     pub(super) const fn client(&mut self) -> &mut RespClient {
         &mut self.client
     }

@@ -1,4 +1,6 @@
-//! The replication link to a source, on which the import acts as a replica.
+//! The replication link to a *source*, the Redis or Valkey server that is imported. On this link
+//! the import acts as a Redis replica. In this file, *snapshot* means the source's data in RDB
+//! format.
 //!
 //! ```text
 //! ► REPLCONF capa eof capa psync2, PSYNC ? -1
@@ -23,10 +25,11 @@ use crate::resp::{ParseOutcome, RequestLimits, RequestParser};
 /// whose version supports them.
 const VALKEY_VERSION: &[u8] = b"9.1.0";
 
-/// The longest line before a snapshot.
+/// The maximum length in bytes of a line that the source sends before the snapshot.
 const LINE_MAX: usize = 4096;
 
-/// The errors of a source that would allow `PSYNC` in another state.
+/// The prefixes of errors that do not mean that the source forbids `PSYNC`: it only requires a
+/// login, or is not ready.
 const NOT_READY: [&str; 5] = ["NOAUTH", "LOADING", "NOMASTERLINK", "MASTERDOWN", "BUSY"];
 
 /// The answer to a request for a snapshot.
@@ -143,8 +146,9 @@ impl Link {
         }
     }
 
-    /// Tells the source how far its writes have been applied. After a snapshot that ends with a
-    /// mark, the source sends no writes until it gets the first acknowledgement.
+    /// Sends the source the offset up to which its commands have been taken from this link. After a
+    /// snapshot that ends with a mark, the source sends no writes until it gets the first
+    /// acknowledgement.
     pub(super) async fn acknowledge(&mut self) -> io::Result<()> {
         self.connection.send(&[b"REPLCONF", b"ACK", self.offset.to_string().as_bytes()]).await
     }

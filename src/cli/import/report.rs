@@ -33,23 +33,23 @@ const TYPES: [(ValueKind, &str); 6] = [
     (ValueKind::Stream, "streams"),
 ];
 
-/// A figure of the summary.
+/// A count in the summary that is printed at the end of the import.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Count {
     /// Function libraries that were loaded.
     Libraries,
     /// Keys that had expired at the source, and were skipped.
     Expired,
-    /// Writes of the source that were followed.
+    /// Writes that the source made after its snapshot, and that the import followed.
     Writes,
-    /// Keys that were fetched again while following.
+    /// Keys that were fetched from the source again while the import followed those writes.
     Refetched,
     /// Keys that the target cluster evicted during the import.
     Evicted,
 }
 
-/// The record of one import. A source that is a Redis Cluster has one import future for each
-/// master. They all share this record, on one thread.
+/// The counts, failures and warnings of one import. A source that is a Redis Cluster has one import
+/// future for each master. They all share one `Report`, on one thread.
 pub(super) struct Report {
     keys: [Cell<u64>; TYPES.len()],
     counts: [Cell<u64>; 5],
@@ -119,7 +119,7 @@ impl Report {
         self.failures.borrow().counts.values().sum()
     }
 
-    /// Names and counts something that was not copied.
+    /// Counts something that was not copied, and prints its name and the cause to stderr.
     pub(super) fn fail(&self, subject: &dyn Display, cause: &str) {
         self.name(&self.failures, &format!("not copied: {subject}: {cause}"), cause);
     }

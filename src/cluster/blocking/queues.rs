@@ -2,8 +2,9 @@
 //!
 //! A waiter is *woken* when one of its keys receives data, and then runs its command again like any
 //! other. Waiters are woken in the order in which their commands reached the cluster, one at a time
-//! for each key. The next is woken when the previous one has taken an item, has found no data, or
-//! has not returned in time.
+//! for each key. If the key still has data, the next is woken when the previous one has taken an
+//! item, has left, or has not run its command in time. A waiter that finds no data returns to its
+//! place in the queue.
 //!
 //! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
 //! non-blocking pop waits in the slot's lock queue, so that it does not take the waiter's item.
@@ -375,7 +376,8 @@ impl WaiterHandle {
     pub(in crate::cluster) async fn woken(&mut self) -> WakeReason {
         let called = (&mut self.wakeup).await;
         self.is_woken = true;
-        // The sender is dropped if the waiter was removed.
+        // If the waiter was removed without a wake-up, the sender was dropped. Treat that like a
+        // lost primary role.
         called.unwrap_or(WakeReason::NotPrimary)
     }
 }

@@ -7,7 +7,9 @@
 //!
 //! Watched keys are compared by version. Unless the transaction is a single operation, all are
 //! compared before any part runs. In either case, the part for their slot compares them under its
-//! lock. A read-only transaction watches its own keys, and retries if one has changed.
+//! lock. A read-only transaction with several parts and at most `CONSISTENT_READ_KEYS_MAX` keys
+//! also compares the keys that it has read, and retries a limited number of times if one has
+//! changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,8 +44,8 @@ struct SlotPart {
     slot: Slot,
     /// The arguments of its operation.
     args: Vec<Bytes>,
-    /// For each of its commands: the position in the transaction, and the positions of its values
-    /// in that command's reply.
+    /// For each of its commands: the position in the transaction, and, if the command spans several
+    /// slots, the positions of this slot's values in the command's merged reply.
     positions: Vec<(usize, Vec<usize>)>,
 }
 
@@ -65,7 +67,7 @@ struct Execution {
     port: Port,
     room: usize,
     watched: BTreeMap<Slot, Vec<WatchedKey>>,
-    /// The keys of its commands, if it must read them as one snapshot.
+    /// The keys of its commands, if it is read-only and should see all of them as of one moment.
     read: Option<KeysBySlot>,
     answers: Vec<CommandReply>,
     /// Parts that have not run, in the order of their first commands.
@@ -197,7 +199,7 @@ impl Execution {
         }
     }
 
-    /// Publishes the messages that were deferred until the surrounding parts had run.
+    /// Publishes the messages that were deferred until the parts collected with them had run.
     async fn publish(&mut self) {
         for (place, row, args) in std::mem::take(&mut self.messages) {
             let reply = self.run_keyspace_command(row, Db::default(), &args).await;
@@ -318,7 +320,7 @@ impl Execution {
     }
 
     /// Runs read-only parts, and retries until the keys of all earlier parts are unchanged after
-    /// the last one. The replies are then a snapshot of the moment when the last part ran. The
+    /// the last one. The replies then show the data as of the moment when the last part ran. The
     /// final attempt is not checked.
     ///
     /// Returns the outcomes up to and including the first part that fails. Runs nothing and returns

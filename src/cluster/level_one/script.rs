@@ -266,7 +266,9 @@ impl ClusterHandle {
         Some(reply.clone())
     }
 
-    /// Runs a command of a script that accesses several slots, all keys, or none.
+    /// Runs a script's command as an ordinary client command, without comparing watched keys. This
+    /// is used for a command on several slots, all keys or none, and for every command after the
+    /// script's first write.
     async fn run_anywhere(
         &self,
         script: &OwnedCall,
@@ -366,8 +368,9 @@ impl ClusterState {
 }
 
 impl Replayer<'_> {
-    /// Returns whether to wait for the reply to the next command. Only the script thread may wait:
-    /// blocking another thread would keep the reply from arriving.
+    /// Returns whether to wait for the reply to the next command. Waiting is allowed only if
+    /// scripts have a thread of their own, which they lack in a simulation: blocking a shared
+    /// thread would keep the reply from arriving.
     fn should_wait(&mut self) -> bool {
         let now = self.shared.clock.now();
         self.next > REPLAYED_COMMANDS_MAX

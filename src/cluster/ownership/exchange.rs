@@ -1,5 +1,5 @@
-//! The exchange of slot reports: in a full round a node requests those of all other members. (An
-//! idle cluster runs quiet rounds instead, which ask only two members.)
+//! The exchange of slot reports: in a full round a node requests those of all other members. (A
+//! settled cluster runs quiet rounds instead, which ask only two members.)
 
 use crate::cluster::ClusterState;
 use crate::cluster::view::View;
@@ -32,8 +32,9 @@ impl ClusterState {
         self.ownership.reports.record(node, report, view.lacks_any_of(&extras.heard));
     }
 
-    /// Answers a peer's request for this node's slot report, including the node status in
-    /// `ReportExtras`.
+    /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this
+    /// node's clock and figures. The report itself is omitted if the peer already has the current
+    /// one.
     pub(in crate::cluster) fn answer_report(
         &self,
         known: Option<(Generation, u64)>,

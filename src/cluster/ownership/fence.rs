@@ -186,7 +186,8 @@ impl ClusterState {
         self.waits.expire_wakeups();
     }
 
-    /// Fences the node: drops all primary roles until the other members have reported their terms.
+    /// Fences the node: drops all its primary roles. The fence is lifted once the other members
+    /// have reported their terms; lifting it does not itself restore any role.
     pub(in crate::cluster) fn fence_off(&self, why: FenceReason) {
         if Rule::Fence.is_broken() {
             return;
@@ -231,7 +232,7 @@ pub(in crate::cluster) async fn run(cache: ClusterHandle, mut stop: crate::runti
 }
 
 impl Ownership {
-    /// Returns how often this node was fenced.
+    /// Returns the number of times that this node was fenced.
     pub(in crate::cluster) fn fence_count(&self) -> u64 {
         self.fence.count()
     }

@@ -113,8 +113,8 @@ fn epoch(shared: &ClusterState) -> Epoch {
 }
 
 /// Carries out the local part of a plan: turns nodes that have left a replica set into followers,
-/// starts new terms for slots whose replica set has lost a node, drops unwanted copies and
-/// registers the handovers.
+/// starts new terms for slots whose replica set has lost a node, drops unwanted copies and records
+/// the handovers that it will request as pending.
 fn start_plan(
     shared: &ClusterState,
     view: &View,

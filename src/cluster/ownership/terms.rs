@@ -11,9 +11,10 @@ use crate::types::{SlotSet, Term};
 impl Ownership {
     /// Returns this node's copies of `slots`, with their terms.
     ///
-    /// If the request is a claim, this node abandons its own attempt to take the slots. So at most
-    /// one of two concurrent claimants takes a slot. For a claim, `claims` has the tags (shortened
-    /// node ids) of all nodes that the claimant has asked; otherwise it is `None`.
+    /// A slot is reported as `taken` if this node is its primary or has requested its handover. If
+    /// the request is a claim, this node abandons its own attempt to take any of the other slots.
+    /// So at most one of two concurrent claimants takes a slot. For a claim, `claims` has the tags
+    /// (shortened node ids) of all nodes that the claimant has asked; otherwise it is `None`.
     pub(in crate::cluster) fn describe_copies(
         &self,
         store: &Store,

@@ -60,7 +60,8 @@ impl ClusterHandle {
             } else if let Some(room) = permit {
                 is_busy = !room.grow(more);
             } else {
-                // Include the bytes that the reply already has.
+                // This is the first reservation, so `LANE_PAYLOAD_MAX` is added for the bytes that
+                // the reply already has.
                 *permit = self.shared.transient_memory.try_reserve(more + LANE_PAYLOAD_MAX);
                 is_busy = permit.is_none();
             }
@@ -70,8 +71,8 @@ impl ClusterHandle {
         if is_busy { ExecutionResult::MemoryBusy } else { executed }
     }
 
-    /// Returns the response to a peer's operation, which may wait for acknowledgements. Returns
-    /// `None` if the operation has to wait for a lock.
+    /// Returns the response to a peer's operation. The response is deferred if a write still needs
+    /// acknowledgements from replicas. Returns `None` if the operation has to wait for a lock.
     pub(in crate::cluster) fn try_respond(
         &self,
         executed: ExecutionResult,

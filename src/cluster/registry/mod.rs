@@ -1,13 +1,15 @@
 //! The registry: small state of which every node has a full copy. It holds the values of
 //! `CONFIG SET` and the function libraries, outside the store, so no eviction or flush affects it.
 //!
-//! The last writer wins for each *subject*, which is one setting or one library (see `table`). The
-//! node that makes a change sends it to all live members before it replies. A member that missed it
-//! catches up by `exchange`.
+//! A *subject* is one setting or one library, and its *entry* holds its latest value or its
+//! deletion. The last writer wins for each subject (see `table`). The node that makes a change
+//! sends it to all live members before it replies. A member that missed it catches up by
+//! `exchange`.
 //!
 //! The registry only stores the values, and does not act on them. The `node` module watches the
 //! registry's [`Revisions`], applies the settings, writes the libraries to disk, and reports back
-//! when each is done. A change is confirmed only after that.
+//! when each is done. A node waits for that report, up to a timeout, before it answers the client
+//! or peer that sent the change.
 
 mod exchange;
 mod libraries;
@@ -125,7 +127,7 @@ impl Registry {
         self.note_saved(revision, true);
     }
 
-    /// Returns the revision of the libraries that was last written or read.
+    /// Returns the revision of the libraries that this node last read from disk or tried to write.
     pub(crate) fn saved_revision(&self) -> u64 {
         self.effects.borrow().revisions.libraries
     }
@@ -148,7 +150,8 @@ impl Registry {
         self.effects.send_modify(|effects| effects.revisions.settings = revision);
     }
 
-    /// Returns whether this node has the entries of its cluster. Until then it is not ready.
+    /// Returns whether this node has the entries of its cluster. The node does not report itself
+    /// ready until it has them.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.caught_up.is_open()
     }

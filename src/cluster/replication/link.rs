@@ -1,5 +1,5 @@
 //! Replication queues: one for each store shard and peer. They are filled under the shard lock, so
-//! a slot's operations arrive in order.
+//! a slot's writes reach the peer in the order in which the store applied them.
 //!
 //! A queue holds *groups*: a group is the replication items of one operation, which a replica
 //! applies atomically. A queue has one message in flight at a time, while the next one accumulates.
@@ -67,10 +67,11 @@ struct Queue {
     /// The groups of the message in flight.
     sent: VecDeque<QueuedGroup>,
     sending: bool,
-    /// The number of groups ever queued. The next field counts those that were answered or dropped.
+    /// The number of groups ever queued. `ended` counts those that were answered or dropped.
     queued: u64,
     ended: u64,
-    /// The value of `queued` at the first call of `has_arrived` in this epoch.
+    /// The link's counters at the last call of `has_arrived`, and the value of `queued` when that
+    /// method first saw them.
     checkpoint: Option<(LinkEpoch, u64)>,
 }
 
@@ -94,7 +95,7 @@ struct QueuedGroup {
     alone: Option<Box<Batch>>,
     /// The number of its items.
     count: usize,
-    /// The counter that waits for its outcome.
+    /// The counter of acknowledgements for the group's write, if a reply waits for them.
     acks: Option<Arc<AckCounter>>,
 }
 
@@ -127,7 +128,7 @@ impl Message {
 pub(in crate::cluster) struct OutgoingGroup<'a> {
     /// The group's slot.
     pub(in crate::cluster) slot: Slot,
-    /// The encoded operations.
+    /// The encoded replication items.
     pub(in crate::cluster) group: &'a Group,
     /// The counter that waits for the replicas' answers.
     pub(in crate::cluster) acks: Option<&'a Arc<AckCounter>>,
@@ -270,7 +271,7 @@ impl Link {
     }
 
     /// Waits until all groups up to `ends` were answered, regardless of later ones. Returns `false`
-    /// if a queue was dropped.
+    /// if any group for this peer was dropped since `drops` returned `since_drops`.
     pub(in crate::cluster) async fn drain(&self, ends: &[(usize, u64)], since_drops: u64) -> bool {
         loop {
             // Created before the queues are checked, so that no `notify_waiters` is missed.
@@ -349,7 +350,8 @@ impl Link {
     }
 
     /// Finishes a message that was answered, or abandoned (`None`). Returns the number of its
-    /// items, and the groups that the replica could not apply, whose counters still wait.
+    /// items, and the groups that the replica could not apply, whose acknowledgement counters still
+    /// wait for an outcome.
     pub(in crate::cluster) fn end(
         &self,
         message: &Message,
@@ -459,7 +461,8 @@ impl Queue {
         (std::mem::take(&mut self.waiting), groups)
     }
 
-    /// Removes and returns the counters of all groups. The caller must give them an outcome.
+    /// Removes and returns the acknowledgement counters of all groups. The caller must give them an
+    /// outcome.
     fn take_counters(&mut self) -> impl Iterator<Item = Arc<AckCounter>> {
         let groups = self.groups.iter_mut().chain(&mut self.sent);
         groups.filter_map(|group| group.acks.take())

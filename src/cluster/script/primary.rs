@@ -1,4 +1,4 @@
-//! Runs a script at the primary of its keys, without locks. The module `long` takes over if the
+//! Runs a script at the primary of its keys, without key locks. The module `long` takes over if the
 //! script is slow, or keeps *conflicting*: other writes change what it has read before it commits.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::NEEDS_MANY_SLOTS;
 /// The number of conflicts after which a short script is treated as a long one.
 const CONFLICTS_MAX: usize = 4;
 
-/// The primary's store as the source of values for a draft that runs without locks.
+/// The primary's store as the source of values for a draft that takes no key locks.
 struct StoreSource<'s, 'a> {
     shared: &'s ClusterState,
     row: &'s CommandSpec,
@@ -46,8 +46,8 @@ impl Source for StoreSource<'_, '_> {
 }
 
 impl ClusterState {
-    /// Runs a script on a draft of this node's store, without locks. The error says why it cannot
-    /// run here now.
+    /// Runs a script on a draft of this node's store, without key locks. The error says why it
+    /// cannot run here now.
     pub(super) fn run_unlocked(
         &self,
         row: &CommandSpec,
@@ -114,7 +114,7 @@ impl ClusterHandle {
             Err(obstacle) => return Some(obstacle),
         };
         let writes = writes.get(&run.slot).map(|writes| writes.view(now));
-        // A single read is consistent by itself.
+        // A script that wrote nothing and read at most one key needs no check for conflicts.
         let executed = if writes.is_none() && reads.len() <= 1 {
             ExecutionResult::Done
         } else {

@@ -1,7 +1,7 @@
 //! The key locks and the wait queue of each slot, at its primary.
 //!
 //! A key is locked by the hash of its name, in all databases at once. So a command that names
-//! another database, such as `MOVE`, needs no special case. A collision only causes a needless
+//! another database, such as `MOVE`, needs no special case. A hash collision only causes a needless
 //! wait.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -49,8 +49,8 @@ pub(super) struct SlotLocks<W> {
     term: Term,
     holders: Vec<Holder>,
     queue: VecDeque<W>,
-    /// The thread that is draining the queue by executing its first waiter. Only that thread may
-    /// bypass the queue.
+    /// The thread that is draining the queue by executing its first waiter. `must_queue` is false
+    /// on that thread, so that the waiter does not queue again.
     drainer: Option<ThreadId>,
     /// Whether a lock may have ended while the first waiter was being executed.
     has_changed: bool,
@@ -134,13 +134,15 @@ impl<W> SlotLocks<W> {
         !self.holders.is_empty()
     }
 
-    /// Releases the locks of a transaction and keeps its lease.
+    /// Releases the key locks of a transaction, but keeps it as a holder with no keys, so that it
+    /// still has a lease. The home slot does this so that recovery leaves the commit record alone
+    /// until the coordinator removes it.
     pub(super) fn unlock(&mut self, id: TransactionId) {
         let own = self.holders.iter_mut().filter(|holder| holder.id == id);
         own.for_each(|holder| holder.keys.clear());
     }
 
-    /// Releases the locks and the lease of a transaction. Returns `false` if it has none.
+    /// Releases the locks and the lease of a transaction. Returns `false` if it had no lease.
     pub(super) fn release(&mut self, id: TransactionId) -> bool {
         let count = self.holders.len();
         self.holders.retain(|holder| holder.id != id);
@@ -218,7 +220,8 @@ impl<W> SlotLocks<W> {
 }
 
 impl Transactions {
-    /// Calls `access` with the locks of a slot. Locks of an earlier term are dropped first.
+    /// Calls `access` with the locks of a slot. First releases all of them if they were granted
+    /// under another term, or if this node is no longer the primary.
     pub(super) fn with_locks<T>(
         &self,
         store: &Store,

@@ -1,7 +1,8 @@
 //! Tests of the transaction protocol on nodes in memory, with faults injected at chosen messages.
 //!
-//! Each scenario returns whether the transaction was atomic. The transaction must be atomic
-//! normally, and must not be atomic when the rule under test is broken on purpose.
+//! Each scenario returns whether the transaction was atomic. Each is paired with a `Rule`, a
+//! safeguard of the protocol that fault injection can switch off. The scenario must return `true`
+//! with the safeguard on, and `false` with it off.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -224,7 +225,8 @@ impl Cluster {
         self.run(0, &["eval", script, "2", "A", "B"])
     }
 
-    /// Starts [`Self::increment`], and ends its coordinator after `lifetime`.
+    /// Starts [`Self::increment`], and drops its future after `lifetime`, which simulates a crash
+    /// of the coordinator.
     async fn increment_and_crash(&self, lifetime: Duration) {
         crate::runtime::clock::within(lifetime, self.increment()).await;
     }
@@ -463,7 +465,7 @@ async fn commands_keep_their_order_while_they_wait_longer_than_a_call() {
     assert_eq!(replies, [":11\r\n", "$2\r\n11\r\n", ":111\r\n"]);
 }
 
-/// The replica had a tombstone that the primary had already removed.
+/// The replica that takes over still has a tombstone that the old primary had already removed.
 #[tokio::test(start_paused = true)]
 async fn an_intent_replaces_a_dead_entry_that_only_the_next_primary_has() {
     let cluster = Cluster::new();

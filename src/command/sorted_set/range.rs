@@ -72,8 +72,8 @@ impl<'a> RangeEnds<'a> {
 }
 
 impl<'a> RangeQuery<'a> {
-    /// Parses the arguments after the key. The names of the older commands imply the options that
-    /// `ZRANGE` takes explicitly.
+    /// Parses the arguments after the key. The names of commands such as `ZREVRANGE` and
+    /// `ZRANGEBYSCORE` imply the options that `ZRANGE` takes explicitly.
     fn parse(id: Id, arguments: &[&'a [u8]]) -> Result<Self, CommandError> {
         let [first, second, options @ ..] = arguments else { return Err(CommandError::Syntax) };
         let (mut by, mut reversed, is_new) = match id {
@@ -136,7 +136,7 @@ impl<'a> RangeQuery<'a> {
     }
 }
 
-/// ZRANGE and the older commands for ranges.
+/// `ZRANGE`, `ZREVRANGE`, and their `BYSCORE` and `BYLEX` variants, such as `ZRANGEBYSCORE`.
 pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], arguments) = call.first()?;
     let query = RangeQuery::parse(call.row.id, arguments)?;

@@ -22,7 +22,8 @@ pub(super) struct MetadataTable {
 }
 
 impl MetadataTable {
-    /// Adopts metadata if it is newer. Returns whether it was.
+    /// Stores a node's metadata if it is newer than the stored one, or if the node is new and the
+    /// table has room. Returns whether it was stored.
     pub(super) fn merge(&mut self, meta: NodeMeta) -> bool {
         let order = |meta: &NodeMeta| (meta.generation, meta.revision);
         let known = self.by_node.get(&meta.node);

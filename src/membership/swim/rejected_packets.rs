@@ -15,7 +15,8 @@ pub(super) struct RejectedPackets {
 }
 
 impl RejectedPackets {
-    /// Logs the number of suppressed rejections, if no later line has reported it.
+    /// Logs the number of rejections that the rate limit kept out of the log, unless the line for a
+    /// later rejection has already included that number.
     pub(super) fn log_suppressed(&mut self, now: Instant) {
         if let Some(count) = self.throttle.take_suppressed(now) {
             tracing::warn!(target: audit::TARGET, count, "more gossip packets were refused");

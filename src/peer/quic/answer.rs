@@ -1,9 +1,10 @@
 //! The server side of a lane.
 //!
 //! Requests are decoded in the read buffer and executed inline. The answers to one read are
-//! collected in one buffer and written together. A deferred answer goes into the same buffer when
-//! it is ready. While answers cannot be written, the lane is not read, and QUIC's flow control
-//! slows the caller.
+//! collected in one buffer and written together. An answer that is not ready at once is *deferred*,
+//! and goes into the same buffer when it is ready. A request or an answer that is too large for the
+//! lane uses a *dedicated stream*, a QUIC stream of its own. While answers cannot be written, the
+//! lane is not read, and QUIC's flow control slows the caller.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -64,8 +65,8 @@ pub(super) async fn serve_lane(
         connection.close(close::PROTOCOL, reason.as_bytes());
     } else if matches!(error, ReadError::Stale) {
         // A request's age is estimated against the connection's *baseline*, its smallest recent
-        // delay. Later requests could appear too old against it as well. A new connection gets a
-        // new baseline.
+        // delay. If the baseline is wrong, later requests would appear too old as well. So close
+        // the connection: the next one gets a new baseline.
         tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
         connection.close(close::DONE, b"stale");
     } else {
@@ -254,7 +255,8 @@ impl LaneServer {
                         together.retain_mut(|later| later.poll(&connection, context).is_pending());
                         if together.is_empty() { Poll::Ready(()) } else { Poll::Pending }
                     });
-                    // Answers with a deadline have no timer of their own, and rely on this polling.
+                    // A deferred answer checks its deadline only when it is polled, and sets no
+                    // timer. So poll at intervals even without a wake-up.
                     let _polled_again_on_timeout = within(DEFERRED_POLL_INTERVAL, all).await;
                 }
             });
@@ -332,8 +334,8 @@ impl DeferredAnswer {
     }
 }
 
-/// Sends an answer on a dedicated stream. A failure is not reported to the caller, which sees a
-/// lost connection or a timeout.
+/// Sends an answer on a dedicated stream. A failure is not reported to the calling node, which sees
+/// a lost connection or a timeout.
 fn send_large(connection: Connection, id: u64, answer: Bytes, guard: PendingGuard) {
     tasks::spawn("large answer", async move {
         if let Ok(mut send) = connection.open_uni().await {

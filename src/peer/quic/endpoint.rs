@@ -1,4 +1,5 @@
-//! QUIC configuration, endpoints, and dialling up to the acknowledged hello.
+//! QUIC configuration, endpoints, and dialling. A dial ends when the listener has acknowledged the
+//! *hello*, the dialler's first message, which names its cluster, node and protocol versions.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -39,7 +40,7 @@ pub(super) const MTU_MAX: u16 = 6500;
 /// The smallest MTU that QUIC allows.
 const MTU_MIN: u16 = 1200;
 
-/// The size of the IPv6 and UDP headers, which count towards a link's MTU.
+/// The size of the IPv6 and UDP headers, which count towards a network interface's MTU.
 const PACKET_HEADERS: u16 = 48;
 
 /// The QUIC idle timeout of a lane, which sends no keep-alives. It is longer than the time after
@@ -57,15 +58,16 @@ const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 /// The round-trip time assumed before the first measurement.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// The time limit for dialling, up to the acknowledged hello. It grows while handshakes are slow.
+/// The time limit for dialling, up to the acknowledged hello. `Context::stretch` lengthens it while
+/// handshakes are slow.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The number of lanes that a thread dials at once. Nodes that all dial each other at the same time
 /// would otherwise finish no handshake within [`DIAL_TIMEOUT`].
 const LANE_DIALS_MAX: usize = 8;
 
-/// The time after which a dial no longer counts towards [`LANE_DIALS_MAX`], so that dead hosts
-/// delay the others only briefly.
+/// The time after which a dial no longer counts towards [`LANE_DIALS_MAX`], so that dials to dead
+/// hosts delay other dials only briefly.
 const LANE_DIAL_TURN: Duration = Duration::from_millis(500);
 
 /// The application error codes for closing a connection.
@@ -235,7 +237,7 @@ pub(super) enum Target {
 
 /// A connection that is up: the hello is acknowledged.
 pub(super) struct OutgoingConnection {
-    /// The connection's entry in the registry.
+    /// The connection's entry in the transport's table of open connections.
     pub(super) registered: RegisteredConnection,
     pub(super) send: SendStream,
     pub(super) recv: RecvStream,
@@ -394,10 +396,10 @@ impl Context {
 
     /// Returns the protocol versions that a connection may use.
     ///
-    /// Data is exchanged only at the cluster's level. A call to an address may use any version, so
-    /// that the join of an older node reaches a member. The member can then refuse the join, which
-    /// keeps that node from forming a second cluster. If the hello were refused instead, the node
-    /// could still form one.
+    /// Data is exchanged only at the cluster's level. A call to an address whose node is unknown
+    /// (`Purpose::Address`) may use any version that this release supports, so that the join of an
+    /// older node reaches a member. The member can then refuse the join, which keeps that node from
+    /// forming a second cluster. If the hello were refused instead, the node could still form one.
     pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
         match purpose {
             Purpose::Address => self.protocols,

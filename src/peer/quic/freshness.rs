@@ -17,7 +17,8 @@ const RENEWED_EVERY: Duration = Duration::from_mins(1);
 
 /// The age (the delay above the baseline) from which a message counts as delayed.
 const DELAYED_AFTER: Duration = Duration::from_millis(200);
-/// If all messages have been delayed for this long, the baseline is considered wrong.
+/// The time for which all messages must have been delayed before the baseline can count as wrong.
+/// `Baseline::seems_wrong` has the further conditions.
 const BASELINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of consecutive delayed messages from which the baseline may count as wrong.
 const DELAYED_IN_A_ROW: u32 = 4;

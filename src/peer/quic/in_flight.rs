@@ -1,8 +1,8 @@
 //! The calls of a lane that are waiting for an answer, by id and by deadline.
 //!
-//! An id combines a table index with the use count of that entry. A late answer to an abandoned
-//! call therefore matches no other call, and the table never grows beyond the number of calls in
-//! flight.
+//! An id combines a table index with the number of times that the entry at that index has been
+//! used. A late answer to an abandoned call therefore matches no other call, and the table never
+//! grows beyond the highest number of calls that were in flight at once.
 
 use tokio::sync::oneshot;
 

@@ -105,7 +105,7 @@ pub struct FetchRequest {
     pub key: Key,
     /// The version that was locked.
     pub version: Version,
-    /// The time of the transaction.
+    /// The wall-clock time at which the transaction's commands run.
     pub now: WallMillis,
     /// The numbers of the requested blocks.
     pub wanted: Vec<u32>,
@@ -147,7 +147,7 @@ pub enum SlotResponse {
 pub struct StoredValue {
     /// The version, which a tombstone also has; [`Version::ZERO`] if nothing is stored.
     pub version: Version,
-    /// The live value.
+    /// The value; `None` if the key is missing, deleted or expired.
     pub value: Option<ValueHead>,
 }
 
@@ -169,7 +169,7 @@ pub struct ValueHead {
 /// The writes of a transaction to one slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Writes<'a> {
-    /// The time of the transaction.
+    /// The wall-clock time at which the transaction's commands ran.
     pub now: WallMillis,
     /// Whether the writes are refused when the memory is full.
     pub needs_memory: bool,
@@ -198,7 +198,7 @@ pub(crate) struct WrittenKey<'a> {
 pub(crate) struct Effect<'a> {
     /// The position of the key in [`Writes::keys`].
     pub key: u32,
-    /// The number of the command, which names the keyspace event.
+    /// The numeric id of the command that made the change. It determines the keyspace event.
     pub command: u16,
     /// The change.
     #[serde(borrow)]
@@ -230,7 +230,8 @@ pub(crate) enum Change<'a> {
     Announce,
 }
 
-/// The entry of one transaction in the ledger of a slot.
+/// The part of a slot's ledger that belongs to one transaction: an intent, a commit record, or
+/// both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LedgerRecord<'a> {
     /// The transaction.

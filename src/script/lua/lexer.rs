@@ -44,7 +44,7 @@ pub(super) struct Lexer<'s> {
     source: &'s [u8],
     at: usize,
     line: u32,
-    /// The offset of the last token.
+    /// The offset at which the most recently read token starts.
     start: usize,
 }
 
@@ -53,12 +53,12 @@ impl<'s> Lexer<'s> {
         Self { source, at: 0, line: 1, start: 0 }
     }
 
-    /// Returns the line of the last token.
+    /// Returns the line on which the most recently read token ends.
     pub(super) const fn line(&self) -> u32 {
         self.line
     }
 
-    /// Creates an error near the last token.
+    /// Creates an error that quotes the most recently read token.
     pub(super) fn error(&self, text: &str) -> SyntaxError {
         let near = self.source.get(self.start..self.at).unwrap_or_default();
         let near = if self.start >= self.source.len() { b"<eof>" } else { near };

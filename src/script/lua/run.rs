@@ -14,7 +14,8 @@ use super::vm::{BYTES_PER_WORK_UNIT, Outcome, Vm};
 enum Next {
     /// Continue with the frame that is now on top.
     Frame,
-    /// The entry frame has returned, with the stack index and the number of its results.
+    /// The entry frame has returned, with the stack index of its first result and the number of
+    /// results.
     Finished((usize, usize)),
 }
 
@@ -43,7 +44,7 @@ fn jump(next: usize, by: i32) -> usize {
 
 impl Vm<'_> {
     /// Runs until the *entry frame* returns: the frame of the Lua function that native code called.
-    /// Returns the stack index and the number of its results.
+    /// Returns the stack index of that function's first result, and the number of results.
     pub(super) fn run(&mut self) -> Result<(usize, usize), Error> {
         loop {
             if let Next::Finished(results) = self.run_function()? {
@@ -234,8 +235,9 @@ impl Vm<'_> {
         if frame.is_entry { Next::Finished((to, wanted)) } else { Next::Frame }
     }
 
-    /// Replaces the running frame with a tail call. Anything but a function written in Lua is
-    /// called normally, and the next instruction returns its results.
+    /// Replaces the running frame with a tail call. If the callee is not a function written in Lua,
+    /// the frame stays: the callee is called normally, and the next instruction returns its
+    /// results.
     fn tail_call(&mut self, base: usize, at: Register, count: u8) -> Result<bool, Error> {
         let at = base + usize::from(at);
         let count = self.count(at + 1, count);

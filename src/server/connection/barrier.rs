@@ -28,10 +28,11 @@ pub(super) struct Barrier {
     /// Whether a command has started that may use any key, or that subscribes. A subscription
     /// counts because a later write may cause a message for it.
     has_wide: bool,
-    /// Whether a read over several slots has started. Such a read runs again if it conflicts with a
-    /// transaction, and the second run must not see a later write of the same connection.
+    /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
+    /// again if it conflicts with a transaction, and the second run must not see a later write of
+    /// the same connection.
     has_spread_read: bool,
-    /// The hashed ids of the keys that writes in flight change.
+    /// The hashed ids (see `hashed_id`) of the keys that proxied writes in flight change.
     written_ids: Vec<u64>,
 }
 

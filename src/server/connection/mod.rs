@@ -1,10 +1,12 @@
-//! The loop of one connection: read, run every complete request, write, and repeat. While the
-//! client is not reading its replies, reading and running continue up to a limit.
+//! The loop of one connection: read, run every complete request, write, and repeat. If the client
+//! does not read its replies, the connection keeps reading and running requests until the unsent
+//! replies reach a limit. The client is then *backlogged*.
 //!
 //! A batch is the input of one read, up to a limit. Its requests are parsed in groups, so that the
 //! store entries of a group can be prefetched together. Requests start in order:
 //!
-//! - A reply in flight does not delay later requests.
+//! - A request starts while earlier replies are still in flight, unless `barrier` makes it wait,
+//!   the batch is full, or the request may block or must wait for memory or `CLIENT PAUSE`.
 //! - A command over the whole keyspace waits for all earlier commands, and later ones wait for it.
 //! - Commands on a common slot are ordered by `cluster::CommandOrder`.
 //!
@@ -225,7 +227,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 return CloseReason::Output;
             }
             let mailbox = self.session.mailbox.clone();
-            // While the client is not reading, pause its requests and its pub/sub messages.
+            // While the client is backlogged, pause its requests and its pub/sub messages.
             let is_backlogged = self.io.is_backlogged();
             let waits = next != NextStep::Read || is_backlogged && mailbox.is_some();
             self.io.may_idle = self.session.is_subscribed;
@@ -267,7 +269,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 () = client.closed() => return Err(CloseReason::ByNode),
                 // Check for a disconnect first, so that the command consumes no data in vain.
                 ended = self.io.wait_for_disconnect() => return Err(ended),
-                // Despite `CLIENT UNBLOCK`, a command that is about to get data returns it.
+                // Keep waiting for the reply after `CLIENT UNBLOCK`: if the command is about to get
+                // data, the client must still receive that data.
                 how = unblock_requested(&mut unblocked), if ended.is_none() => {
                     ended = Some(how);
                     self.order.unblock();
@@ -298,8 +301,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Ok(())
     }
 
-    /// Charges the node's memory budget for client buffers with this connection's buffers other
-    /// than input and output, plus `more` bytes.
+    /// Counts this connection's buffers other than input and output, plus `more` bytes, against the
+    /// node's limit for all client buffers.
     fn charge_buffers(&mut self, more: usize) {
         let mail = self.session.mailbox.as_ref();
         let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.subscriptions().bytes());
@@ -516,8 +519,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let Self { replies, io, session, .. } = self;
         let queued = session.queued_bytes();
         let all = replies.await_all(limit, |bytes| io.set_other_bytes(bytes + queued));
-        // Each poll may receive large replies, so poll only while the node's memory budget for
-        // client buffers has capacity.
+        // Each poll may receive large replies, so poll only while the node is within its limit for
+        // all client buffers.
         let result = self.server.within_buffer_budget(all).await;
         if result.is_ok() {
             let backend = self.backend;

@@ -13,8 +13,8 @@ use crate::types::Instant;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The score from which a client is assumed to have a map. A command to the right node adds 1.
 const SCORE_MIN: u8 = 16;
-/// The highest score. It limits the number of misrouted commands before a client is assumed to have
-/// no map.
+/// The highest score. With this cap, a few misrouted commands bring the score below `SCORE_MIN`,
+/// however long the client has routed correctly before.
 const SCORE_MAX: u8 = 64;
 /// The amount by which a command to the wrong node lowers the score.
 const PENALTY: u8 = 4;

@@ -12,7 +12,7 @@ use crate::server::session::tracking::ScriptKeys;
 /// The kind of a reply that the connection examines before it is sent.
 pub(super) enum Review {
     Read(Read),
-    /// The reply to `EXEC`, with the positions of its reads.
+    /// The reply to `EXEC`, with each read command of the transaction and its index in the reply.
     Transaction(Box<[(usize, Read)]>),
     /// The reply to a script that was asked for a trace of its commands. If the client uses
     /// tracking, this holds the script's declared keys.
@@ -44,8 +44,8 @@ impl Review {
     }
 }
 
-/// Passes the trace of a script's commands to the statistics, the monitors and the client's
-/// tracking. Returns the size of the trace that precedes the reply.
+/// Passes the trace of a script's commands to the statistics, the clients that run `MONITOR`, and
+/// this client's `CLIENT TRACKING` state. Returns the size of the trace that precedes the reply.
 pub(super) fn end_script(
     reply: &[u8],
     keys: Option<&ScriptKeys>,

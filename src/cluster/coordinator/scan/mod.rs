@@ -3,9 +3,9 @@
 //!
 //! The coordinator asks all nodes in parallel, each for a *page*: the next keys of the slots for
 //! which it believes that node to be the primary (see the module `page`). So no slot is requested
-//! from two nodes. One such set of parallel requests is called a *round* here; it is unrelated to
-//! the rounds of ownership. If a node no longer serves a slot, or does not answer, the next members
-//! of the replica set are asked. They may answer as replicas, as for a read.
+//! from two nodes at once. One such set of parallel requests is called a *round* here; it is
+//! unrelated to the rounds of ownership. If a node no longer serves a slot, or does not answer, the
+//! next members of the replica set are asked. They may answer as replicas, as for a read.
 //!
 //! A position is a slot and a key hash, and means the same on every node. A scan can therefore
 //! resume on another node. Every key that exists throughout the scan is found exactly once. On the
@@ -42,7 +42,8 @@ use super::call::error_reply;
 
 /// The pause before retrying after no node has made progress.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The number of keys that all nodes together visit in one round of `KEYS`, however few match.
+/// The number of keys to visit in one round of `KEYS`, however few match. It is divided among the
+/// nodes, and each may visit up to about twice its share.
 const KEYS_VISIT_LIMIT: u32 = 64 * 1024;
 /// The number of keys that `RANDOMKEY` chooses from.
 const RANDOM_KEYS: u32 = 16;
@@ -155,7 +156,7 @@ impl ClusterHandle {
     }
 
     /// Counts or lists the keys of a slot. It is served on both the client port and the cluster
-    /// port, even if another node has the slot.
+    /// port, even if another node is the slot's primary.
     async fn run_slot_keys_command(
         &self,
         command: SlotKeysCommand,
@@ -418,7 +419,7 @@ impl<'a> KeyScan<'a> {
         self.refused.subtract(slots);
         let mut pages = Vec::new();
         let mut progressed = false;
-        // The peers build their pages meanwhile.
+        // Build this node's pages while the calls to the peers are in flight.
         for asked in own {
             let page = keys_page(&shared.store, &shared.clock, &asked).await;
             progressed |= self.record_page(me, &asked.slots, Some(&page));
@@ -505,8 +506,8 @@ impl<'a> KeyScan<'a> {
 }
 
 impl ClusterState {
-    /// Adds `slots` to the routes of their believed primaries. While a primary is unresponsive, the
-    /// next member of the replica set is used.
+    /// Adds `slots` to the routes of their believed primaries. While a primary is unresponsive,
+    /// each of its slots goes to the first responsive member of the replica set, if there is one.
     fn add_primaries(&self, view: &View, slots: &SlotSet, routes: &mut Routes) {
         let (mut known, mut unknown) = self.ownership.hints().by_node(slots);
         if !unknown.is_empty() {

@@ -1,4 +1,6 @@
-//! Builds one page of a scan: keys of the slots that this node serves, in hash order.
+//! Builds one page of a scan: keys of the slots that this node serves, by slot and then in hash
+//! order. It serves a slot as its primary or, if the request has the `failover` flag, from any
+//! in-sync copy.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -14,8 +14,8 @@ use super::{Plan, PlanInput, plan};
 impl ClusterState {
     /// Plans this node's next syncs and role changes from these slot reports.
     ///
-    /// The plan has no syncs and no promotions while it loads a snapshot or checks whether the
-    /// snapshot is still valid. It also has no promotions while a node that was a member before
+    /// The plan has no syncs and no promotions while this node loads a snapshot or checks whether
+    /// the snapshot is still valid. It also has no promotions while a node that was a member before
     /// this node's restart may return with a newer copy.
     pub(in crate::cluster) fn plan(
         &self,

@@ -86,7 +86,8 @@ impl Fleet {
             shared.store.lock(slot).header_mut(slot).copy = copy;
         }
         shared.ownership.reports.changed();
-        // The service's own handle calls no peer in these tests.
+        // The handle given to `PeerService` makes no calls in these tests, so it gets an empty
+        // network.
         let detached = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
         let members: Arc<dyn MemberPort> = Arc::new(FixedMembers);
         let service = PeerService::new(detached, Arc::clone(&members));
@@ -97,7 +98,7 @@ impl Fleet {
         self.nodes.push(shared);
     }
 
-    /// Returns the number of calls that a node makes in a second, as the average of four.
+    /// Returns the number of calls per node and second, averaged over four seconds and rounded up.
     async fn calls_per_second(&self) -> usize {
         let before = self.calls.load(Ordering::Relaxed);
         sleep(Duration::from_secs(4)).await;

@@ -16,9 +16,9 @@
 //!   left, and then passes in the next answer, until the round [is over](Round::is_over)
 //!   (`reconcile`).
 //!
-//! The round is abandoned if the members change while it waits for answers: a slot may look free
-//! although its primary has returned. The next round starts from scratch, so a lost message only
-//! causes a delay of one round, and never loses a slot.
+//! The round is abandoned if the members change while it waits for answers: the answers may show a
+//! slot without a primary although its primary has returned. The next round starts from scratch, so
+//! a lost message only causes a delay of one round, and never loses a slot.
 
 mod claim;
 pub(super) mod effect;
@@ -77,7 +77,7 @@ pub(in crate::cluster) enum Action {
         of: NodeId,
         /// The requested slots.
         slots: Arc<SlotSet>,
-        /// The requested slots of which this node is the primary too.
+        /// The requested slots for which both this node and `of` hold the primary role.
         both: SlotSet,
     },
     /// Announce that this node is active.
@@ -272,7 +272,7 @@ impl Round {
         epoch.fences != self.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
     }
 
-    /// Returns the members that must answer.
+    /// Returns the other members that are neither gone nor unreachable.
     fn reachable(&self) -> Vec<NodeId> {
         self.view.peers().filter(|node| !self.unreachable.contains(node)).collect()
     }
@@ -297,7 +297,8 @@ impl Round {
                     self.ask(witness, Subject::PresenceOf(node), &probe, PROBE_TIMEOUT);
                 }
             }
-            // A member whose address is unknown cannot be pinged, so it is not unreachable.
+            // A member whose address is unknown cannot be pinged, so it does not count as
+            // unreachable.
         }
         self.step = Step::Pings(pinged);
         self.end_pings();
@@ -399,8 +400,8 @@ impl Round {
         }
     }
 
-    /// Handles an answer to `Terms`. Every member must answer, except a paused one: it has stopped,
-    /// after handing over its slots.
+    /// Handles an answer to `Terms`. The round ends if a member that was asked does not answer,
+    /// unless that member is paused: it has then stopped, after handing over its slots.
     fn handle_terms(&mut self, node: NodeId, answer: &Answer) {
         self.outstanding -= 1;
         match answer.as_deref().map(Response::decode) {

@@ -18,7 +18,7 @@ use crate::types::{BlocksMut, BlocksRef, Kind, OwnBlocks, WallMillis, put_block}
 
 /// The version of the format.
 const VERSION: u8 = 1;
-/// The flag in the type byte of a hash whose fields are followed by expiry times.
+/// The flag in the type byte that marks a hash in which an expiry time follows each field's value.
 const TIMED: u8 = 0x80;
 
 /// Appends the items of a collection to `out`, each prefixed with its length.

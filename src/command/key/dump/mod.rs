@@ -27,7 +27,7 @@ const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name alread
 #[derive(Clone, Copy, Debug, Default)]
 struct RestoreOptions {
     replaces: bool,
-    /// Whether the TTL argument is an instant instead of a span.
+    /// Whether the TTL argument is a Unix time (`ABSTTL`) instead of a duration.
     is_instant: bool,
 }
 
@@ -109,7 +109,7 @@ impl RestoreOptions {
 pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, ttl, payload], options) = call.first()?;
     let options = RestoreOptions::parse(options)?;
-    // `RESTORE-ASKING` sends the keyspace notification `restore` too.
+    // Name the command `RESTORE`, so that `RESTORE-ASKING` sends the same keyspace notification.
     call.keyspace.begins(Id::Restore);
     let exists = call.keyspace.peek(key).is_some();
     if exists && !options.replaces {
@@ -122,7 +122,7 @@ pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
         Some(owned) => owned,
         None => decode::decode(payload, seed, now, call.keyspace.max_value_size())?,
     };
-    // A hash is empty if all its fields have expired.
+    // The decoded value is empty if it is a hash whose fields have all expired.
     if expires_at.is_none_or(|at| at > now) && !owned.is_empty() {
         store(call.keyspace, key, &OwnedEntry { expires_at, ..owned })?;
     } else if exists {
