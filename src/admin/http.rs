@@ -57,7 +57,8 @@ pub enum AdminError {
     },
 }
 
-/// Listeners that are bound but not served yet. Any runtime may serve them.
+/// Listeners that are bound but not served yet. They may be served on a Tokio runtime other than
+/// the one that bound them.
 #[derive(Debug)]
 pub struct AdminListeners {
     tcp: Vec<std::net::TcpListener>,
@@ -104,7 +105,7 @@ impl AdminListeners {
         &self.addresses
     }
 
-    /// Serves on `executor` until the group stops, and then removes the socket file.
+    /// Serves on `executor` until the task group `group` stops, and then removes the socket file.
     pub fn serve(self, served: ServeOptions, group: &TaskGroup, executor: &Executor) {
         let ServeOptions { source, hosts, connections } = served;
         let read_only = routes::for_hosts(routes::router(Arc::clone(&source), false), hosts);

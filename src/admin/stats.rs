@@ -1,4 +1,5 @@
-//! The figures of `chickadee stats`, derived from a node's metrics.
+//! The values that `chickadee stats` shows, derived from a node's metrics. They are called
+//! *figures* here, but are not the figures that nodes exchange in rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

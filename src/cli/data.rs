@@ -24,7 +24,7 @@ const SCAN_COUNT: &[u8] = b"1000";
 /// The largest value that `set` takes from stdin.
 const VALUE_MAX: u64 = 512 << 20;
 
-/// Runs a data verb.
+/// Runs one of the subcommands `get`, `set`, `del`, `ttl` and `scan`.
 pub(super) async fn data(
     admin_client: &AdminClient,
     data: &Data,
@@ -60,8 +60,8 @@ pub(super) async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespCl
     Ok(client)
 }
 
-/// Returns the client port of the node that has this status, with the credentials of the
-/// environment.
+/// Returns the client port of the node that has this status, with the user and password from the
+/// environment variables.
 pub(super) fn client_endpoint(
     admin_client: &AdminClient,
     status: &Value,

@@ -1,5 +1,5 @@
-//! The client of a node's client port, for the verbs that use keys. Its errors are failures of the
-//! verb.
+//! The client of a node's client port, for the subcommands that use keys. It returns its errors as
+//! a `Failure`, with which a subcommand ends.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

@@ -2,8 +2,9 @@
 //!
 //! Expiry times and write timestamps are wall-clock times. A node therefore keeps its own clock,
 //! which does not move when the system clock jumps (a *step*). In each round (exchange of slot
-//! reports), every member reports both its node clock and its system clock. The node then adjusts
-//! its own clock:
+//! reports), every member that is asked reports both its node clock and its system clock. A node is
+//! *serving* if it is active, is not fenced, and has no unconfirmed copies. After a round, the node
+//! adjusts its own clock:
 //!
 //! - A node that is not serving yet, or does not know yet whether its copies are in sync, adopts
 //!   the time of the serving nodes.
@@ -122,9 +123,10 @@ impl Clocks {
         lock(&self.samples).insert(node, ClockSample { at: now, clocks, fresh: true });
     }
 
-    /// Returns the milliseconds to add to this node's clock, judging by the peers' clocks. A node
-    /// that is not serving uses the clocks of `serving` if any of them answered, and otherwise all
-    /// clocks.
+    /// Returns the milliseconds to add to this node's clock, judging by the peers' clocks. If this
+    /// node `serves`, it uses the system clocks of itself and of `placed`, the peers on the ring.
+    /// If not, it uses the node clocks of the `serving` peers if any of them answered, and
+    /// otherwise all node clocks, including its own.
     fn correction(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
         let samples = lock(&self.samples);
         let offsets_of = |node: &NodeId| samples.get(node).filter(|sample| sample.fresh)?.clocks;
@@ -206,7 +208,8 @@ impl ClusterState {
         Some(seconds(system.saturating_sub(self.clocks.lead())))
     }
 
-    /// Returns the time of a peer's last slot report, or `None` if it has sent none or is gone.
+    /// Returns the time, on this node's clock, at which a peer last answered a request for its slot
+    /// report; `None` if it never has, or is gone.
     pub fn last_told(&self, node: NodeId) -> Option<WallMillis> {
         lock(&self.clocks.samples).get(&node).map(|sample| sample.at)
     }

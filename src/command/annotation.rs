@@ -34,7 +34,8 @@ impl Annotation {
         name.iter().copied().chain([b' ', letter]).chain((0..DIGITS).rev().map(digit)).collect()
     }
 
-    /// Returns the annotation of a request, if it has one.
+    /// Returns the annotation of a request, if it has one. A script with restricted rights never
+    /// has one, because it carries those rights in place of its name.
     pub(crate) fn of(row: &CommandSpec, args: &[&[u8]]) -> Option<Self> {
         let (_, annotation) = split(args.first()?)?;
         restricted_script::rights(row, args).is_none().then_some(annotation)

@@ -42,7 +42,7 @@ impl<'c> Call<'c, '_> {
         self.keyspace.begins(self.row.id);
     }
 
-    /// Returns all arguments after the name.
+    /// Returns all arguments after the command name. The name of a subcommand is the first of them.
     ///
     /// # Errors
     /// There are not exactly `N` of them.

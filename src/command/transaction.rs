@@ -149,9 +149,10 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
 ///
-/// The key may be followed by an earlier state in which it was missing. The reply is then the
-/// current state if the key has stayed missing, meaning that only deletions and flushes have
-/// affected it since the earlier state. Otherwise the reply is null.
+/// If the `WATCH` is an operation of its own, and not a comparison inside `EXEC`, the key may be
+/// followed by an earlier state in which it was missing. The reply is then the current state if the
+/// key has stayed missing, meaning that only deletions and flushes have affected it since the
+/// earlier state. Otherwise the reply is null.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
     let now = call.keyspace.seen(key);

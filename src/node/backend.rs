@@ -49,7 +49,8 @@ impl FrontEnd {
     }
 
     /// Returns the `MOVED` error for a cluster client with an out-of-date slot map, but only if the
-    /// topology that clients are shown lists the slot's current primary as its master.
+    /// topology that clients are shown lists the slot's current primary as its master. As with
+    /// `moved`, there is no redirect in a cluster with TLS cluster ports.
     fn redirect(&self, call: &CommandCall<'_>) -> Option<String> {
         let (slot, primary) = self.cache.redirect_target(call)?;
         self.moved_to(slot, |master| master.id == primary)

@@ -28,13 +28,13 @@ const UNBOUNDED: u64 = u64::MAX;
 pub(super) struct DiskHealth {
     available: AtomicU64,
     failed_snapshots: AtomicU64,
-    /// The wall time of the last snapshot in milliseconds, or 0.
+    /// The wall time of the last snapshot in milliseconds; 0 if none was written since the start.
     snapshot_written_at: AtomicU64,
 }
 
 /// The problems of a disk. All fields are zero if it is healthy.
 pub(super) struct DiskFaults {
-    /// Snapshots that failed since the last one that was written.
+    /// Snapshots that failed since the last successful one.
     pub(super) failed_snapshots: u64,
     /// Writes of the node file that failed since the last one that succeeded.
     pub(super) failed_node_files: u64,

@@ -1,9 +1,9 @@
 //! The startup sequence.
 //!
 //! Storage and secret are opened first, then every port is bound, so that a node that cannot work
-//! fails before another node learns of it. Next, admin HTTP starts (alive, but not ready), followed
-//! by gossip and the peer transport. Clients are served once the node is part of a cluster that has
-//! an active member.
+//! fails before another node learns of it. Next, admin HTTP starts (it reports the node as alive,
+//! but not ready), followed by gossip and the peer transport. Clients are served once the node is
+//! part of a cluster that has an active member.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -188,8 +188,9 @@ fn run(
     inner.log_started();
 }
 
-/// Keeps the node file, which holds this node's state across restarts, up to date: the reserved
-/// upper bound of the hybrid clock, the cluster facts, the cluster level and the known members.
+/// Keeps the node file, which holds this node's state across restarts, up to date: an upper bound
+/// of the hybrid clock values that the node has issued, the cluster facts, the cluster level and
+/// the known members.
 async fn maintain_node_file(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     loop {

@@ -49,6 +49,7 @@ pub enum CallError {
     #[error("connection to peer was lost")]
     Lost,
     /// The peer rejected the connection, for example for a different secret or cluster name.
+    /// `not_understood` returns this variant too.
     #[error("peer refused: {0}")]
     Refused(String),
     /// The releases of the two nodes cannot work together; nothing was sent.
@@ -125,7 +126,7 @@ pub struct BulkStream {
 #[derive(Clone, Debug)]
 pub struct BulkMessage {
     /// The time at which the sender read the content. A sender that has stalled since then still
-    /// sends the outdated message, so the receiver aborts the stream if a message is
+    /// sends the outdated message, so the receiver aborts the stream if a message is at least
     /// [`crate::limits::BULK_STALE`] old.
     pub read_at: Instant,
     /// The content, at most [`crate::limits::BULK_MESSAGE_MAX`] bytes.
@@ -133,7 +134,8 @@ pub struct BulkMessage {
 }
 
 /// The identity of a peer. If its certificate is derived from the cluster secret, the certificate
-/// proves the node id; otherwise the peer's hello is trusted.
+/// proves the node id; otherwise the id in the peer's *hello*, its first message on a connection,
+/// is trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The peer's node id.
@@ -151,8 +153,9 @@ pub(crate) trait Directory: Send + Sync + 'static {
     fn level(&self) -> u16;
 }
 
-/// The client side of the transport. Each shard thread has its own, because a lane belongs to the
-/// thread that dials it. Threads beyond `peer.lanes` share one with another thread.
+/// The client side of the transport. Each shard thread has its own instance, because a lane belongs
+/// to the thread that opens it. If there are more threads than `peer.lanes`, the additional ones
+/// use the lanes of another thread.
 pub trait Peers: Send + Sync + 'static {
     /// Starts a call. It is enqueued before this returns.
     fn call(&self, to: NodeId, request: Bytes, budget: Duration) -> Call;
@@ -199,7 +202,8 @@ pub trait Serve: Send + Sync + 'static {
     /// until the caller's timeout.
     fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer;
 
-    /// Prepares for a batch of requests that arrived together. Called before they are served.
+    /// Called before a batch of requests that arrived together is served, so that the node can
+    /// first check whether it has stalled.
     fn wake(&self, _now: Instant) {}
 
     /// Prefetches the memory that the next requests will read, in one batch.

@@ -123,8 +123,9 @@ fn total_memory() -> ByteSize {
 /// Returns the lowest memory limit of the groups in `/proc/self/cgroup` and their ancestors.
 /// Supports version 2 (`0::/path`) and version 1 (`n:memory:/path`).
 ///
-/// Above `memory.high` a process is not killed, but throttled so much that its peers consider it
-/// dead. In a container, version 1 shows the limits of outer groups only in `memory.stat`.
+/// `memory.high` counts as a limit too: above it a process is not killed, but throttled so much
+/// that its peers consider it dead. In a container, version 1 shows the limits of outer groups only
+/// in `memory.stat`.
 fn group_limit(root: &Path, groups: &str) -> Option<u64> {
     let mut limits = Vec::new();
     for line in groups.lines() {

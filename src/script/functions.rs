@@ -16,7 +16,7 @@ use super::redis;
 pub(super) const CHUNK_NAME: &str = "user_function";
 /// Maximum bytes of the name of a library or a function.
 const NAME_MAX: usize = 1_024;
-/// Maximum entries in the flags of a function, which may repeat.
+/// The maximum length of a function's list of flags. The list may name a flag several times.
 const FLAGS_MAX: usize = 64;
 /// The work units that a registration adds to the interpreter's count of executed steps.
 const REGISTRATION_WORK: usize = 20;

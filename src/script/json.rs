@@ -13,7 +13,7 @@ use super::json_settings::{self as settings, Setting, Settings};
 const DEPTH_MAX: usize = 1_000;
 /// The maximum number of characters that are examined for a number.
 const NUMBER_MAX: usize = 400;
-/// The units of work for which a script is charged when it calls `cjson.new`.
+/// The work that `cjson.new` adds to the interpreter's count of executed steps.
 const INSTANCE_WORK: usize = 200;
 
 const FUNCTIONS: [(&str, NativeFn); 10] = [
@@ -233,7 +233,8 @@ struct Reader<'t> {
     settings: Settings,
     text: &'t [u8],
     at: usize,
-    /// The offset of the last token.
+    /// The offset that errors report: the start of the token that was read last, or the position of
+    /// an error inside a string.
     start: usize,
 }
 

@@ -11,7 +11,7 @@ use crate::script::lua::{
 use super::replies::{error_of, field, value_of};
 use super::texts::Sha;
 
-/// The work units charged for a command.
+/// The work that a command adds to the interpreter's count of executed steps.
 const COMMAND_WORK: usize = 100;
 /// Maximum bytes of a line that a script logs.
 const LINE_MAX: usize = 1_024;
@@ -59,8 +59,8 @@ pub(super) fn add_for_loading(library: &Library) -> Rc<Table> {
     table
 }
 
-/// Adds what scripts and loading libraries have in common: constants, Valkey's name for the table,
-/// and the handler for undefined globals.
+/// Adds what both scripts and the top-level code of function libraries see: constants, Valkey's
+/// name for the table, and the handler for undefined globals.
 fn complete(library: &Library, table: &Rc<Table>) {
     for (name, number) in [
         ("LOG_DEBUG", 0.0),
@@ -182,7 +182,8 @@ fn error_reply(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let error = match only_text(vm, arguments) {
         Ok(text) => {
             let text = text.strip_prefix(b"-").unwrap_or(&text);
-            // The first word is the error code.
+            // The first word of an error is its code. A text without a space has no code, so it
+            // gets `ERR`.
             let prefix: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };
             error_of(vm, [prefix, text].concat())
         }

@@ -1,10 +1,10 @@
 //! Digests and key hashes.
 //!
 //! A slot's digest is the XOR of one hash per value, over its key, version, expiry, kind and
-//! length. It does not depend on the order of the writes, and a write updates it with two hashes.
-//! Tombstones are excluded, so that a replica that has removed them has the same digest as one that
-//! has not. Expired values are included until they are removed. The seeds of key hashes and of
-//! digests are the same on all nodes of a cluster.
+//! length. It does not depend on the order of the writes, and a write updates it by XOR with the
+//! hashes of the old and the new value. Tombstones are excluded, so that a replica that has removed
+//! them has the same digest as one that has not. Expired values are included until they are
+//! removed. The seeds of key hashes and of digests are the same on all nodes of a cluster.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -15,7 +15,7 @@ use super::entry::EntryRef;
 /// The kind of a string value in digests.
 const KIND_STRING: u8 = 0;
 
-/// The key hash of every ledger. A slot has one at most.
+/// The key hash of every ledger. A slot has at most one ledger, so ledgers cannot collide.
 pub(crate) const LEDGER_HASH: u64 = 0;
 
 /// The seeds of a store.

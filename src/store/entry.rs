@@ -8,12 +8,14 @@
 //!   common   clock 6 │ stamp 2 or 6 │ expiry 0, 6 or 8
 //! ```
 //!
-//! The stamp is the version without its clock. It is stored as an index (its *number*) into
-//! [`super::stamps`], or in full if it has no number. The type is in the upper three bits of the
-//! length, 0 for a string. A page is walked from its start, so every entry stores its length, even
-//! a dead one. A large value, or one with a key of more than 255 bytes, is stored *outside* in a
-//! separate allocation ([`super::large_values`]); its entry still holds its position in the
-//! eviction order. Integers are little-endian and unaligned.
+//! The figures are sizes in bytes. A *dead* entry has been removed or replaced, but still takes its
+//! space in the page. The stamp is the version without its clock. It is stored as an index (its
+//! *number*) into [`super::stamps`], or in full if it has no number. The type is in the upper three
+//! bits of the value length, 0 for a string. A page is walked from its start, so every entry stores
+//! its length, even a dead one. A large value, or one with a key of more than 255 bytes, is stored
+//! *outside* in a separate allocation ([`super::large_values`]); its entry in the page holds the
+//! number of that allocation, and gives the value its position in the eviction order. Integers are
+//! little-endian and unaligned.
 
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
@@ -246,12 +248,12 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("an entry is as long as its head says")
 }
 
-/// Reads a six-byte integer, by loading eight bytes and discarding the first two.
+/// Reads a six-byte integer, by loading eight bytes from `at - 2` and discarding the first two.
 fn six_bytes(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(array(bytes, at - 2)) >> u16::BITS
 }
 
-/// Returns the length of a live or dead entry in its page.
+/// Returns the length of an entry in its page, even if it is dead.
 #[inline]
 pub(super) fn len(bytes: &[u8]) -> usize {
     let flags = bytes[0];
@@ -266,7 +268,7 @@ pub(super) fn len(bytes: &[u8]) -> usize {
     }
 }
 
-/// Returns the length of a live entry's value; 0 if it is stored outside.
+/// Returns the value length of an entry that is not dead; 0 if the value is stored outside.
 fn value_len(bytes: &[u8]) -> usize {
     usize::from(u16::from_le_bytes(array(bytes, VALUE_LENGTH_AT))) & ((1 << LENGTH_BITS) - 1)
 }
@@ -342,8 +344,8 @@ impl<'a> EntryRef<'a> {
         self.bytes[0] & flag != 0
     }
 
-    /// Returns whether the entry has the same flags as the shape, and so the same fields before its
-    /// key.
+    /// Returns whether the entry has the same flags as the shape, apart from the use count, and so
+    /// the same fields before its key.
     pub(super) fn has_head(self, shape: Shape) -> bool {
         self.bytes[0] & !USES == shape.flags
     }
@@ -488,7 +490,7 @@ impl<'a> EntryRef<'a> {
         len(self.bytes)
     }
 
-    /// Returns the bytes charged for the entry, excluding its table bucket.
+    /// Returns the bytes charged for the entry, excluding its bucket in the slot's hash table.
     #[inline]
     pub fn charged(self) -> usize {
         len(self.bytes) + self.outside().map_or(0, OutsideRef::charged)

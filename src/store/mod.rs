@@ -8,12 +8,12 @@
 //!          └─ budget    one number of bytes, and one eviction order, for all shards
 //! ```
 //!
-//! The index of a slot's shard is the slot number modulo the number of shards. A reader or writer
-//! locks the shard, performs one operation and unlocks: code in this module must not wait for
-//! anything but a shard lock, call a peer or read a clock (`now` is an argument). The store keeps
-//! *entries*; callers pass in and get back *records*, with their versions and tombstones. The
-//! cluster layer decides whether a write is allowed. That layer keeps its state for a slot in the
-//! slot's header, under the same lock.
+//! A *handle* is the four-byte location of an entry in the pages. The index of a slot's shard is
+//! the slot number modulo the number of shards. A reader or writer locks the shard, performs one
+//! operation and unlocks: code in this module must not wait for anything but a shard lock, call a
+//! peer or read a clock (`now` is an argument). The store keeps *entries*; callers pass in and get
+//! back *records*, with their versions and tombstones. The cluster layer decides whether a write is
+//! allowed. That layer keeps its state for a slot in the slot's header, under the same lock.
 //!
 //! The tests check these invariants against a model:
 //!
@@ -103,8 +103,8 @@ pub use removal::RemovedEntry as Gone;
 pub use shard::MergeOutcome as Merged;
 
 /// The maximum bytes that a shard moves out of a slab per acquisition of the shard's lock. A *slab*
-/// is a large allocation, which can be returned to the system only when it is empty. A single value
-/// may exceed this.
+/// is a large allocation, which can be returned to the system only when it is empty. A page or
+/// value is always moved whole, so the last one moved may exceed this maximum.
 const EVACUATION_STEP: usize = 512 * 1024;
 
 /// The settings of a new store.
@@ -323,7 +323,7 @@ impl Store {
         self.budget.set_limit(limit.0);
     }
 
-    /// Returns the number of used bytes above the soft limit, at which eviction begins.
+    /// Returns the number of used bytes above the soft limit. Eviction begins at that limit.
     pub fn excess(&self) -> u64 {
         self.budget.excess()
     }

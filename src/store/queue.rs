@@ -9,11 +9,13 @@ pub(super) enum Queue {
     /// Entries of slots whose primary is this node that were used after they were added, or whose
     /// key was written again soon after its eviction: S3-FIFO's main queue.
     Main,
-    /// Entries of slots whose primary is another node, which decides their eviction.
+    /// Entries of slots whose primary is another node. That node normally decides their eviction;
+    /// this node evicts them only if evicting its own entries frees too little.
     Replica,
     /// Entries that are exempt from eviction, at primaries and replicas.
     Retained,
-    /// Tombstones. They are removed once every replica has seen them.
+    /// Tombstones. They are never evicted. They are removed when they are old, normally after every
+    /// replica has seen them.
     Tombstones,
 }
 
@@ -34,8 +36,8 @@ impl Queue {
 pub(super) enum Target {
     /// The end of a queue.
     End(Queue),
-    /// The page that receives the live entries of a queue's sparse pages, so that those can be
-    /// freed (*cleaning*). It takes the queue position of the first of the sparse pages.
+    /// The page that receives the live entries of a queue's sparse pages, so that the sparse pages
+    /// can be freed (*cleaning*). It takes the queue position of the first of the sparse pages.
     Compacted(Queue),
 }
 

@@ -1,9 +1,9 @@
 //! Interning of stamps: the (term, origin) pairs of versions. The writes of one node under one term
 //! differ only in their clock.
 //!
-//! A stamp has a two-byte number for as long as any entry uses it, and entries store that number. A
-//! shard usually has a few dozen stamps. Beyond a few thousand, further entries store their stamps
-//! inline.
+//! An interned stamp has a two-byte number, which entries store in place of the stamp. The number
+//! is freed when no entry stores it any more. A shard usually has a few dozen stamps. While all
+//! `NUMBERED_MAX` numbers are in use, an entry with any other stamp stores it in full.
 
 use hashbrown::HashTable;
 

@@ -14,8 +14,10 @@
 //!                             └─► reset and id keys of a node's QUIC port (stable over restarts)
 //! ```
 //!
-//! Any node with the secret can be a member; there is no way to exclude a single node. Derived keys
-//! are never written to disk unsealed, and secret bytes are wiped when dropped.
+//! The *leaf* is the certificate that a node issues to itself at each start. *Sealed* means
+//! encrypted and authenticated. The *hello* is the first message on a connection between nodes. Any
+//! node with the secret can be a member; there is no way to exclude a single node. Derived keys are
+//! never written to disk unsealed, and secret bytes are wiped when dropped.
 //!
 //! - `secret`: the cluster secret and key derivation.
 //! - `identity`: the derived authority and node certificates.

@@ -75,12 +75,13 @@ pub struct Figures {
     pub taken_over: u64,
     /// Slots that restarted empty on the node since its start, because no copy was left.
     pub lost: u64,
-    /// For each database, the keys in the slots that the node serves, and how many have an expiry.
+    /// For each database, the number of keys in the node's primary slots, and how many have an
+    /// expiry.
     pub databases: Vec<(Db, u64, u64)>,
     /// The last completed span.
     pub last: Span,
     /// Figures added after the first release. This is the last field of the message that carries a
-    /// slot report, so older nodes skip it.
+    /// slot report, so nodes of older releases can skip it.
     pub more: Trailer<BTreeMap<FigureId, u64>>,
 }
 
@@ -96,7 +97,7 @@ impl FigureId {
     /// The number of keys without an expiry that the node has evicted. The count restarts after ten
     /// minutes without such an eviction.
     pub const PERSISTENT_EVICTIONS: Self = Self(3);
-    /// Snapshots that failed since the last one that was written.
+    /// Snapshots that failed since the last successful one.
     pub const FAILED_SNAPSHOTS: Self = Self(4);
     /// Writes of the node file that failed since the last one that succeeded.
     pub const FAILED_NODE_FILES: Self = Self(5);

@@ -37,23 +37,24 @@ impl Term {
 
 /// The order of writes: term counter, then hybrid clock, then origin. Twelve bytes.
 ///
-/// The clock is that of `hlc`: milliseconds since 2020 and a counter within the millisecond.
+/// The clock is a reading of the hybrid logical clock (module `hlc`): milliseconds since 2020 and a
+/// counter within the millisecond.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Version {
-    /// Counter of the term under which the write was stamped.
+    /// Counter of the term under which the primary executed the write.
     pub term: u16,
     /// The hybrid logical clock of the write: 48 bits.
     pub clock: u64,
-    /// Tag of the node that stamped it.
+    /// Tag of the node that gave the write this version.
     pub origin: u32,
 }
 
 impl Version {
-    /// The lowest version: below every stamped one.
+    /// The lowest version: below the version of every write.
     pub const ZERO: Self = Self { term: 0, clock: 0, origin: 0 };
-    /// The highest version: at or above every stamped one.
+    /// The highest version: at or above the version of every write.
     pub const MAX: Self = Self { term: u16::MAX, clock: (1 << 48) - 1, origin: u32::MAX };
     /// The size of an encoded version in bytes.
     pub const BYTES: usize = 12;

@@ -1,4 +1,4 @@
-//! Checks of the node that answered, and of its cluster.
+//! Checks of the running node that answered `doctor`'s requests, and of its cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -307,7 +307,8 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Checks that all members run the same version. They should differ only during a rolling upgrade.
+/// Checks that all alive members run the same release. Releases should differ only during a rolling
+/// upgrade.
 pub(super) fn versions(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "versions";
     let Some(node) = &facts.node else { return Vec::new() };

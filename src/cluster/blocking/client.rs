@@ -1,12 +1,14 @@
 //! The coordinator's side of blocking commands.
 //!
 //! A blocking command first runs like any other. If it finds no data, it joins the wait queues at
-//! the primary of its keys (`queues`), and runs again when it is woken. A wake-up removes no item,
-//! so only a client that is still connected ever takes one. If the primary moves or dies, the
-//! client has to join again but keeps its position, which depends on the command's arrival time.
+//! the primary of its keys (`queues`), and runs again when it is woken. A wake-up itself takes no
+//! item from the collection; only the repeated command does. So no item is taken for a client that
+//! has disconnected while waiting. If the primary moves or dies, the client has to join again but
+//! keeps its position, which depends on the command's arrival time.
 //!
 //! On the client port the keys may be in several slots. The command then tries one key after the
-//! other, and waits at all their slots. A stream read returns the entries of all its streams.
+//! other, and waits at all their slots. A stream read does not stop at the first stream with
+//! entries, but merges all that fit in the reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -258,7 +260,8 @@ impl BlockingCommand {
         None
     }
 
-    /// Runs the command once. If it `has_waited`, it skips keys that now have another type.
+    /// Runs the command once. If it `has_waited`, it skips keys that now have another type, unless
+    /// it is `XREADGROUP` or a list move.
     async fn attempt(&self, has_waited: bool) -> Bytes {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let row = self.command.row;

@@ -1,5 +1,5 @@
-//! Sends a command to the believed primary of its slot, and retries until a node answers or the
-//! command times out.
+//! Sends a command to the believed primary of its slot, and retries until the command has a reply,
+//! times out, or cannot safely be sent again.
 
 use std::mem;
 use std::ops::ControlFlow;
@@ -49,7 +49,7 @@ pub(in crate::cluster) struct ProxiedCommand {
     perhaps_executed: bool,
     /// Whether a node, or the connection to it, had no capacity for the command.
     was_busy: bool,
-    /// Whether it is a script that outlasts the call timeout.
+    /// Whether the command is a script that outlasts the call timeout.
     is_long: bool,
     slot: Slot,
     proto: Proto,
@@ -57,9 +57,9 @@ pub(in crate::cluster) struct ProxiedCommand {
     /// The transient memory charged for the request. Other commands may have to wait until it is
     /// released.
     permit: Option<MemoryPermit>,
-    /// Its position in the connection's command order.
+    /// The command's position in the command order of its client connection.
     turn: OrderGuard,
-    /// The expected transfer time of its data, and the timeout of the whole command.
+    /// The expected transfer time of the command's data, and the timeout of the whole command.
     pub(in crate::cluster) transfer: Duration,
     timeout: Duration,
     deadline: Instant,
@@ -325,7 +325,7 @@ impl ProxiedCommand {
         error_reply(self.proto, &errors::outcome_unknown(why))
     }
 
-    /// Tries a read on the members of the replica set other than `addressee`.
+    /// Tries a read on the members of the replica set, except `addressee` and those that are gone.
     async fn try_replicas(&mut self, addressee: NodeId) -> Option<Bytes> {
         let view = self.cache.view();
         let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);

@@ -20,10 +20,10 @@ use super::ordering::{OrderGuard, Predecessors, Route};
 use super::route::Target;
 
 impl ClusterHandle {
-    /// Starts an operation in one of three ways. It runs locally if this node serves the slot and
-    /// it cannot overtake an in-flight command of the connection. Otherwise it is sent to the
-    /// primary at once, if it can follow those commands there in order. Failing that, it waits
-    /// until they have finished.
+    /// Starts an operation in one of three ways. It runs locally if it is routed to this node, and
+    /// running it now would not overtake an in-flight command of the connection. Otherwise it is
+    /// sent to the primary at once, if it can follow those commands there in order. Failing that,
+    /// it waits until they have finished.
     #[inline]
     pub(in crate::cluster) fn route_operation(
         &self,
@@ -71,7 +71,8 @@ impl ClusterHandle {
         self.send_to_primary(call, run, target, before)
     }
 
-    /// Sends an operation to `target`, or makes it wait for the in-flight commands `before` it.
+    /// Sends an operation to `target`, or makes it wait for `before`, the connection's earlier
+    /// commands that are still in flight.
     #[inline(never)]
     fn send_to_primary(
         &self,

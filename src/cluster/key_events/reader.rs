@@ -83,7 +83,8 @@ impl ClusterHandle {
             if self.view().standing(node) == Liveness::Gone {
                 polled.remove(&node);
             } else {
-                // A request that failed is repeated: the log still has its events.
+                // A request that failed is repeated from the same position, because reading removes
+                // no events from the log.
                 let (next, pause) = progress.map_or((from, PAUSE), |it| (it.next, Duration::ZERO));
                 answers.push(self.poll_events(node, next, pause));
             }
@@ -133,8 +134,8 @@ impl EventLog {
     }
 }
 
-/// Counts and logs the events that this node missed: those from `from` to `next` in the log of
-/// `node`.
+/// Counts the events that this node missed: those from `from` to `next` in the log of `node`. If
+/// keyspace notifications are on, also logs a rate-limited warning.
 fn count_gap(
     shared: &ClusterState,
     node: NodeId,

@@ -16,7 +16,8 @@ use crate::store::Moment;
 pub(in crate::cluster) struct ClaimAttempt {
     pub(super) since: Moment,
     fences: u64,
-    /// The replication queues that hold the new terms. The attempt's owner must start sending them.
+    /// The replication queues in which the attempt has queued notices of its new terms. The code
+    /// that runs the attempt must start sending these queues.
     pub(super) to_drive: ToDrive,
 }
 

@@ -23,8 +23,8 @@ impl PendingHandovers {
         lock(&self.0).retain(|(_, known)| !Arc::ptr_eq(known, slots));
     }
 
-    /// Abandons the requests to these nodes. Their slots can be claimed, and late answers are
-    /// ignored.
+    /// Abandons the requests to these nodes. This node may then claim the slots that it had
+    /// requested from them, and ignores late answers.
     pub(in crate::cluster) fn give_up(&self, nodes: &BTreeSet<NodeId>) {
         lock(&self.0).retain(|(node, _)| !nodes.contains(node));
     }

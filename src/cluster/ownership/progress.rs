@@ -21,7 +21,7 @@ pub struct Progress {
     /// Slots of which this node is the primary, and that have fewer in-sync copies than configured
     /// or a copy that missed writes.
     pub under_replicated: usize,
-    /// Deprecated alias of `in_sync`, which [`ClusterState::progress`] fills.
+    /// Deprecated alias of `in_sync`. Only [`ClusterState::progress`] fills in this alias.
     #[deprecated(note = "use `in_sync`")]
     pub complete: usize,
 }
@@ -56,7 +56,8 @@ impl ClusterState {
             Phase::Returning => progress.is_in_sync(),
             Phase::Active | Phase::Paused | Phase::Leaving => false,
         };
-        // A node that formed a new cluster was active from the start.
+        // A node that formed a new cluster was active from the start, so `done` is never true for
+        // it. Its warm restart must end nevertheless.
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
         if done || is_sure && !self.recovery.warm_restart().is_loading() {
             self.recovery.confirm_kept_copies(&self.ownership);

@@ -22,8 +22,9 @@ use crate::runtime::rng::Randomness;
 use crate::types::{NodeId, Phase};
 
 impl ClusterState {
-    /// Records whether a peer answered. A refusal or an unsent request proves nothing, but a peer
-    /// of an incompatible release will never answer.
+    /// Records whether a peer answered. A refusal proves nothing, nor does a request that was not
+    /// sent because it was too large or the lane was full. A failure to connect counts as a missed
+    /// call. So does an incompatible release, because such a peer will never answer.
     pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
         let links = self.replication.links();
         let Some(link) = links.get(&node) else { return };

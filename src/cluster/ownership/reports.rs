@@ -70,7 +70,8 @@ impl SlotReports {
         self.revision.load(Ordering::SeqCst)
     }
 
-    /// Returns a counter that grows whenever a peer's report changes.
+    /// Returns a counter that grows whenever a peer sends a new report, or sees a live member that
+    /// is dead or unknown here.
     pub(in crate::cluster) fn peer_changes(&self) -> u64 {
         self.peer_changes.load(Ordering::SeqCst)
     }
@@ -147,7 +148,8 @@ impl SlotReports {
         }
     }
 
-    /// Returns whether a peer's last report shows neither a fence nor a restart in progress.
+    /// Returns whether a peer's last report shows neither a fence nor a clock from before a restart
+    /// (`kept`). This concerns one peer; it does not say that the cluster is settled.
     pub(in crate::cluster) fn is_settled(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
         peers.get(&node).is_some_and(|it| it.is_reliable() && it.report.kept == 0)

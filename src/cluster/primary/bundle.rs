@@ -24,8 +24,9 @@ use crate::types::{Slot, WallMillis};
 struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
     out: Vec<u8>,
-    /// The transient memory of long replies. Each has its own permit. A shared permit could grow
-    /// without bound, because a permit may exceed the limit while all other permits hold little.
+    /// The transient memory of long replies. Each reply has its own permit. One permit for all
+    /// replies could grow without bound, because a permit may exceed the node's limit of transient
+    /// memory as long as all other permits together hold little.
     permits: Vec<MemoryPermit>,
     /// Writes that await acknowledgements, and in `numbers`, the position of each in the bundle and
     /// the protocol of its reply.

@@ -233,8 +233,8 @@ impl ClusterState {
         if elsewhere.is_some() || !header.is_guarded() {
             return elsewhere;
         }
-        // A replica has no queue for locks. It refuses a read, which then waits for the next
-        // primary.
+        // A replica has no queue for locks. So it refuses a read of keys that a transaction holds,
+        // and the coordinator retries that read until the slot has a primary that answers.
         let is_primary = header.copy.is_primary();
         // While clients are blocked, a blocking write such as `BLPOP` is allowed to bypass the
         // slot's queue, because the queued commands may be waiting for it to take its item. That
@@ -252,9 +252,10 @@ impl ClusterState {
         )
     }
 
-    /// Returns a refusal if this node is not the primary, or if its term differs from the
-    /// coordinator's. In the second case, this node may have refused an earlier command of the same
-    /// connection, which this command must not overtake.
+    /// Returns a refusal if this node is not the primary, unless the operation is a read with the
+    /// `failover` flag and this copy is in sync and not doubtful. A primary also refuses if the
+    /// coordinator names a term (not 0) other than its own. In that case, this node may have
+    /// refused an earlier command of the same connection, which this command must not overtake.
     #[inline]
     fn check_role(
         &self,

@@ -14,8 +14,8 @@ pub(in crate::cluster) const TRIES_MAX: u8 = 2;
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct ActiveSyncs {
     slots: Mutex<SlotSet>,
-    /// For each slot, the number of attempts to prove this node's existing copy equal to the
-    /// source's.
+    /// For each slot, the number of syncs that have tried to prove this node's existing copy equal
+    /// to the source's.
     tries: Mutex<BTreeMap<Slot, u8>>,
 }
 
@@ -44,8 +44,8 @@ impl ActiveSyncs {
         lock(&self.slots).remove(slot);
     }
 
-    /// Counts an attempt to prove this node's copy of a slot equal to the source's. Returns `false`
-    /// if no attempt is left.
+    /// Counts a sync that tries to prove this node's copy of a slot equal to the source's. Returns
+    /// `false` if `TRIES_MAX` syncs have tried since the slot's last successful sync.
     pub(in crate::cluster) fn may_try(&self, slot: Slot) -> bool {
         let mut tries = lock(&self.tries);
         let tried = tries.entry(slot).or_default();

@@ -94,9 +94,9 @@ impl ClusterState {
             return all(ApplyOutcome::Unwanted);
         }
         // In a tie, two nodes took the primary role under the same term counter. The node tag in
-        // the term breaks the tie, but only on a write. A mere notice must not break it, because
-        // the slot report of one of the two nodes may be outdated: that node may have fenced itself
-        // since.
+        // the term breaks the tie, but only on a write. The notices `Primary`, `Equal` and
+        // `Dismissed` must not break it, because the slot report of one of the two nodes may be
+        // outdated: that node may have fenced itself since.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
         let is_write = !matches!(
@@ -107,8 +107,8 @@ impl ClusterState {
             let is_in_sync = header.copy.is_in_sync();
             return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
-        // These notices may end a sync or a repair, which has supplied any writes that were
-        // missing.
+        // `Synced`, `Primary`, `Equal` and `Dismissed` may end a sync or a repair, which has
+        // supplied any missing writes. So they never report a gap.
         let is_repaired = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
         // The primary numbers the writes of a slot. A write carries its own number, and a notice
         // carries the number of the last write.
@@ -123,7 +123,8 @@ impl ClusterState {
             (false, _) => ApplyOutcome::OutOfSync,
         };
         if !Rule::Bases.is_broken() && is_base_missing(&shard, slot, items) {
-            // The primary resends the group as full values, except for large ones.
+            // The primary will resend the group as full values. For a large collection it only
+            // names the version, and sends the value later, in parts, if this copy lacks it.
             self.apply_large_changes(&mut shard, wall, items);
             all(ApplyOutcome::MissingBase);
         } else {
@@ -167,8 +168,8 @@ impl ClusterState {
             || self.recovery.syncs().is_in_progress(slot)
     }
 
-    /// Applies one operation. Returns an outcome only if it was not fully applied: a newer version
-    /// exists, or the base version or some parts are missing.
+    /// Applies the write or notice of one item. Returns an outcome only if it was not fully
+    /// applied: a newer version exists, or the base version or some parts are missing.
     fn apply_op(
         &self,
         shard: &mut Shard,
@@ -211,7 +212,7 @@ impl ClusterState {
                 self.recovery.count_synced_slot();
                 self.ownership.reports().changed();
             }
-            // These operations carry only a term, which has already been read from the item.
+            // Nothing is left to apply for these notices: `apply` has already handled their term.
             ReplicationOp::Synced { .. } | ReplicationOp::Declined | ReplicationOp::Primary => {}
             ReplicationOp::Equal => {
                 if shard.header_mut(slot).copy.confirm() {

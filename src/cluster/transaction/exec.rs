@@ -4,8 +4,9 @@
 //! piece within one slot is one operation at that slot's primary, and any other piece is a
 //! transaction under key locks.
 //!
-//! A new piece begins after a command that no lock can cover, such as `KEYS` or `FLUSHDB`. A
-//! `MULTI` without `WATCH` is also split when it grows too large, so that bulk loads work.
+//! A command that no lock can cover, such as `KEYS` or `FLUSHDB`, ends the current piece and runs
+//! alone. In a `MULTI` without `WATCH`, a piece over several slots also ends when it grows too
+//! large, so that bulk loads work.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -139,7 +140,8 @@ impl Execution {
             return Err(error_reply(self.proto, errors::CROSSSLOT));
         }
         // A script that declares no keys determines its slot when it runs. On the cluster port it
-        // cannot use locks.
+        // cannot use locks. So if nothing in the transaction names a key, each script there runs
+        // alone, outside any piece.
         let scripts_split =
             self.port == Port::Cluster && slots(&commands, watched).next().is_none();
         let bytes_max = self.cache.shared.transient_memory.limit() / WORKSPACE_PART;
@@ -266,8 +268,8 @@ impl Execution {
         self.replies[position] = self.error_of_part(reply);
     }
 
-    /// Replaces a `TRYAGAIN` with an error that clients do not retry. A retry would repeat the
-    /// commands that have already run.
+    /// Replaces a `TRYAGAIN` with an error that clients do not retry. A client's retry of the whole
+    /// transaction would repeat those of its commands that have already run.
     fn error_of_part(&self, reply: Bytes) -> Bytes {
         if !reply.starts_with(b"-TRYAGAIN") {
             return reply;

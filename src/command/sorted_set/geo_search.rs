@@ -224,7 +224,8 @@ impl Area {
         }
     }
 
-    /// Returns geohash ranges that cover the area: the cells that contain its corners.
+    /// Returns geohash ranges that cover the area: the cells that contain the corners of its
+    /// bounding box, or the whole world if the area is very large.
     fn ranges(self, center: Point) -> Vec<(u64, u64)> {
         let (width, height) = match self {
             Self::Circle(radius) => (radius, radius),

@@ -31,7 +31,7 @@ pub struct CommandSpec {
     pub level: u16,
     /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// The group in which the reference lists it.
+    /// The group in which the command reference lists it.
     pub group: Group,
     /// A one-sentence description, for `COMMAND DOCS`.
     pub summary: &'static str,
@@ -204,7 +204,7 @@ flags! {
     4 NOSCRIPT Some("noscript");
     /// May block until data is available.
     24 BLOCKING Some("blocking");
-    /// Allowed while a node is loading.
+    /// In Redis, allowed while the server is loading. Here only `COMMAND` reports it.
     5 LOADING Some("loading");
     /// In Redis, allowed on a replica that has lost its master. Here only `COMMAND` reports it.
     6 STALE Some("stale");
@@ -220,13 +220,14 @@ flags! {
     8 NO_AUTH Some("no_auth");
     /// May have no key.
     22 NO_MANDATORY_KEYS Some("no_mandatory_keys");
-    /// Not allowed while a node is loading in the background.
+    /// In Redis, not allowed while the server is loading in the background. Here only `COMMAND`
+    /// reports it.
     9 NO_ASYNC_LOADING Some("no_async_loading");
     /// Not allowed between `MULTI` and `EXEC`.
     31 NO_MULTI Some("no_multi");
     /// Has key positions that depend on the arguments.
     23 MOVABLE_KEYS Some("movablekeys");
-    /// Allowed while a script is running.
+    /// In Redis, allowed while a long script is running. Here only `COMMAND` reports it.
     10 ALLOW_BUSY Some("allow_busy");
     /// A write that may be sent again to another node if it was not answered: neither its reply nor
     /// its effect depends on the previous value. Reads are always repeatable; see
@@ -412,7 +413,7 @@ pub enum Merge {
     Ok,
 }
 
-/// The group of a command in the reference.
+/// The group of a command in the command reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
     /// Commands on strings.

@@ -7,8 +7,9 @@ use crate::membership::swim::{Member, Membership};
 use crate::peer::wire::member::{Join, JoinRefusal, Levels};
 use crate::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
 
-/// Checks that both sides name the same cluster, at a level that all nodes support. A *starter*, a
-/// node that is still looking for a cluster, can make this check too.
+/// Checks that the joiner and this node name the same cluster, at a level that all nodes support. A
+/// *starter*, a node that is still looking for a cluster, can apply this check too when it receives
+/// a `Join`.
 pub(super) fn same_cluster(
     join: &Join,
     facts: &ClusterFacts,

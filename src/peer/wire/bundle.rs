@@ -71,9 +71,9 @@ impl<'a> SlotOperation<'a> {
     }
 }
 
-/// Returns the slot, the database and the first argument, which is usually a key, of a request that
-/// is a bundle of exactly one operation. [`SlotOperation::first_key`] does the same for an
-/// operation outside a bundle.
+/// Returns the slot, the database and the first argument after the command name (usually a key) of
+/// a request that is a bundle of exactly one operation. [`SlotOperation::first_key`] does the same
+/// for an operation outside a bundle.
 pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
     let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
     let mut parts = parts(bundle);

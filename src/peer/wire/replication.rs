@@ -1,12 +1,12 @@
 //! The items that the primary of a slot sends to its replicas, in order, in replication and in a
 //! sync.
 //!
-//! Every item starts with its slot and the sender's term as primary: `kind u8 | slot u16 | term
-//! counter u16 | term node u32 | …`.
+//! Every item starts with its kind, its slot and the sender's term as primary:
+//! `kind u8 | slot u16 | term counter u16 | term node u32 | …`.
 //!
-//! The effects of one operation form a *group*: consecutive items of one slot and term, which a
-//! replica applies atomically. The highest bit of `kind` means that the next item belongs to the
-//! same group.
+//! The items that one operation produces form a *group*: consecutive items of one slot and term,
+//! which a replica applies atomically. The highest bit of `kind` means that the next item belongs
+//! to the same group.
 //!
 //! The writes of a slot are *numbered*. The number is encoded after the last item of a group. A gap
 //! in the numbers shows a replica that it has missed a write.
@@ -35,12 +35,13 @@ const CONTINUED: u8 = 0x80;
 /// A flag in `kind`: the group's number follows the item.
 const NUMBERED: u8 = 0x40;
 
-/// The effects of one operation.
+/// The items that one operation produced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group<'a> {
     /// The items; never empty.
     pub items: SmallVec<[Item<'a>; 1]>,
-    /// The slot's write count, including this group.
+    /// The slot's write count, including this group if it is a write; `None` if the group carries
+    /// no number.
     pub number: Option<u32>,
 }
 
@@ -81,7 +82,7 @@ pub enum ReplicationOp<'a> {
         as_of: u64,
         /// The source's eviction watermark of the slot.
         forgotten: u64,
-        /// The slot's write count at that time.
+        /// The slot's write count when the source created this item.
         writes: u32,
     },
     /// In a sync: the source aborts the slot, and the target must request it again.
@@ -90,7 +91,7 @@ pub enum ReplicationOp<'a> {
     Primary,
     /// A repair is complete: the replica has all earlier writes.
     Equal,
-    /// The replica set has all the data, so a receiver outside of it drops its copy.
+    /// The replica set has all the data, so a receiver outside the replica set drops its copy.
     Dismissed,
 }
 
@@ -101,7 +102,7 @@ pub struct Item<'a> {
     pub slot: Slot,
     /// The sender's term as the slot's primary.
     pub term: Term,
-    /// The operation.
+    /// The change or notice.
     pub op: ReplicationOp<'a>,
 }
 

@@ -4,12 +4,14 @@
 //! kind u8 | version 12 | [expiry u64, kinds with one] | key length u32 | key
 //!         | [value length u32 | value]
 //! ```
-//! All integers are little-endian. The kinds are 1 for a string, 2 for a string with an expiry, and
-//! 3 for a tombstone. The kind of a collection is 16 times its type number, plus 1 with an expiry.
-//! Its value is a sequence of length-prefixed blocks.
+//! `version 12` is the record's `Version`, in 12 bytes. All integers are little-endian. The kinds
+//! are 1 for a string, 2 for a string with an expiry, and 3 for a tombstone. The kind of a
+//! collection is 16 times its type number, plus 1 with an expiry. Its value is a sequence of
+//! length-prefixed blocks.
 //!
-//! If a later release adds a type, it must use a free number up to 15, and the same layout. Its
-//! value may be any bytes. A reader that does not know the type can then skip the record.
+//! If a later release adds a type, it must use an unused type number up to 15, and the same layout.
+//! The new type's value may be any bytes. A reader that does not know the type can then skip the
+//! record.
 
 use bytes::BufMut;
 use thiserror::Error;
@@ -24,7 +26,7 @@ const TOMBSTONE: u8 = 3;
 /// The position of a collection's type number within the kind.
 const TYPE_SHIFT: u32 = 4;
 
-/// An error in decoding records. Nothing from the malformed position on was applied.
+/// An error in decoding records. Decoding stops at the malformed field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {

@@ -2,7 +2,8 @@
 //!
 //! This node requests leases only when it publishes a message, so an idle node sends nothing. It
 //! counts a lease from the moment of its request, so the lease ends here before it ends at the
-//! peer. Meanwhile the peer *announces* each new subscription to this node, as a `SummaryEntry`.
+//! peer. While the lease lasts, the peer *announces* each new subscription to this node, as a
+//! `SummaryEntry`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::types::{Instant, NodeId};
 /// The time after which an unused summary is discarded.
 const RETENTION: Duration = Duration::from_mins(1);
 
-/// The most entries that are recorded during one renewal. With more, the renewal fails.
+/// The most announced entries that are recorded during one renewal. If this number is reached, the
+/// renewal fails.
 const RECORDED_MAX: usize = 4 * SUMMARY_ADDITIONS_MAX;
 
 /// The calls to make for one message.
@@ -51,8 +53,8 @@ struct PeerSummary {
     until: Instant,
     /// The time of the last request for a lease.
     requested: Option<Instant>,
-    /// While that request is in flight, the entries announced since. They may have overtaken an
-    /// answer that lacks them.
+    /// While that request is in flight, the entries that the peer has announced since the request.
+    /// They may have overtaken the answer, whose summary then lacks them, so they are added to it.
     recorded: Option<Vec<SummaryEntry>>,
 }
 

@@ -77,7 +77,7 @@ impl Listpack {
         let size = FRAME + self.bytes() + rest.bytes();
         put_length(out, size as u64);
         out.extend_from_slice(&u32::try_from(size).unwrap_or(u32::MAX).to_le_bytes());
-        // The highest count means that a reader has to count the elements.
+        // A count of `u16::MAX` means that a reader has to count the elements.
         let count = u16::try_from(self.count + rest.count).unwrap_or(u16::MAX);
         out.extend_from_slice(&count.to_le_bytes());
         out.extend_from_slice(&self.elements);

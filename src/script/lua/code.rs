@@ -27,7 +27,8 @@ pub(super) struct BinaryOperands {
     pub(super) right: Operand,
 }
 
-/// An instruction. The destination comes first.
+/// An instruction. If it has a destination, that is its first field. "This many" refers to its `u8`
+/// count, and "the flag" to its `bool`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Op {
     Move(Register, Register),
@@ -48,7 +49,8 @@ pub(super) enum Op {
     /// Reads a table field by key.
     Index(Register, Register, Operand),
     SetIndex(Register, Operand, Operand),
-    /// Loads a method by name, and puts its receiver in the next register.
+    /// Looks up a method by name in the value of the second register. Stores the method in the
+    /// first register, and that value, the receiver, in the register after the first.
     Method(Register, Register, Operand),
     Add(BinaryOperands),
     Subtract(BinaryOperands),
@@ -64,12 +66,13 @@ pub(super) enum Op {
     Jump(i32),
     /// Jumps if the value's truthiness equals the flag.
     JumpIf(Register, bool, i32),
-    /// Compares two operands. The following jump is taken if the result equals the flag.
+    /// Compares two operands. The next instruction is a `Jump`, which is taken if the result equals
+    /// the flag.
     Equal(bool, Operand, Operand),
     Less(bool, Operand, Operand),
     LessEqual(bool, Operand, Operand),
-    /// Calls a function with this many arguments in the following registers, and takes this many
-    /// results.
+    /// Calls the function in the register. The counts are those of the arguments, which are in the
+    /// following registers, and of the wanted results.
     Call(Register, u8, u8),
     /// Calls a function, replacing the running frame.
     TailCall(Register, u8),
@@ -78,11 +81,11 @@ pub(super) enum Op {
     NumericForStart(Register, i32),
     NumericForNext(Register, i32),
     /// Advances a generic `for`. The registers hold the iterator, its two arguments, and this many
-    /// loop variables. The following jump continues the loop.
+    /// loop variables. The next instruction is the `Jump` that continues the loop.
     GenericForNext(Register, u8),
     Table(Register, u16),
-    /// Stores this many values from the following registers in the table, after the given number of
-    /// items.
+    /// Stores this many values from the following registers in the table. The `u32` is the number
+    /// of items that precede them in the table.
     List(Register, u8, u32),
     Function(Register, u32),
     /// Loads the variable arguments.
@@ -103,7 +106,7 @@ pub(super) struct Code {
     pub(super) registers: u8,
     pub(super) parameters: u8,
     pub(super) is_variadic: bool,
-    /// The register of the variable `arg`.
+    /// The register of Lua's implicit variable `arg`, a table of the variable arguments.
     pub(super) arg: Option<Register>,
     /// The source names of operands, for error messages.
     pub(super) names: Vec<OperandName>,

@@ -15,7 +15,8 @@ pub(super) struct CallStack {
     /// The registers of all active functions, in call order.
     pub(super) stack: Vec<Value>,
     pub(super) frames: Vec<Frame>,
-    /// The stack index and the wanted number of results of the pending `yield`.
+    /// For the `yield` call that suspended this stack: the stack index at which the next `resume`
+    /// stores its results, and the number of results that the caller of `yield` wants.
     pub(super) pending_yield: Option<(usize, u8)>,
 }
 

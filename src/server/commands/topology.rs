@@ -2,8 +2,8 @@
 //!
 //! Each node is shown as the master of the slots for which it is the preferred primary. As soon as
 //! a node is gone, leaving or unresponsive, it is shown for no slot. Any node serves any slot, so a
-//! slot can always be assigned to an available node. Hosts are always explicit, because an empty
-//! host crashes some client libraries.
+//! slot can always be assigned to an available node. Replies always name a node's host. Redis may
+//! leave it empty, but that crashes some client libraries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -108,8 +108,9 @@ fn my_tls_port(topology: &Topology) -> Option<SocketAddr> {
 }
 
 /// Returns the topology for a TLS client, with each node at its TLS port. Nodes whose TLS port is
-/// unknown are replaced by this node, which serves every key. If this node has no TLS cluster port
-/// itself, it is shown as the only node, at the address `here` that the client connected to.
+/// unknown are omitted. This node serves every key, so it is appended to each slot range that does
+/// not list it already. If this node has no TLS cluster port itself, it is shown as the only node,
+/// at the address `here` that the client connected to.
 fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
     let mine = my_tls_port(topology);
     let mut positions = Vec::with_capacity(topology.nodes.len());
@@ -184,8 +185,8 @@ impl Topology {
 
 /// Writes the reply to `CLUSTER SLOTS`. Clients assign a node the role in which they first see it,
 /// and skip replicas in commands for all masters (redis-py would send `DBSIZE`, `SCAN` and
-/// `FLUSHALL` to one node of three). Here every node has both roles, so the reply begins with one
-/// slot range of each master, listed without replicas.
+/// `FLUSHALL` to one node of three). In Chickadee a node is the master of some slots and a replica
+/// of others, so the reply begins with one slot range of each master, listed without replicas.
 fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
     let mut met = BTreeSet::new();
     let (mut first_met, others): (Vec<SlotRun>, Vec<SlotRun>) =

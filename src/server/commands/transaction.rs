@@ -1,6 +1,7 @@
 //! Queues the commands of a connection between `MULTI` and `EXEC`.
 //!
-//! `connection::transaction` runs them. Error texts and edge cases follow Redis 7.0.15.
+//! The module `connection::transaction` runs the queued commands. Error texts and edge cases follow
+//! Redis 7.0.15.
 
 use std::mem;
 
@@ -76,8 +77,9 @@ impl Session {
         mem::take(&mut *lock(&self.watches))
     }
 
-    /// Undoes the `SELECT` of a transaction that did not run. Call it once all replies have
-    /// arrived.
+    /// Restores the previous database if a transaction with a `SELECT` did not run. The session
+    /// switches databases before that outcome is known, so call this once the connection has all
+    /// its pending replies, including that of `EXEC`.
     pub(in crate::server) fn end_transaction(&mut self, client: &Client) {
         if let Some(db) = self.former_db.take().and_then(|mut former| former.try_recv().ok()) {
             self.db = db;

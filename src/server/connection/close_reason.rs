@@ -19,6 +19,6 @@ pub(in crate::server) enum CloseReason {
     /// The buffers of all clients exceeded their budget, and this connection had the largest.
     Memory,
     /// The node stalled at some time after the connection was made. Requests may have waited in the
-    /// socket meanwhile, and the client may have given up on them.
+    /// socket during the stall, and the client may have given up on them.
     Stalled,
 }

@@ -33,11 +33,12 @@ pub(super) struct ConnectionIo<'a, S> {
     read_size: usize,
     /// Whether the client has sent its last request.
     is_half_closed: bool,
-    /// Whether the idle timeout is disabled.
+    /// Whether this connection is exempt from the idle timeout, as a subscriber is.
     pub(super) may_idle: bool,
     /// This connection's share of the budget for client buffers.
     buffer_charge: BufferCharge<'a>,
-    /// The size of the connection's other buffers, in bytes.
+    /// The bytes that the connection holds outside `input` and `outbox`, such as pending replies,
+    /// the commands queued by `MULTI`, and push messages.
     other_bytes: usize,
 }
 
@@ -69,7 +70,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
                 || waiting as u64 >= self.server.live().config.output_buffer_limit.0 / 2)
     }
 
-    /// Sets the size of the connection's other buffers, and updates the budget.
+    /// Sets `other_bytes`, and updates the charge against the budget for client buffers.
     pub(super) fn set_other_bytes(&mut self, bytes: usize) {
         self.other_bytes = bytes;
         self.charge(0);
@@ -212,7 +213,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         self.charge(0);
     }
 
-    /// Writes the remaining replies, as long as the client keeps reading.
+    /// Writes the remaining replies, as long as the client keeps reading. Writes nothing if the
+    /// connection ended with `CloseReason::Output`.
     pub(super) async fn finish(&mut self, ended: &CloseReason) {
         // Close the mailbox (the queue of the client's push messages) before the client sees the
         // connection end. The client may tell other clients at once, and their commands must find

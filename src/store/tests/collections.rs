@@ -178,7 +178,7 @@ fn damaged_changes_take_no_memory() {
     }
 }
 
-/// Merges a part of a hash that consists of one block.
+/// Merges one part of a hash that is transferred in parts. The part is the single block `block`.
 fn merge_part(shard: &mut Shard, clock: u64, first: u32, is_last: bool, block: &[u8]) -> bool {
     let body = BodyRef::Collection(Kind::Hash, BlocksRef::One(block));
     let record = RecordRef { key: b"\0k", version: version(clock), expires_at: None, body };

@@ -5,10 +5,10 @@
 //! node, the node runs *quiet* rounds, which ask two members and decide nothing.
 //!
 //! A node that sees a change or a problem runs a full round, and puts an *alarm* into its requests.
-//! It repeats that until a round finds the cluster settled, which needs the answer of every member.
-//! A node that receives an alarm returns to full rounds. So no node keeps an old report for longer
-//! than it would if all rounds were full, unless the report's author cannot reach the node that
-//! keeps it.
+//! It runs such rounds until a round finds the cluster settled, which needs the answer of every
+//! member. A node that receives an alarm returns to full rounds. So no node keeps an old report for
+//! longer than it would if all rounds were full, unless the report's author cannot reach the node
+//! that keeps it.
 //!
 //! `schedule` chooses the kind of each round.
 
@@ -40,7 +40,7 @@ const QUIET_LEVEL: u16 = 2;
 pub(super) struct RoundScope {
     /// The members that a quiet round asks; `None` for a full round.
     pub(super) sample: Option<Vec<NodeId>>,
-    /// The notice that each request carries.
+    /// The notice that each request carries: an alarm, or this node's figures.
     pub(super) notice: Option<RoundNotice>,
 }
 
@@ -56,8 +56,8 @@ impl ClusterState {
     pub(in crate::cluster) fn handle_notice(&self, from: NodeId, notice: Option<RoundNotice>) {
         match notice {
             Some(RoundNotice::Alarm) => {
-                // Only the first alarm starts a round at once. Otherwise nodes that all raise
-                // alarms would run rounds without a pause.
+                // An alarm starts a round at once only if this node was running quiet rounds. If
+                // every alarm did, nodes that all raise alarms would run rounds without a pause.
                 let was_quiet = lock(&self.ownership.schedule).handle_alarm();
                 if was_quiet {
                     self.ownership.request_round();

@@ -233,7 +233,7 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     }
 }
 
-/// A handover to a node that dies must not keep its slots from being claimed.
+/// If the receiver of a handover dies, other nodes must still be able to claim those slots.
 #[test]
 fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
     for seed in 0..10 {
@@ -283,8 +283,9 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
     }
 }
 
-/// A copy is *lone* if no other node's copy equals it. A pull drops the entries that its source may
-/// have evicted only from a lone copy. Otherwise an eviction on an isolated node would remove
+/// A copy is *lone* if no other node's copy equals it. A *pull* merges another member's copy into
+/// this node's before a takeover. Only if this node's copy is lone does the pull drop the entries
+/// that the other member may have evicted. Otherwise an eviction on an isolated node would remove
 /// writes that two other nodes acknowledged.
 #[test]
 fn a_copy_is_lone_only_if_no_other_equals_it() {
