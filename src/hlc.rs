@@ -1,5 +1,5 @@
-//! The hybrid logical clock (Kulkarni et al., 2014): stamps that follow the wall clock and never
-//! decrease.
+//! The hybrid logical clock (Kulkarni et al., 2014): its *readings*, also called *stamps*, follow
+//! the wall clock and never decrease.
 //!
 //! A reading has 48 bits. The upper 41 are milliseconds since 2020, which last until 2089. The
 //! lower 7 count within a millisecond, and carry into the next one. Each store shard has its own

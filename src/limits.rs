@@ -62,7 +62,7 @@ const _: () = assert!(BUNDLE_MAX + 2 * BUNDLE_PART_MAX < LANE_PAYLOAD_MAX);
 
 // --- replication, syncs and repair --------------------------------------------------------------
 
-/// The size in bytes at which a replication batch is closed. A larger item is sent alone.
+/// The size in bytes at which a replication batch is full. A larger item is sent alone.
 pub(crate) const REPLICATION_BATCH_MAX: usize = 30 * 1024;
 
 /// Maximum bytes in one replication queue. Above it, the queue is dropped and its slots become
@@ -72,7 +72,7 @@ pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
 /// The size in bytes above which a collection is sent in chunks to a copy that lacks it.
 pub(crate) const UNCHUNKED_MAX: usize = 256 * 1024;
 
-/// The size in bytes at which a chunk is closed. One chunk is in flight at a time.
+/// The size in bytes at which a chunk is full. One chunk is in flight at a time.
 pub(crate) const CHUNK_BYTES: usize = 128 * 1024;
 
 /// Maximum writes waiting for a replica to receive all chunks of a collection.
@@ -85,7 +85,7 @@ pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// a reconnect, shorter than a client's timeout.
 pub(crate) const REPLICATION_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The size in bytes at which a sync message is closed.
+/// The size in bytes at which a sync message is full.
 pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
 
 /// The smallest payload that is compressed. A smaller one fits into one datagram anyway.
@@ -98,7 +98,8 @@ pub(crate) const COMPRESSED_PAYLOAD_MAX: usize = 16 * 1024 * 1024;
 /// Entries that a sync or a repair reads each time it locks a shard.
 pub(crate) const WALK_STEP: usize = 256;
 
-/// Maximum entries in one `List` response.
+/// Maximum entries in one response to a peer's `List` request, which asks for the key hashes and
+/// versions of a slot.
 pub(crate) const LIST_MAX: usize = 2048;
 
 /// The number of members above which joins are batched into one placement change, and joining nodes
@@ -226,7 +227,8 @@ pub(crate) const SUMMARY_LEASE_GRANTED: Duration = Duration::from_millis(1_050);
 /// Minimum bytes of a summary's filter.
 pub(crate) const SUMMARY_BYTES_MIN: usize = 256;
 
-/// Maximum bytes of a summary's filter. With 100,000 channels, 1 in 65 other names passes it.
+/// Maximum bytes of a summary's filter. With 100,000 subscribed channels, it also matches 1 in 65
+/// of the channels that have no subscriber.
 pub(crate) const SUMMARY_BYTES_MAX: usize = 128 * 1024;
 
 /// The number of new channels that a node with few subscriptions announces one by one before it
@@ -340,8 +342,8 @@ pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 128;
 /// after the same time.
 pub(crate) const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum lifetime of a TCP connection, active or not. This disconnects clients that do not
-/// read their response. A scraper reconnects.
+/// The maximum lifetime of an admin HTTP connection over TCP, active or not. This disconnects
+/// clients that do not read their response. A scraper reconnects.
 pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long large responses of one kind may be generated without a pause. After that, the last
@@ -488,7 +490,7 @@ const _: () = assert!(HANDSHAKES_BEFORE_RETRY < HANDSHAKES_MAX);
 
 /// Maximum bytes of key events that a node keeps for readers.
 pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
-/// The size in bytes at which a response with key events is closed.
+/// The size in bytes at which a response with key events is full.
 pub(crate) const EVENTS_READ_MAX: usize = 48 * 1024;
 /// Maximum events queued for a program that embeds a node. It misses events if it reads too slowly.
 pub(crate) const KEY_EVENT_QUEUE_MAX: usize = 4096;
@@ -509,8 +511,7 @@ pub(crate) const TRACKED_MAX: usize = 64 * 1024 * 1024;
 /// Maximum requests that a connection runs before it writes their replies.
 pub(crate) const BATCH_REQUESTS_MAX: usize = 1024;
 
-/// Maximum commands in a transaction. Those on one slot run under one lock, a few microseconds
-/// each.
+/// Maximum commands in a `MULTI`. Those on one slot run under one lock, a few microseconds each.
 pub(crate) const TRANSACTION_MAX: usize = 100_000;
 
 /// How long a client connection, or the handler of a peer's requests, runs before it yields to
@@ -521,7 +522,8 @@ pub(crate) const BATCH_TIME: Duration = Duration::from_millis(10);
 /// waits for their replies. A single request may exceed it.
 pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 
-/// The initial limit on a connection's pending replies, used until their size is known.
+/// The initial limit on the number of replies that a connection awaits at a time. The limit adapts
+/// to the size of the replies once some have arrived.
 pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 
 /// Maximum requests parsed ahead of the running one. In measurements, the processor could prefetch
@@ -580,9 +582,9 @@ pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 /// long-distance round trips.
 pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
-/// At the client limit, a new connection may displace one that is not established yet, and is
-/// admitted while that one is still closing. The client limit divided by this number bounds how
-/// many displaced connections may be closing at a time.
+/// At the client limit, a new connection may displace one that has not yet run a command as a
+/// logged-in user, and is admitted while the displaced one is still closing. The client limit
+/// divided by this number bounds how many displaced connections may be closing at a time.
 pub(crate) const CLOSING_CLIENTS_DIVISOR: usize = 8;
 
 /// The longest certificate file that is read, in bytes.
@@ -601,11 +603,11 @@ pub(crate) const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_hours(2
 /// spares.
 pub(crate) const PASSWORDS_MAX: usize = 8;
 
-/// The longest user or password file, in bytes.
+/// The longest ACL file or password file, in bytes.
 pub(crate) const ACL_FILE_MAX: usize = 1024 * 1024;
 
-/// The number of wrong passwords that one source may send within [`AUTH_FAILURE_WINDOW`] before it
-/// is throttled.
+/// The number of wrong passwords that one *source* (an IPv4 address, or an IPv6 /64 network) may
+/// send within [`AUTH_FAILURE_WINDOW`] before it is throttled.
 pub const AUTH_FAILURES_ALLOWED: u32 = 10;
 
 /// The period over which wrong passwords are counted and their source is remembered.

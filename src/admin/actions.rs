@@ -16,7 +16,7 @@ pub trait Actions: Send + Sync + 'static {
     /// exits. If its data is not handed over in time, the node stays unless `force` is set.
     fn leave(&self, timeout: Option<Duration>, force: bool) -> ActionFuture<'_, Left>;
 
-    /// Forms a cluster now instead of waiting for a member.
+    /// Forms a new cluster now, instead of waiting for a member of an existing one to answer.
     fn form(&self) -> ActionFuture<'_, ()>;
 
     /// Removes a dead member, given by name or id, from the cluster at once.

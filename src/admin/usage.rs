@@ -29,7 +29,8 @@ pub struct Coverage {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The maximum number of parts in a prefix, not counting parts that are only an id.
+    /// The maximum number of parts in a prefix. Separators such as `:` divide a key into parts. A
+    /// part that is only an id, like the `7` of `user:7`, is not counted.
     pub depth: u8,
     /// The nodes and the time.
     #[serde(flatten)]

@@ -1,4 +1,5 @@
-//! The subcommands (*verbs*) that inspect a node and its cluster.
+//! The subcommands (*verbs*) that inspect a node and its cluster. A *page* here is the output of a
+//! verb, both as JSON and as the rows of a table.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a member is still shown after it has left.
 const DEPARTED_SHOWN: Duration = Duration::from_mins(10);
 
-/// Runs `status`. Exits with 1 if the node is not ready.
+/// Runs `status`. Without `--watch`, the program exits with 1 if the node is not ready.
 pub(super) async fn status(
     admin_client: &AdminClient,
     watch: Watch,
@@ -55,7 +56,7 @@ fn verdict(verdict: Field<'_>, output: Output) -> String {
     format!("{said}\n{}\n{}\n\n", line("cost"), line("advice"))
 }
 
-/// Runs one of the other inspection verbs.
+/// Runs `members`, `ring`, `slots`, `peers`, `stats` or `explain`.
 pub(super) async fn run(
     admin_client: &AdminClient,
     verb: &InspectVerb,

@@ -1,4 +1,5 @@
-//! The summaries of `stats` and `slots`: totals and rates instead of every counter and slot.
+//! The condensed output of the subcommands `stats` and `slots`: totals and rates instead of every
+//! counter and slot.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -40,7 +41,8 @@ const GAUGES: &[Line] = &[
     ("largest value", &["largest_value_bytes"], true),
 ];
 
-/// Adds up the figures with these names; `None` if the node's release has none of them.
+/// Adds up the metrics with these names. If the node reports none of them, returns 0 if one of the
+/// names is a prefix, and otherwise `None`.
 fn sum(stats: &Stats, names: &[&str]) -> Option<f64> {
     let is_meant = |name: &str| {
         names.iter().any(|meant| name == *meant || meant.ends_with('_') && name.starts_with(meant))

@@ -1,4 +1,4 @@
-//! The verbs `usage` and `hotkeys`.
+//! The subcommands `usage` and `hotkeys`.
 
 use std::fmt::Write;
 

@@ -53,7 +53,7 @@ pub struct ClusterOptions {
     pub generation: Generation,
     /// The other members at the time of the last shutdown; empty for a new node.
     pub former: BTreeSet<NodeId>,
-    /// How many copies must have applied a write.
+    /// How many copies must have applied a write before the client gets its reply.
     pub acks: Acks,
     /// The policy for writes when too few copies are available.
     pub acks_shortfall: AcksShortfall,
@@ -227,7 +227,7 @@ impl ClusterState {
 }
 
 /// Returns the time to add to a timeout for a payload of `bytes` bytes. It is zero for a payload
-/// that fits a lane.
+/// that is small enough to be sent in a lane, rather than on a stream of its own.
 pub(super) fn transfer_time(bytes: usize) -> Duration {
     if bytes <= LANE_PAYLOAD_MAX {
         return Duration::ZERO;

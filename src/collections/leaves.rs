@@ -26,7 +26,7 @@ struct Halves {
     low: Option<Vec<u8>>,
     high: Vec<u8>,
     moved: usize,
-    /// The lowest hash of the second part's range.
+    /// The lowest hash that belongs in the second part; 0 if the items are not divided by hash.
     key: u64,
 }
 
@@ -129,7 +129,7 @@ impl Leaves<'_> {
         self.join(location.leaf);
     }
 
-    /// Removes `count` items starting at a position.
+    /// Removes `count` items, starting with the one whose index in the collection is `position`.
     pub(super) fn remove_range(&mut self, position: usize, mut count: usize) {
         while count > 0 {
             let view = self.view();
@@ -186,7 +186,8 @@ impl Leaves<'_> {
         }
     }
 
-    /// Allocates a block number, from the free list if possible.
+    /// Allocates a block number. Reuses that of a removed leaf if there is one: block 0 lists those
+    /// numbers after its head.
     fn allocate_block(&mut self) -> usize {
         let blocks = self.blocks.view();
         let head = blocks.block(0);
@@ -248,7 +249,7 @@ impl Leaves<'_> {
         self.split(index);
     }
 
-    /// Splits an ordered leaf near its middle.
+    /// Splits a leaf near its middle, keeping the order of its items.
     fn halves_by_position(&self, leaf: &[u8]) -> Option<Halves> {
         let mut at = 0;
         let mut nth = 0;

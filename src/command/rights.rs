@@ -3,9 +3,9 @@
 //! A user has one or more [`Selector`]s. A request is allowed if a single selector allows all of
 //! it; the permissions of different selectors are never combined.
 //!
-//! The front end checks each request. The selectors are also sent with a script, to the node that
-//! runs it, as [`Rights`] (see [`restricted_script`](super::restricted_script)), so their encoding
-//! is part of the protocol between nodes.
+//! The server checks each request of a client. The selectors are also sent with a script, to the
+//! node that runs it, as [`Rights`] (see [`restricted_script`](super::restricted_script)), so their
+//! encoding is part of the protocol between nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::command::table::{self, parse};
 use crate::command::{CommandSpec, Flags, Id, Runs, glob, pubsub};
 use crate::types::Db;
 
-/// A set of commands and subcommands, with one bit for each command number.
+/// A set of commands and subcommands, with one bit for each command id (`Id::wire`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct CommandSet(Vec<u64>);
 
@@ -114,7 +114,8 @@ impl<'a> Violation<'a> {
 }
 
 /// Checks a request in the database `db`. As in Redis, a denial reports the error of the selector
-/// that came closest to allowing the request.
+/// that came closest to allowing the request: the one that failed latest in the order of the
+/// checks.
 pub(crate) fn check<'s, 'a>(
     selectors: impl IntoIterator<Item = &'s Selector>,
     row: &CommandSpec,
@@ -314,8 +315,9 @@ impl Selector {
         Ok(())
     }
 
-    /// Returns whether a single pattern allows every access to a key. A command that neither reads
-    /// nor changes a value, such as `EXISTS`, needs a pattern of any kind.
+    /// Returns whether one of the selector's patterns allows, by itself, all kinds of access to a
+    /// key that `access` lists. A command that neither reads nor changes a value, such as `EXISTS`,
+    /// needs a pattern of any kind.
     fn allows_key(&self, key: &[u8], access: &[&str]) -> bool {
         let reads = access.contains(&"access");
         let writes = ["update", "insert", "delete"].iter().any(|word| access.contains(word));

@@ -27,7 +27,7 @@ pub(crate) struct Lookups {
 /// What one run of a script has done.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScriptTrace {
-    /// Command numbers, each with its number of calls.
+    /// The id (`Id::wire`) of each command that was called, with the number of its calls.
     calls: Vec<(u16, u64)>,
     pub(crate) lookups: Lookups,
     /// The script's first commands, as many as fit the size limit.

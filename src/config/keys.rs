@@ -1,4 +1,5 @@
-//! Keys of the settings that other modules mention, for example in error messages.
+//! The names (`section.key`) of the settings that other modules mention, for example in error
+//! messages.
 
 /// The admin HTTP addresses. The command line uses this setting's default as the address to connect
 /// to.
@@ -13,15 +14,15 @@ pub const CLUSTER_LISTEN: &str = "client.cluster_listen";
 pub const CLIENT_ADVERTISE: &str = "client.advertise";
 /// The advertised address for cluster clients.
 pub const CLUSTER_ADVERTISE: &str = "client.cluster_advertise";
-/// The TLS ports of clients.
+/// The TLS addresses on which the node listens for clients.
 pub const TLS_LISTEN: &str = "client.tls_listen";
-/// The TLS ports of cluster clients.
+/// The TLS addresses on which the node listens for cluster clients.
 pub const CLUSTER_TLS_LISTEN: &str = "client.cluster_tls_listen";
-/// The ports of Sentinel clients.
+/// The addresses on which the node listens for Sentinel clients.
 pub const SENTINEL_LISTEN: &str = "sentinel.listen";
-/// The TLS ports of Sentinel clients.
+/// The TLS addresses on which the node listens for Sentinel clients.
 pub const SENTINEL_TLS_LISTEN: &str = "sentinel.tls_listen";
-/// The certificate for clients.
+/// The certificate that the node presents to clients.
 pub const TLS_CERT_FILE: &str = "client.tls_cert_file";
 /// Its key.
 pub const TLS_KEY_FILE: &str = "client.tls_key_file";

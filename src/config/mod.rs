@@ -7,7 +7,7 @@
 //! | [`load`](mod@load) | builds a [`Config`] from a file, the environment and flags |
 //! | `relations` | checks the rules between settings |
 //! | [`describe`] | generates the example file and the manual pages |
-//! | [`keys`], [`log_filter`] | keys that other modules mention; the parser of `log.level` |
+//! | [`keys`], [`log_filter`] | names of settings for other modules; the parser of `log.level` |
 
 pub mod describe;
 pub mod keys;
@@ -94,7 +94,8 @@ pub struct Reloaded {
 }
 
 impl Config {
-    /// Returns these settings with the reloadable ones taken from `new`, and the keys that differ.
+    /// Returns these settings with the reloadable ones taken from `new`, and the names of the
+    /// settings that differ.
     ///
     /// # Errors
     ///
@@ -241,7 +242,7 @@ pub struct ClusterConfig {
     pub ring_grace: Duration,
     /// `cluster.tombstone_grace`, a cluster-wide setting.
     pub tombstone_grace: Duration,
-    /// `cluster.repair_interval`: the time between two repair rounds over all slots.
+    /// `cluster.repair_interval`: the time between two periodic repairs of all slots.
     pub repair_interval: Duration,
     /// `cluster.leave_timeout`: how long leaving and pausing may take.
     pub leave_timeout: Duration,
@@ -274,7 +275,7 @@ impl Acks {
 /// The policy for a write when too few copies are known to be available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AcksShortfall {
-    /// Write to the available copies, and count the shortfall.
+    /// Write to the available copies, and count the write in a metric.
     Accept,
     /// Answer `NOREPLICAS` before writing.
     Error,
@@ -414,7 +415,7 @@ pub struct ClientConfig {
 /// The clients for which the client port answers `CLUSTER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterCommands {
-    /// All but the libraries that would switch to cluster mode by themselves.
+    /// All clients, except those whose library would switch to cluster mode if `CLUSTER` succeeded.
     Auto,
     /// All clients.
     Always,
@@ -483,7 +484,8 @@ pub enum MemoryPolicy {
 pub struct SnapshotConfig {
     /// `snapshot.enabled`.
     pub enabled: bool,
-    /// `snapshot.interval`: how often the file is written while the node runs; zero = never.
+    /// `snapshot.interval`: how often the file is written while the node runs; zero = only when it
+    /// stops.
     pub interval: Duration,
 }
 

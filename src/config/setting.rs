@@ -10,18 +10,19 @@ pub enum Change {
     Reload,
     /// When the node starts.
     Restart,
-    /// When a cluster is formed. Afterwards the cluster's own value applies.
+    /// When a cluster is formed. Afterwards the value in the cluster facts applies, whatever this
+    /// setting says.
     Forming,
 }
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// `section.key`, as in the file.
+    /// `section.key`, as in the settings file.
     pub key: &'static str,
     /// The type and range of its value.
     pub kind: Kind,
-    /// Its default, as in the file; empty for none.
+    /// Its default, as it would be written in the settings file; empty for none.
     pub default: &'static str,
     /// A description of the behaviour if `default` is empty.
     pub fallback: &'static str,

@@ -201,8 +201,8 @@ impl Kind {
     fn parse_list(self, raw: &Raw) -> Result<Value, String> {
         let parts = raw.0.iter().flat_map(|text| text.split(',')).map(str::trim);
         let (parts, empty): (Vec<&str>, Vec<&str>) = parts.partition(|part| !part.is_empty());
-        // With an accidentally empty variable, the node would form a one-node cluster beside the
-        // real one.
+        // Refuse an empty seed, such as one from an environment variable that is empty by accident.
+        // If it were ignored, the node could form a one-node cluster beside the real one.
         if matches!(self, Self::Seeds) && !empty.is_empty() {
             return Err(EMPTY_SEED.to_owned());
         }

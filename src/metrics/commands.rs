@@ -25,7 +25,7 @@ const DURATION: Row = Row {
     help: "Time from reading a command to its reply, by class (read, write, other) and route (local, proxied).",
 };
 
-/// Every row of this section.
+/// The rows that this module contributes to the metric catalog.
 pub(crate) const ROWS: &[Row] = &[CALLS, ERRORS, DURATION];
 
 /// The latency histogram of one class and route of commands.
@@ -35,7 +35,8 @@ pub(crate) struct Durations {
     pub class: &'static str,
     /// `local` or `proxied`.
     pub route: &'static str,
-    /// The upper bound of each bucket in microseconds, and its count. The last bucket has no bound.
+    /// The upper bound of each bucket in microseconds, and its own count, which is not cumulative.
+    /// The last bucket has no bound.
     pub buckets: Vec<(Option<u64>, u64)>,
     /// The sum of all durations.
     pub total: Duration,

@@ -1,5 +1,6 @@
-//! The inputs from which a node's parts are built: settings, host interfaces, secret and node file.
-//! Errors in any of them surface here, before a port is bound.
+//! The inputs from which a node's parts are built: settings, secret, node file, and the interfaces
+//! to the host (`Seams`: network, clock, randomness and data folder). Errors in any of them surface
+//! here, before a port is bound.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

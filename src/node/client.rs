@@ -140,8 +140,8 @@ impl Cache {
     /// Subscribes to the events of all keys in the cluster: writes, deletions, expiries and
     /// evictions. Earlier events are not delivered.
     ///
-    /// The stream starts with one [`KeyEvent::Missed`] for each node. That node's events are
-    /// delivered from then on.
+    /// The stream starts with one [`KeyEvent::Missed`] for each node. A node's events are delivered
+    /// from its `Missed` on.
     ///
     /// # Examples
     ///

@@ -18,12 +18,13 @@ use super::NodeState;
 use super::backend::served_databases;
 use super::load::{LoadMeter, LoadSample};
 
-/// How often the overview is rebuilt.
+/// How often the cluster is observed. While the overview has readers, it is rebuilt each time.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
 /// How long evictions of keys without an expiry are reported after the last one.
 const EVICTIONS_REPORTED: Duration = Duration::from_mins(10);
 
-/// The current series of evictions of keys without an expiry.
+/// The current series of evictions of keys without an expiry. A series ends when there has been no
+/// such eviction for `EVICTIONS_REPORTED`.
 #[derive(Debug, Default)]
 struct EvictionRun {
     /// The store's count before the series began.
@@ -116,8 +117,8 @@ impl NodeState {
         });
     }
 
-    /// Records the current scene (this node's view of the cluster). Builds an overview from it only
-    /// if the overview has a subscriber.
+    /// Records the current scene (what this node knows about the cluster now). Builds an overview
+    /// from it only if the overview has a subscriber.
     fn observe_cluster(&self, majority: &mut MajorityTracker) {
         let mut observer = lock(&self.observer);
         let mut scene = self.scene();
@@ -131,7 +132,7 @@ impl NodeState {
     }
 
     /// Returns the input of the overview: the cluster layer's view, the state of this node's
-    /// snapshot files, and whether it was in a minority at the last observation.
+    /// snapshot files, and whether this node was in a minority at the last observation.
     pub(super) fn scene(&self) -> Scene {
         let snapshots = SnapshotState {
             awaited_members: self.shared.awaited_members(),
@@ -187,7 +188,7 @@ impl NodeState {
     }
 
     /// Returns the verdict of the latest overview. If the node is ready but that overview did not
-    /// show it as healthy, the verdict may still describe the node's startup, so a new one is
+    /// show the node as healthy, the verdict may still describe the node's startup, so a new one is
     /// computed.
     pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
         let latest = Arc::clone(&self.overviews().borrow());

@@ -14,7 +14,7 @@ use crate::usage::{Audience, MEMORY_FACTORS, PrefixTally, display_name};
 use super::admin_source::NodeSource;
 
 /// The curve of the hit ratio at other memory sizes is shown only if it is based on at least this
-/// many tracked reads.
+/// many *tracked* reads: reads of the sample of keys for which those sizes are simulated.
 const TRACKED_READS_MIN: u64 = 1_000;
 
 #[expect(clippy::cast_precision_loss, reason = "the figures are estimates")]
@@ -51,7 +51,8 @@ impl NodeSource {
         self.0.shared.listed_prefixes().into_iter().map(convert).collect()
     }
 
-    /// Returns the name and the report of each member that answered, sorted by name.
+    /// Asks the members for their reports. Returns which of them answered, and the name and the
+    /// report of each that did, sorted by name.
     async fn survey(&self, query: UsageQuery) -> (Coverage, Vec<(String, UsageReport)>) {
         // Run on the control thread, which owns the lanes that the `control` handle uses.
         let gathering = self.0.control.clone().gather_usage(query);

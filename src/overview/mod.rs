@@ -10,7 +10,7 @@
 //! The observer records every scene, but an overview is built only while someone reads overviews.
 //!
 //! Every node builds its own overview from the slot reports of all members. So any node can be
-//! asked, even about nodes that are gone. The overview is computed only from *scenes*: snapshots of
+//! asked, even about nodes that are gone. The overview is computed only from *scenes*. A scene is
 //! what this node knows about the cluster at one moment.
 //!
 //! `scene` defines the input, and `majority` counts the members that answer. `disk` and `upgrade`
@@ -89,11 +89,11 @@ pub struct Present {
     pub now: u64,
     /// The cluster's name.
     pub cluster: String,
-    /// The name of the node that made it.
+    /// The name of the node that made this overview.
     pub node: String,
     /// The summary of the cluster's health.
     pub verdict: Verdict,
-    /// Its nodes, by name.
+    /// The cluster's nodes, sorted by name.
     pub nodes: Vec<Row>,
     /// The transfers of slots that are in progress or planned.
     pub moves: Vec<Move>,
@@ -249,7 +249,8 @@ impl Observer {
         self.note(&mut scene);
     }
 
-    /// Records a scene, completes it from the earlier ones, and returns the conclusions.
+    /// Records a scene, and fills in those fields of its members that depend on earlier scenes.
+    /// Returns the observations that the verdict needs in addition to the scene.
     fn note(&mut self, scene: &mut Scene) -> Observations {
         let now = scene.now;
         scene.members.retain(|member| is_shown(member, now));
@@ -353,7 +354,7 @@ impl Observer {
     }
 }
 
-/// Returns the number of keys in the slots of which a healthy member is the primary.
+/// Returns the number of keys in the slots whose primary is alive and answers.
 fn served_keys(scene: &Scene) -> u64 {
     let figures =
         scene.members.iter().filter(|it| it.is_well()).filter_map(|it| it.figures.as_ref());

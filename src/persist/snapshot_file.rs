@@ -4,9 +4,9 @@
 //!  ├─ len u32 ─┼─ xxh3 u64 ─┼─ body ─┤ …   ├─ 0 ─┤
 //! ```
 //! All numbers are little-endian. The first body is the head: magic, node id, wall clock, hybrid
-//! clock. The other bodies belong to the cluster layer. A length of 0 ends the file. The file is
-//! not synced to disk: checksums reveal damage from a power cut, and all of its data is compared
-//! with the other copies before use.
+//! clock. The cluster layer defines the contents of the other bodies. A length of 0 ends the file.
+//! The file is not synced to disk: checksums reveal damage from a power cut, and all of its data is
+//! compared with the other copies before use.
 
 use std::io::Read;
 
@@ -87,7 +87,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Replaces the old file with this one, and returns its length in bytes.
+    /// Replaces the old file with this one, and returns the new file's length in bytes.
     pub fn commit(mut self) -> Result<u64, StorageError> {
         self.file.append(&0u32.to_le_bytes())?;
         self.file.commit()?;

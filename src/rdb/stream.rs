@@ -8,9 +8,11 @@
 //! consumer  name, times │ ids of its deliveries
 //! ```
 //!
-//! A *node* is a run of entries, and a *delivery* is an entry of a group's pending entries list. A
-//! group lists its deliveries before the consumers that own them, so the reader keeps the
-//! deliveries of one group in memory.
+//! "From type 26" means that a part is present if the value's RDB type byte is 26 or higher.
+//!
+//! A *node* here is a run of stream entries, and a *delivery* is an entry of a group's pending
+//! entries list. A group lists its deliveries before the consumers that own them, so the reader
+//! keeps the deliveries of one group in memory.
 
 use crate::limits::REQUEST_ARGS_MAX;
 use crate::types::WallMillis;

@@ -66,8 +66,8 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Returns how often this node has stalled for longer than a command may take. It is called
-    /// before each group of commands starts.
+    /// Returns how often this node has stalled for longer than a command may take. A connection
+    /// calls it to detect that its requests may have waited through a stall.
     fn stall_count(&self, _now: Instant) -> u64 {
         0
     }
@@ -102,7 +102,8 @@ pub trait Backend: Send + Sync + 'static {
         u16::MAX
     }
 
-    /// Returns the number of replicas that have a write by the time it is answered.
+    /// Returns the number of replicas that a write's reply currently waits for: as many as
+    /// `cluster.acks` requires, but at most the number of peers that answer.
     fn acked_replicas(&self) -> usize {
         0
     }
@@ -166,9 +167,10 @@ pub struct Topology {
     pub me: NodeId,
     /// Members, ascending by node id.
     pub nodes: Vec<TopologyNode>,
-    /// Ranges of slots with one replica set, ascending; slots that no node holds are left out.
+    /// Ranges of neighbouring slots that share a replica set, ascending; slots that no node holds
+    /// are left out.
     pub ranges: Vec<SlotRange>,
-    /// Whether the node is ready.
+    /// Whether this node is ready, as `/readyz` reports it.
     pub ready: bool,
     /// The id of the placement.
     pub placement_id: u64,
@@ -193,7 +195,7 @@ pub struct TopologyNode {
     pub is_serving: bool,
 }
 
-/// Neighbouring slots with one replica set.
+/// Neighbouring slots that have the same replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotRange {
     /// The first slot.
@@ -219,7 +221,7 @@ pub struct ServerFacts {
     pub client: SocketAddr,
     /// The address for cluster clients.
     pub cluster: SocketAddr,
-    /// Whether the node is ready.
+    /// Whether this node is ready, as `/readyz` reports it.
     pub ready: bool,
     /// Bytes charged to the memory budget.
     pub memory_used: ByteSize,
@@ -235,7 +237,7 @@ pub struct ServerFacts {
     pub memory_limit: ByteSize,
     /// The policy that applies when the budget is exhausted.
     pub memory_policy: MemoryPolicy,
-    /// Databases that have keys in the slots that this node serves, ascending.
+    /// Databases that have keys in the slots whose primary is this node, ascending.
     pub databases: Vec<DatabaseFacts>,
     /// The databases that have keys anywhere in the cluster.
     pub cluster_databases: Vec<DatabaseFacts>,

@@ -10,9 +10,9 @@
 //! ```
 //!
 //! One [`Server`] is shared by all threads. It holds the settings, the list of clients and the
-//! counters. Each thread serves its connections with its own [`Backend`], so a command never
-//! changes threads. A reply in flight does not delay later requests, but replies are sent in
-//! request order.
+//! counters. Each thread serves its connections with its own [`Backend`], so a command stays on its
+//! connection's thread, except that a long script moves to a script thread. A reply in flight does
+//! not delay later requests, but replies are sent in request order.
 //!
 //! In reading order:
 //!
@@ -197,9 +197,10 @@ impl Server {
         })
     }
 
-    /// Replaces the limits, the users and the certificate. A client stays logged in as long as its
-    /// user exists, and gets that user's new rights. Open TLS connections are not affected by the
-    /// new server certificate.
+    /// Replaces the limits, the users and the certificate. A client is disconnected if its user was
+    /// removed or disabled, or may no longer have the client's subscriptions. Any other client
+    /// stays logged in, and gets its user's new rights. Open TLS connections are not affected by
+    /// the new server certificate.
     pub fn reload(&self, config: &ClientConfig, Admission { users, tls }: Admission) {
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));

@@ -1,9 +1,9 @@
 //! The slow log: the most recent commands that occupied their thread for long.
 //!
 //! The measured time is the time for which a command ran at this node, accurate to a few
-//! milliseconds. As in Redis, it excludes waiting for other nodes. Execution elsewhere is not
-//! measured either: that of a proxied command at its primary, or of a script at another node or on
-//! a script thread.
+//! milliseconds. As in Redis, it excludes time spent waiting, which here includes waiting for other
+//! nodes. Execution elsewhere is not measured either: that of a proxied command at its primary, or
+//! of a script at another node or on a script thread.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

@@ -6,10 +6,10 @@
 //!                                     reserve
 //! ```
 //!
-//! Eviction begins above the *soft limit*, where every write performs a few eviction steps.
-//! Meanwhile writes use the *reserve*, the space between the soft limit and the limit. Only a write
-//! that does not fit below the limit waits for memory to be freed. No shard has a share of its own:
-//! one hash tag or one value may take the whole budget.
+//! Eviction begins at the *soft limit*, or lower if `Budget::margin` is set. From there on, every
+//! write performs a few eviction steps. Meanwhile writes use the *reserve*, the space between the
+//! soft limit and the limit. Only a write that does not fit below the limit waits for memory to be
+//! freed. No shard has a share of its own: one hash tag or one value may take the whole budget.
 //!
 //! Memory is reserved before it is used, so that concurrent shards cannot exceed the limit
 //! together.
@@ -158,19 +158,19 @@ impl Budget {
         bytes <= 2 * self.page_size()
     }
 
-    /// Adds `bytes` to the amount by which the store must shrink, until the returned claim is
-    /// dropped.
+    /// Adds `bytes` to the amount by which the store must shrink, until the returned guard is
+    /// dropped. Such bytes are *claimed*.
     pub(super) fn claim(&self, bytes: usize) -> Claim<'_> {
         self.claimed.fetch_add(bytes as u64, Ordering::Relaxed);
         Claim { budget: self, bytes: bytes as u64 }
     }
 
-    /// Returns the bytes by which the store must shrink, including claims.
+    /// Returns the bytes by which the store must shrink, including claimed bytes.
     pub(super) fn pressure(&self) -> u64 {
         (self.used() + self.claimed.load(Ordering::Relaxed)).saturating_sub(self.threshold())
     }
 
-    /// Returns the used bytes above the soft limit, ignoring claims and the margin.
+    /// Returns the used bytes above the soft limit, ignoring claimed bytes and the margin.
     pub(super) fn excess(&self) -> u64 {
         self.used().saturating_sub(self.soft())
     }

@@ -4,8 +4,8 @@
 //! may hold most of the bytes, so a value's chance of being sampled grows with its size. Small
 //! values are packed into pages, and are found through the slots' hash tables. *Outside* values,
 //! mostly large ones, have separate allocations. Each shard has a list of them, which is read
-//! completely. A shard's lock is held for one part of a table, or for `OUTSIDE_STEP` elements of
-//! that list.
+//! completely. A shard's lock is held for one *part* of a slot's table (a range of its key hashes),
+//! or for `OUTSIDE_STEP` elements of that list.
 
 use crate::types::{Db, Draws, Slot, WallMillis};
 
@@ -121,7 +121,8 @@ impl Census<'_> {
     ) -> bool {
         let parts = shard.table(slot).parts();
         let Some(part) = parts.get(index) else { return false };
-        // The order of a hash table is unrelated to names and sizes, so its start is a fair sample.
+        // The order of a hash table is unrelated to names and sizes, so its first entries are a
+        // fair sample.
         let length = part.handles().len();
         let examined = (length * EXAMINED).div_ceil(keys).min(length);
         for handle in part.handles().take(examined) {
@@ -135,7 +136,8 @@ impl Census<'_> {
         index + 1 < parts.len()
     }
 
-    /// Samples one step of a shard's outside values. Returns whether there are more.
+    /// Samples up to `OUTSIDE_STEP` of a shard's outside values, from number `first` on. Returns
+    /// whether there are more.
     fn sample_outside(&mut self, shard: &Shard, first: u32, bias: &SizeBias) -> bool {
         let outside = shard.log.outside();
         let end = outside.numbers().min(first + OUTSIDE_STEP);
@@ -144,7 +146,8 @@ impl Census<'_> {
             let Some(weight) = weight else { continue };
             let key = outside.key(number);
             let slot = shard.slot_of(key);
-            // A value that was flushed, or that is still arriving, is not the value of its key.
+            // Skip a value to which its key's entry does not refer: one that was flushed, or that
+            // this node has not received completely yet.
             if shard.header(slot).copy.is_primary()
                 && let Some(handle) = shard.table(slot).find(&shard.log, shard.key_hash(key), key)
                 && entry::outside_number(shard.log.bytes_from(handle)) == Some(number)

@@ -18,9 +18,9 @@
 //!
 //! A slot that starts empty while members are dead goes directly from *out of sync* to *primary*.
 //!
-//! Each transition is a method below, documented with its source and target states. It does nothing
-//! in any other state. A transition from *out of sync* also applies to a stale copy. No other code
-//! can change the state.
+//! Each transition is a method below, documented with its source and target states. In any other
+//! state it leaves the state unchanged. A transition from *out of sync* also applies to a stale
+//! copy. No other code can change the state.
 
 use crate::types::{NodeId, Term};
 
@@ -108,14 +108,14 @@ impl SlotCopy {
         matches!(self.state, CopyState::Primary)
     }
 
-    /// Returns whether this node is fenced and does not know yet if the other nodes continued
-    /// without this copy.
+    /// Returns whether the copy is fenced: its node does not know yet whether the other nodes
+    /// continued without this copy.
     pub const fn is_fenced(&self) -> bool {
         matches!(self.state, CopyState::Fenced)
     }
 
-    /// Returns whether the copy is in sync but unconfirmed since a fence, so that it may have
-    /// missed writes.
+    /// Returns whether the copy counts as in sync, but has not been compared with the primary's
+    /// since a fence, so that it may have missed writes.
     pub const fn is_doubtful(&self) -> bool {
         self.is_doubtful && matches!(self.state, CopyState::InSync | CopyState::Fenced)
     }
@@ -219,8 +219,9 @@ impl SlotCopy {
     }
 
     /// *In sync* → *primary*, under a term above all known terms and above `newest`, the highest
-    /// term counter of the copy's own records. Fails if another node claimed the slot after
-    /// `since`, when this node began its attempt. Returns whether the node has gained the role.
+    /// term counter of the copy's own records. `since` is the moment at which this node began its
+    /// attempt. Fails if another node has claimed the slot after that moment. Returns whether the
+    /// node has gained the role.
     pub fn take(&mut self, me: NodeId, newest: u16, since: Moment) -> bool {
         let may_take = self.state == CopyState::InSync && self.claimed <= since;
         if may_take {
@@ -303,9 +304,9 @@ impl SlotCopy {
     /// Follows another node that is the primary under a higher term: *primary* or *fenced* →
     /// *stale*.
     ///
-    /// Any other state is unchanged. A *fenced* copy also stays fenced if the primary's write count
-    /// `writes` is known, and the copy has received all those writes from that same primary.
-    /// Returns whether the node lost the primary role.
+    /// In any other state, the copy adopts the term and keeps its state. A *fenced* copy also stays
+    /// fenced if the primary's write count `writes` is known, and the copy has received all those
+    /// writes from that same primary. Returns whether the node lost the primary role.
     pub fn follow(&mut self, term: Term, primary: Option<NodeId>, writes: Option<u32>) -> bool {
         let was_primary = self.is_primary();
         let has_all = writes.is_some_and(|writes| self.goes_on_as(term, writes));

@@ -7,15 +7,17 @@
 //! is flushed or dropped data that is not freed yet.
 //!
 //! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
-//! the same age) at a time, a few entries per step. Entries that were used move to the main queue.
-//! The others are dropped, and the ghost queue remembers the keys dropped from the small queue. A
-//! page is freed when its last entry is gone. If pages are sparse, the sparsest one is *cleaned*
-//! instead: its live entries are compacted into a page that takes its position in the queue.
+//! the same age) at a time, a few entries per step. Entries that were used often enough (twice, in
+//! the small queue) move to the end of the main queue. The others are dropped unless they are
+//! exempt, and the ghost queue remembers the keys dropped from the small queue. A page is freed
+//! when its last entry is gone. If pages are sparse, the sparsest one is *cleaned* instead: its
+//! live entries are compacted into a page that takes its position in the queue.
 //!
-//! Entries whose primary is another node are evicted when that node says so. An entry may be in the
-//! wrong queue because its slot's primary has changed; eviction then moves it to the right one.
-//! Tombstones are never evicted: a deleted key would come back from a replica that missed the
-//! deletion.
+//! Entries whose primary is another node are normally evicted when that node says so. This node
+//! drops them by itself only if evicting entries of its primary slots does not free enough. An
+//! entry may be in the wrong queue because its slot's primary has changed; eviction then moves it
+//! to the right one. Tombstones are never evicted: a deleted key would come back from a replica
+//! that missed the deletion.
 
 use std::mem;
 use std::ops::AddAssign;
@@ -43,7 +45,8 @@ const SPARSE_EIGHTHS: usize = 7;
 const PROMOTING_USES: u8 = 2;
 /// The number of steps in which a write frees flushed data before it may exceed the limit.
 const FLUSHED_STEPS: usize = 16;
-/// The granularity at which changes in dead bytes are published.
+/// The granularity, in bytes, at which a change in a shard's dead bytes makes it publish its
+/// summary again (see `Revision`).
 const DEAD_RESOLUTION: usize = 1024;
 
 /// Cumulative eviction counters.
@@ -92,7 +95,7 @@ pub(super) struct Eviction {
 }
 
 /// The values that decide whether a shard has changed enough to publish its summary again. The
-/// *summary* has the figures by which the store chooses the shard and queue to evict from.
+/// *summary* has the statistics by which the store chooses the shard and queue to evict from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Revision {
     used: usize,
@@ -425,7 +428,7 @@ impl Shard {
         if !is_primary && (step.scope != Scope::Replicas || victim.queue != Queue::Replica) {
             return move_to(Queue::Replica, uses);
         }
-        // A pass that evicts entries of replica slots must keep those of primary slots, because its
+        // A step that evicts entries of replica slots must keep those of primary slots, because its
         // caller may be unable to notify other nodes of an eviction.
         if is_primary && step.scope == Scope::Replicas {
             let queue = if victim.queue == Queue::Main { Queue::Main } else { Queue::Small };
@@ -463,8 +466,8 @@ impl Shard {
         }
     }
 
-    /// Schedules a walk of the replica queue if this node has become the primary of a slot with
-    /// entries there.
+    /// If this node has become the primary of a slot with entries in the replica queue, marks that
+    /// queue's pages as *inherited*. Eviction then processes them too, and so finds those entries.
     pub(super) fn find_inherited(&mut self) {
         let mut is_found = false;
         for (has_replicas, data) in self.eviction.has_replicas.iter_mut().zip(&self.slots) {

@@ -19,8 +19,8 @@ use super::{ShardGuard, Store};
 /// A write performs one more eviction step for each multiple of this size, which is about the least
 /// that a step frees.
 const BYTES_PER_STEP: usize = 256;
-/// A store drops entries of replica slots without waiting for their primaries when it exceeds its
-/// soft limit by 1/N of the budget.
+/// A store drops entries of replica slots, without waiting for their primaries to evict them, when
+/// it exceeds its soft limit by 1/N of the budget.
 const FAR_OVER_DIVISOR: u64 = 20;
 
 /// A sequence of steps on behalf of one caller.
@@ -53,9 +53,10 @@ impl<'a> Pass<'a> {
         true
     }
 
-    /// Locks the shard for the next step. Started work comes first, but a thread starts on another
-    /// shard rather than wait for a lock: otherwise all threads would queue at the one shard whose
-    /// page is being emptied.
+    /// Locks the shard for the next step. It prefers a shard with unfinished work, such as a
+    /// half-emptied page. If other threads hold the locks of all such shards, it chooses new work
+    /// instead of waiting: otherwise all threads would queue at the one shard whose page is being
+    /// emptied.
     fn next(&self) -> Option<(ShardGuard<'a>, Task)> {
         let store = self.store;
         let order = self.store.budget.order();
@@ -111,8 +112,8 @@ impl Store {
         has_more && self.pressure() > 0
     }
 
-    /// Frees memory until `need` bytes can be reserved for the operation on `pins`. Entries of
-    /// replica slots are dropped only if the write would be refused otherwise.
+    /// Frees memory until `need` bytes can be reserved for the operation whose keys are `pins`.
+    /// Entries of replica slots are dropped only if the write would be refused otherwise.
     ///
     /// Returns `false` if the bytes cannot be freed. If that is known in advance, nothing is
     /// evicted.
@@ -129,8 +130,8 @@ impl Store {
                 .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
     }
 
-    /// Evicts from the shard of `pins` while that shard has the maximum number of pages, which is
-    /// limited by the size of an entry's address (its handle).
+    /// Evicts from the shard that holds the pinned keys while that shard has the maximum number of
+    /// pages, which is limited by the size of an entry's address (its handle).
     fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
         let Some(slot) = pins.slot() else { return true };
         let mut pass = Pass::new(self, Scope::LastResort, pins, sink);
@@ -150,9 +151,9 @@ impl Store {
         Pass::new(self, Scope::Primary, &Pins::default(), sink).run(|| !self.is_over_limit());
     }
 
-    /// Drops entries of replica slots while the store is far over its budget, unless it can evict
-    /// entries of primary slots instead. A node with less memory than its peers fills up with their
-    /// writes.
+    /// Drops entries of replica slots while the store is far over its soft limit, unless it can
+    /// evict entries of primary slots instead. A node with less memory than its peers fills up with
+    /// their writes.
     pub fn shed_replicas(&self, pins: &Pins, sink: &mut dyn EvictionSink) {
         if !self.budget.order().survey().has_primary_victims() {
             Pass::new(self, Scope::Replicas, pins, sink).run(|| !self.is_far_over());
@@ -164,7 +165,8 @@ impl Store {
         !self.budget.fits(0)
     }
 
-    /// Returns whether the store is so far over its budget that it drops entries of replica slots.
+    /// Returns whether the store is so far over its soft limit that it drops entries of replica
+    /// slots.
     pub fn is_far_over(&self) -> bool {
         self.excess() > self.limit() / FAR_OVER_DIVISOR
     }
@@ -188,7 +190,8 @@ impl Store {
         self.budget.used().saturating_sub(reclaimable).saturating_add(bytes) <= self.limit()
     }
 
-    /// Returns the bytes of the pinned entries that count as reclaimable.
+    /// Returns the bytes of the pinned entries that are in evictable queues. The estimate of
+    /// reclaimable bytes includes them, although they will not be evicted.
     fn pinned_bytes(&self, pins: &Pins) -> u64 {
         let Some(slot) = pins.slot() else { return 0 };
         let shard = self.lock(slot);

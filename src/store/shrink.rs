@@ -3,8 +3,9 @@
 //! Removed entries leave *dead* bytes in a shard's pages. *Cleaning* a page moves its live entries
 //! elsewhere, so that the page can be freed. Under steady writes, a quarter of a shard may be dead,
 //! because cleaning fuller pages would copy too much for each write. But a shard that has lost an
-//! eighth of its data is compacted once, as soon as it has stopped shrinking. The slabs, the large
-//! allocations that hold the pages, are packed afterwards.
+//! eighth of its data is compacted once, as soon as it has stopped shrinking. Afterwards, pages are
+//! moved out of sparsely used slabs (the large allocations that hold them), so that those can be
+//! freed too.
 
 use super::shard::Shard;
 

@@ -155,12 +155,13 @@ impl SlotTable {
         part.handles.find(table_hash(hash), |handle| log.entry(*handle).key() == key).copied()
     }
 
-    /// Prefetches the pointer to the buckets.
+    /// Prefetches the pointer to the buckets by reading it. The result only serves to keep the
+    /// compiler from removing the read.
     pub(super) fn warm(&self) -> u8 {
         u8::from(self.parts.first().is_some_and(|part| part.handles.is_empty()))
     }
 
-    /// Prefetches the first bucket probed for a hash.
+    /// Prefetches the first bucket probed for a hash. The result is as for `warm`.
     pub(super) fn warm_bucket(&self, hash: u64) -> u8 {
         let Some(Part { handles, .. }) = self.parts.get(self.part_index(hash)) else { return 0 };
         let bucket = table_hash(hash) & (handles.num_buckets() as u64).saturating_sub(1);

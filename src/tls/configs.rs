@@ -1,8 +1,8 @@
 //! The TLS configuration between nodes: TLS 1.3 with the `ring` crate, mutual authentication, and
 //! no resumption.
 //!
-//! A resumed session presents no certificate, and saves no measurable time. So tickets are neither
-//! sent nor stored. The clock is injected, so that a simulation is reproducible.
+//! A resumed session presents no certificate, and saves no measurable time. So TLS session tickets
+//! are neither sent nor stored. The clock is injected, so that a simulation is reproducible.
 
 use std::fmt;
 use std::sync::Arc;
@@ -124,7 +124,7 @@ pub(crate) fn quic_client(
 /// The two sides of one failed handshake see the same alert, one as its own and one from the peer.
 pub(crate) const fn describe_alert(alert: u8) -> Option<&'static str> {
     Some(match alert {
-        // unknown_ca, decrypt_error (a bad signature under an equal name)
+        // unknown_ca, decrypt_error (the issuer has the expected name, but another key)
         48 | 51 => "peer uses another cluster secret or cluster name",
         // bad_certificate
         42 => "peer is not the node that was expected at this address",

@@ -61,7 +61,8 @@ pub enum MemberState {
     Suspect,
     /// Did not refute the suspicion in time.
     Dead,
-    /// Announced that it is leaving permanently.
+    /// Has left permanently: it announced that itself, or an operator had it forgotten after it
+    /// died.
     Left,
 }
 
@@ -93,7 +94,7 @@ pub struct Identity {
     pub node: NodeId,
     /// The address of its gossip socket.
     pub gossip: SocketAddr,
-    /// The number of its current start.
+    /// Its current generation.
     pub generation: Generation,
     /// A counter that grows with every change of phase, weight or zone within one generation.
     pub revision: u16,
@@ -123,7 +124,7 @@ pub struct NodeMeta {
     pub version: String,
     /// The QUIC address for peers.
     pub peer: SocketAddr,
-    /// The address for plain clients.
+    /// The address for ordinary Redis clients, as opposed to Redis Cluster clients.
     pub client: SocketAddr,
     /// The address for cluster clients.
     pub cluster: SocketAddr,
@@ -137,7 +138,7 @@ pub struct NodeMeta {
 /// change. Each is `None` if the node does not listen there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OptionalPorts {
-    /// The TLS address for plain clients.
+    /// The TLS address for ordinary Redis clients.
     pub client_tls: Option<SocketAddr>,
     /// The address for Sentinel clients.
     pub sentinel: Option<SocketAddr>,

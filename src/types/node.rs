@@ -150,8 +150,9 @@ impl Zone {
     }
 }
 
-/// The number of a node's start: larger at every restart, and written to disk before the node sends
-/// its first packet.
+/// A number that distinguishes the runs of a node. It grows at every restart, and when a running
+/// node learns that others consider it dead. At a start, it is written to disk before the node
+/// sends its first packet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

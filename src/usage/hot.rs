@@ -64,7 +64,7 @@ impl<'w> Traffic<'w> {
         self.bytes = self.bytes.saturating_add(weight * u64::from(sample.bytes));
     }
 
-    /// Returns whether there are enough samples, or every operation was sampled.
+    /// Returns whether there are at least `SAMPLES_MIN` samples, or every operation was sampled.
     const fn is_reliable(&self) -> bool {
         self.samples >= SAMPLES_MIN || self.samples == self.operations
     }
@@ -80,7 +80,8 @@ impl<'w> Traffic<'w> {
     }
 }
 
-/// Returns the `count` hottest keys and hash tags of a window, with the given largest values.
+/// Returns the `count` hottest keys and hash tags in `window`, the samples of the last seconds. The
+/// report also lists the values in `largest`.
 pub(crate) fn hot_keys(window: &Window, largest: LargestValues, count: usize) -> HotKeyReport {
     let mut keys = BTreeMap::new();
     let mut tags = BTreeMap::new();

@@ -12,7 +12,8 @@ use crate::store::{Access, KeyPlace};
 use crate::types::{Db, Slot};
 
 impl ClusterHandle {
-    /// Starts a command on keys. Its reply is appended to `out`, or returned by the future.
+    /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
+    /// `StartResult` says.
     pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
         if let Err(error) = call.row.check_level(|| self.shared.level()) {
             return call.refuse(&error, out);
@@ -61,11 +62,11 @@ impl ClusterHandle {
     ) {
         let store = &self.shared.store;
         places.extend(names.map(|name| name.map(|name| store.place(db, name))));
-        // Keys of other nodes' slots are not prefetched.
+        // A key is prefetched only if its slot's last known primary is this node.
         let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
         let mut count = 0;
         for place in places.iter().flatten().take(READ_AHEAD_MAX) {
-            // Branchless: the processor cannot predict which node owns a slot.
+            // Branchless: the processor cannot predict which node is a slot's primary.
             own[count] = place.spot();
             count += usize::from(self.shared.ownership.hints().is_own(place.slot()));
         }

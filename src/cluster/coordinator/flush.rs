@@ -2,8 +2,8 @@
 //!
 //! A slot that has not been written since its last floor needs no new floor, provided that no node
 //! can hold entries of the slot that the primary lacks. No node can hold such entries if every
-//! member is alive, active and in sync. Flushing such a cluster again therefore waits for no
-//! acknowledgements.
+//! member is alive, active and in sync. In such a cluster, a second flush with no writes since the
+//! first therefore waits for no acknowledgements.
 
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Asks every responsive node to flush. Returns the slots that were flushed.
+    /// Flushes `slots` here, and at every peer that is alive and not unresponsive. Each node
+    /// flushes those of which it is the primary. Returns the slots that were flushed.
     async fn flush_everywhere(
         &self,
         db: Option<Db>,

@@ -1,9 +1,9 @@
 //! Lifts a fence, after finding out which of this node's copies are still valid.
 //!
-//! The node asks all other members for their terms. If more in-sync copies of a slot follow another
-//! term than this node's, or equally many follow a higher term, the cluster continued without this
-//! node: this node's copy is stale and must be synced. Slots without a primary are then claimed in
-//! the usual way.
+//! The node asks all other members for their terms. For each slot, it counts the in-sync copies
+//! that follow each term, including its own copy. If another term has more copies than this node's
+//! term, or has equally many and is higher, the cluster continued without this node: this node's
+//! copy is stale and must be synced. Slots without a primary are then claimed in the usual way.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ impl Ownership {
     /// other members. `slots` were in sync here when the fence began, and `terms` describes each
     /// member's copies of them.
     ///
-    /// The node stays fenced if no member answered although some are alive, or if it was fenced
-    /// again in the meantime. The next round takes the slots that have no primary.
+    /// The node stays fenced if no member answered although some are neither gone nor paused, or if
+    /// it was fenced again in the meantime. The next round takes the slots that have no primary.
     pub(super) fn lift_fence(
         &self,
         store: &Store,
@@ -30,7 +30,7 @@ impl Ownership {
         slots: &SlotSet,
         terms: &BTreeMap<NodeId, Terms>,
     ) {
-        // If other members are alive and none of them answered, this node is the isolated one.
+        // If other members should be able to answer and none did, this node is the isolated one.
         let is_isolated = terms.is_empty() && view.expects_answers();
         if is_isolated || self.fence.count() != count {
             return;

@@ -82,8 +82,8 @@ impl ClusterState {
                 link.set_liveness(Liveness::Gone);
             }
         }
-        // A member without a link received no writes, so it stops being a follower until its next
-        // sync.
+        // A member that had no link until now was sent no writes, so it stops being a follower
+        // until its next sync.
         if !strangers.is_empty() {
             forget_followers(&self.store, |node, _| strangers.contains(&node));
         }

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of operations received from peers. A step of a transaction counts as one.
+/// The number of operations received from peers. A round of a transaction (one message from its
+/// coordinator) counts as one.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct PeerOperations(AtomicU64);
 

@@ -1,5 +1,8 @@
 //! Keeps the copies of the registry equal.
 //!
+//! An *entry* here is one value of `CONFIG SET` or one function library, and the *digest* is a hash
+//! of all entries of a copy.
+//!
 //! A node sends some entries and its digest. The receiver merges the entries, and answers with all
 //! of its own if the digests still differ. The sender merges those, and sends what the receiver
 //! lacks. Each node remembers the digest at which it last agreed with each member's current
@@ -66,7 +69,8 @@ impl ClusterHandle {
         Err(errors::outcome_unknown("the change is in effect, but no node has written it to disk"))
     }
 
-    /// Waits until this node has the entries of its cluster. The error is the text of the reply.
+    /// Waits until this node has caught up with the other members' copies of the registry after its
+    /// start. The error is the text of the reply.
     pub(in crate::cluster) async fn wait_for_registry(&self) -> Result<(), &'static str> {
         let caught_up =
             within(self.shared.options.op_timeout, self.shared.registry.caught_up.opened());
@@ -114,7 +118,8 @@ impl ClusterHandle {
         self.shared.registry.merge(entries);
         let shared = std::sync::Arc::clone(&self.shared);
         ServerAnswer::Later(Box::pin(async move {
-            // A slow disk must not hold back the entries until the caller times out.
+            // Limit the wait: with a slow disk, the caller would time out, and never get the
+            // entries in this answer.
             let is_saved = within(budget / 2, shared.registry.settled()).await == Some(true);
             let table = lock(&shared.registry.table);
             let entries = (table.digest() != digest).then(|| table.entries().cloned().collect());

@@ -28,7 +28,8 @@ impl Replication {
         self.links.store(links);
     }
 
-    /// Returns how many answers a member has given so far.
+    /// Returns how many answers this node has received from a member. A caller compares two counts
+    /// to detect whether the member has answered in between.
     pub(in crate::cluster) fn answers_of(&self, node: NodeId) -> u64 {
         self.links.load().get(&node).map_or(0, |link| link.health.answers())
     }

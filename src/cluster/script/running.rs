@@ -22,7 +22,7 @@ struct RunningCall {
 #[derive(Debug, Default)]
 pub(super) struct RunningFunctions(Mutex<Vec<Arc<RunningCall>>>);
 
-/// The entry of a running function. It is removed when this is dropped.
+/// A guard that keeps a function in the list of running functions until it is dropped.
 pub(in crate::cluster) struct RunningGuard<'r> {
     functions: &'r RunningFunctions,
     call: Arc<RunningCall>,

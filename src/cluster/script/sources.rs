@@ -82,7 +82,7 @@ impl ClusterHandle {
         }
     }
 
-    /// Checks that a source compiles, and stores it on all nodes.
+    /// Checks that a source compiles, stores it here, and sends it to all live members.
     async fn load_text(&self, text: Bytes, proto: Proto) -> Bytes {
         let checked = if text.len() > script::SHORT_MAX {
             let text = text.clone();
@@ -120,13 +120,15 @@ impl ClusterHandle {
         Some(text)
     }
 
-    /// Sends a request to all other members. The future returns the answers that arrived in time.
+    /// Sends a request to all other members that are not gone. The future returns the answers that
+    /// arrived in time.
     pub(super) fn ask_members(
         &self,
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
         let calls = self.call_each(self.view().peers(), &request.encode(), REPORT_TIMEOUT);
-        // A node that misses a source fetches it when a client needs it.
+        // Failed calls are not retried: a node that lacks a source fetches it when a client needs
+        // it.
         let answers = join_all(calls.into_iter().map(|(_, call)| call));
         async move { answers.await.into_iter().flatten().collect() }
     }

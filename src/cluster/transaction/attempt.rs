@@ -1,10 +1,10 @@
 //! One attempt of a transaction at its coordinator: the locks that it holds, and the values of the
 //! locked keys.
 //!
-//! Locks are requested from all slots at once, without waiting. If a slot is busy, the attempt
-//! releases that slot and all higher ones, waits for the busy slot, and requests the rest again. So
-//! a transaction never waits for a slot while it holds locks in a higher one, which rules out
-//! deadlocks.
+//! Locks are requested from all slots at once, without waiting. If a slot is *busy* (it cannot
+//! grant the locks yet, as when another transaction holds them), the attempt releases that slot and
+//! all higher ones, waits for the busy slot, and requests the rest again. So a transaction never
+//! waits for a slot while it holds locks in a higher one, which rules out deadlocks.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -69,7 +69,7 @@ pub(super) struct Attempt<'a, 'c> {
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
     permit: MemoryPermit,
-    /// The time spent in queues.
+    /// The time spent waiting for the locks of busy slots.
     pub(super) waited: Duration,
 }
 
@@ -78,7 +78,7 @@ impl Leases {
         lock(&self.0).clone()
     }
 
-    /// Returns one request for each slot.
+    /// Returns a copy of `request` for each of these slots, addressed to its primary.
     pub(super) fn envelopes(&self, request: &SlotRequest) -> Vec<Envelope> {
         let envelope = |(slot, node): (&Slot, &NodeId)| Envelope {
             slot: *slot,
@@ -298,8 +298,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
             return Ok(());
         }
         let responses = self.cache.send_round(self.id, envelopes, Duration::ZERO).responses().await;
-        // An unconfirmed release may still arrive, and would then end the locks that this attempt
-        // is granted next. So give up the attempt.
+        // A release whose outcome is unknown may still arrive, and would then end the locks that
+        // this attempt is granted next. So give up the attempt.
         if responses.contains(&SlotResponse::Unconfirmed) {
             return Err(Interruption::Retry(NO_PRIMARY));
         }
@@ -336,7 +336,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         if !self.permit.grow(bytes) {
             return Err(Interruption::Retry(MEMORY_BUSY));
         }
-        // A command that needed a missing block may read the whole value.
+        // A command that needed a missing block may read the whole value, so the timeout must allow
+        // for transferring all of it.
         let max_bytes = bases.iter().map(|base| base.bytes()).sum();
         let round = self.cache.send_round(
             self.id,

@@ -90,7 +90,7 @@ struct Entry {
     is_read: bool,
     /// If the key was written: its slot, and its position among that slot's written keys.
     written: Option<(Slot, u32)>,
-    /// The commands that missed a block of the base value.
+    /// The commands that needed a block of the base value that was not loaded.
     traced: Vec<Bytes>,
     traced_bytes: usize,
 }
@@ -129,7 +129,7 @@ struct WrittenEntry {
 pub(in crate::cluster) struct Missing {
     /// Keys that are not locked, and whether their values are wanted.
     pub(super) keys: Vec<(Key, bool)>,
-    /// Keys with missing blocks, and the commands that missed them.
+    /// Keys with missing blocks, and the commands that needed those blocks.
     pub(super) blocks: Vec<(Key, Vec<Bytes>)>,
 }
 
@@ -245,7 +245,8 @@ impl<'d> Draft<'d> {
         entry.base.as_deref().map(BaseValue::seen)
     }
 
-    /// Notes the blocks that a command has missed. It must be called after each command.
+    /// Records the values of which a command needed a block that was not loaded. It must be called
+    /// after each command.
     pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
         for position in std::mem::take(&mut self.partial) {
             let entry = &mut self.entries[position];
@@ -563,7 +564,8 @@ impl Keyspace for Draft<'_> {
             self.read(name);
         }
         let content = std::mem::replace(&mut self.entries[position].content, Content::Absent);
-        // The removal of an absent key is recorded too: an outdated copy may have the key.
+        // The removal of an absent key is recorded too: a copy of the slot that has missed writes
+        // may still have the key.
         self.record(position, Change::Remove);
         Ok(!matches!(content, Content::Absent))
     }

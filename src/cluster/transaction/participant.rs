@@ -3,7 +3,8 @@
 //!
 //! `Lock` starts the transaction's lease on the slot. `Fetch`, `Renew`, `Release`, `Prepare` and
 //! `Commit` fail if that lease has ended. `Finish`, `Abort`, `Resolve` and `Forget` need no lease,
-//! because the recovery of abandoned transactions sends them after it has expired.
+//! because they are also sent after the lease has expired, by *recovery*: in this file, the task
+//! that concludes transactions whose coordinator has abandoned them.
 //!
 //! Before the primary gives an answer that decides an outcome, it writes the ledger, even if
 //! unchanged, and waits for the replicas to acknowledge that write. A replica's acknowledgement
@@ -51,8 +52,9 @@ struct Participant<'p> {
 }
 
 impl ClusterHandle {
-    /// Executes the requests of a round. After a lock was refused, no further one is granted: the
-    /// coordinator would have to release it.
+    /// Executes the requests of a round. Once a `Lock` request has found its slot busy, the later
+    /// `Lock` requests of this round are refused too: the coordinator would have to release those
+    /// locks before it waits for the busy slot.
     pub(super) fn execute_round(&self, Round { id, requests }: &Round) -> PendingRound {
         let mut pending = PendingRound::default();
         let mut to_drive = ToDrive::new();
@@ -287,7 +289,7 @@ impl<'p> Participant<'p> {
             self.awaited = None;
         }
         if is_home {
-            // The lease stays until `Forget`, so that recovery leaves the record alone.
+            // The lease stays until `Forget`, so that recovery leaves the commit record alone.
             self.wakes_waiters =
                 self.shared.transactions.with_locks(&self.shared.store, shard, slot, |locks| {
                     locks.unlock(self.id);
@@ -309,9 +311,9 @@ impl<'p> Participant<'p> {
         self.remove_record(shard, |record| record.intent.is_none())
     }
 
-    /// Removes the transaction's record if it is of the expected kind. The response does not wait
-    /// for the replicas' acknowledgements: if a replica misses the removal and becomes the primary,
-    /// recovery removes the record again.
+    /// Removes the transaction's record from the ledger if `is_expected` accepts it. The response
+    /// does not wait for the replicas' acknowledgements: if a replica misses the removal and
+    /// becomes the primary, recovery removes the record again.
     fn remove_record(
         &mut self,
         shard: &mut Shard,

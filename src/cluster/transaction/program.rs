@@ -17,11 +17,12 @@ use crate::types::{Db, Key};
 use super::attempt::WantedKeys;
 use super::runner::Runner;
 
-/// The units of work that each command of a `MULTI` counts towards the limits for scripts.
+/// The units of work that are charged for each command of a `MULTI`. The runner limits a `MULTI` by
+/// the same count of work as a script.
 const STEP_WORK: usize = 200;
 
-/// A program that owns its arguments, so that it can outlive its request. `args` has the form of an
-/// operation on one slot, with the full source of its scripts instead of their hashes.
+/// A program that owns its arguments, so that it can outlive its request. `args` is encoded like
+/// the arguments of a `SlotOperation`, with the full source of its scripts instead of their hashes.
 #[derive(Debug)]
 pub(in crate::cluster) struct Program {
     pub(in crate::cluster) row: &'static CommandSpec,
@@ -50,7 +51,8 @@ impl Program {
         }
     }
 
-    /// Calls `visit` with the whole program as a single `Step`, even if it is a `MULTI`.
+    /// Calls `visit` with the whole program as a single `Step`, that is, as one command. For a
+    /// `MULTI`, that command is `EXEC`, with the queued commands encoded in its arguments.
     pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
         let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
         visit(Step { row: self.row, db: self.db, args: &args })

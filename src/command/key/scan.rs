@@ -1,7 +1,7 @@
 //! Arguments and replies of the commands over the whole keyspace.
 //!
-//! The cluster defines the meaning of a cursor. To a client it is an opaque number that is 0 at the
-//! start and at the end of a scan.
+//! The cluster layer defines the meaning of a cursor. To a client it is an opaque number that is 0
+//! at the start and at the end of a scan.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -138,7 +138,8 @@ impl<'a> Scan<'a> {
             && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
     }
 
-    /// Returns the number of the requested type: 0 for strings, [`u8::MAX`] for an unknown type.
+    /// Returns the number of the requested type: 0 for strings, [`u8::MAX`] for an unknown type,
+    /// and `None` if no type was requested.
     pub fn kind_number(&self) -> Option<u8> {
         let is = |name: &str, wanted: &[u8]| wanted.eq_ignore_ascii_case(name.as_bytes());
         let number = |wanted| match Kind::ALL.into_iter().find(|kind| is(kind.name(), wanted)) {

@@ -142,8 +142,9 @@ impl Membership {
     }
 
     /// Takes a new generation above `above`, because some members consider generation `above` dead,
-    /// and a dead generation never comes back. Does nothing if the generation is already higher.
-    /// Renews at most once a second.
+    /// and a dead generation never comes back. Does nothing if the generation is already higher. If
+    /// the last renewal was less than a second ago, this one is postponed until that second has
+    /// passed.
     pub fn renew(&mut self, now: Instant, above: Generation) {
         if self.life != Life::Member || self.swim.identity().generation > above {
             return;
@@ -167,9 +168,9 @@ impl Membership {
             return;
         }
         self.last_renewal = Some(now);
-        // A generation is the wall time at startup, in milliseconds. A renewed generation is the
-        // first one plus the milliseconds since startup. That keeps it below the generation of the
-        // next start, even if the disk is lost.
+        // The generation with which a process starts is the wall time in milliseconds. A renewal
+        // adds the milliseconds since startup to it, unless `above` requires more. Following the
+        // clock keeps a renewed generation below that of the next start, even if the disk is lost.
         let passed = now.saturating_since(self.started).as_millis();
         let by_clock =
             self.first_generation.0.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));

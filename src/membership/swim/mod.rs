@@ -11,6 +11,9 @@
 //!   commands ───────► merge ────────┘   └─► scan ──► member table ──► poll_event
 //! ```
 //!
+//! In the diagram, the *guard* withholds outdated suspicion timers from foca, and *scan* updates
+//! the member table from foca's list.
+//!
 //! Invariants:
 //! - A packet that no key of the key ring decrypts is counted and dropped, never answered.
 //! - A member's state changes only through foca. The member table is a copy of foca's list. It adds

@@ -30,8 +30,8 @@ use super::freshness::Freshness;
 use super::stream::{self, ReadError};
 use super::{Context, answer, bulk};
 
-/// The time limit from a dialler's first packet to the end of its *hello*, the message after the
-/// TLS handshake in which it identifies itself.
+/// The time limit from the first packet of a *dialler* (the peer that opens a connection) to the
+/// end of its *hello*, the message after the TLS handshake in which it identifies itself.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time for which the side that sent the last answer waits for the other side to close the
@@ -69,10 +69,11 @@ impl AcceptQueues {
         self.lock().queues.clear();
     }
 
-    /// Passes a connection to the next thread.
+    /// Passes a connection to the next thread, or refuses it if `open`, the number of open
+    /// connections, has reached the limit.
     ///
-    /// The connection is ignored if no thread is registered yet, or if all are busy with
-    /// handshakes. The dialler then retransmits shortly.
+    /// The connection is ignored if no thread is registered yet, if too many handshakes are in
+    /// progress, or if the next thread's queue is full. The dialler then retransmits shortly.
     pub(super) fn hand_over(&self, incoming: Incoming, open: usize) {
         let handshakes = self.handshakes.load(Ordering::Relaxed);
         if open >= PEER_CONNECTIONS_MAX {

@@ -6,7 +6,7 @@
 //! |---|---|---|---|
 //! | `Join` | starter or member | any node at a seed's address | `Joined`, `Starter`, `Refused` |
 //! | `PushPull` | member | member | `Same` or `State` |
-//! | `Push` | member, if the pulled state was incomplete | the same member | `Done` |
+//! | `Push` | member that knows more than it received | the same member | `Done` |
 //! | `Ping` | member whose UDP probe was not answered | the probed member | `Pong` |
 //! | `Keys` | member | member | `Keys`: the newer of the two rings |
 //! | `Renew` | member that disagrees with others on a death | the disputed member | `Done` |
@@ -68,7 +68,7 @@ pub struct Join {
     pub formed: bool,
     /// Whether the sender's own address is first in its seed list.
     pub first: bool,
-    /// The sender's level, and the levels that it and its members support.
+    /// The sender's cluster level, and the levels that it and the members that it knows support.
     pub levels: Trailer<Levels>,
 }
 
@@ -100,9 +100,9 @@ pub enum JoinRefusal {
     /// refusal is `ReleaseTooOld` or `ReleaseTooNew`.
     #[error("the seed speaks member protocol {theirs}, this node {yours}: upgrade the older one")]
     OtherProtocol {
-        /// The seed's version.
+        /// The lowest cluster level that the joiner would have to support.
         theirs: u16,
-        /// The joiner's version.
+        /// The cluster level that the joiner sent in `Join::protocol`.
         yours: u16,
     },
     /// A live member has this name.

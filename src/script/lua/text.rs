@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::heap;
 
-/// The overhead in bytes that is charged for a string.
+/// The overhead in bytes that a string adds to the interpreter's memory use, besides its bytes.
 const STRING_OVERHEAD: usize = 48;
 
 /// A Lua string.
@@ -21,7 +21,7 @@ struct TextData {
 }
 
 impl Text {
-    /// Creates a string, and charges its memory.
+    /// Creates a string, and adds its size to the interpreter's memory use.
     pub(crate) fn new(bytes: impl Into<Box<[u8]>>) -> Self {
         let bytes = bytes.into();
         heap::charge(STRING_OVERHEAD + bytes.len());

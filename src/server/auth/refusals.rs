@@ -20,7 +20,7 @@ use crate::server::clients::Client;
 /// The interval of the check for clients that have not logged in and for unlogged refusals.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The arguments of `AUTH`, or of that option of `HELLO`.
+/// The arguments of `AUTH`, or of the `AUTH` option of `HELLO`.
 pub(in crate::server) struct LoginAttempt<'a> {
     /// The command's name, as the client wrote it.
     pub(in crate::server) command: &'a [u8],
@@ -29,8 +29,9 @@ pub(in crate::server) struct LoginAttempt<'a> {
 }
 
 impl Server {
-    /// Records a failed login, and returns whether the client's host has failed repeatedly. An
-    /// unknown user name is not logged, because it may be a misplaced password.
+    /// Records a failed login, and returns whether the client's host has failed so often that the
+    /// reply should be delayed. An unknown user name is not logged, because it may be a misplaced
+    /// password.
     pub(in crate::server) fn refuse_login(
         &self,
         client: &Client,
@@ -63,7 +64,7 @@ impl Server {
     }
 
     /// Returns the reply to a client that guesses passwords. The reply is delayed by
-    /// `AUTH_FAILURE_DELAY`, or until the connection is told to close.
+    /// `AUTH_FAILURE_DELAY`. The delay ends early if the connection is told to close.
     pub(in crate::server) fn delay_reply(
         &self,
         client: &Arc<Client>,

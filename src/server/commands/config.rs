@@ -22,7 +22,8 @@ const VALUE_MAX: usize = 256;
 
 /// Runs `CONFIG SET`. Setting a read-only parameter to its current value succeeds.
 ///
-/// The values are in effect at this node on return. The future waits for the other nodes.
+/// The values are in effect at this node on return. If they are also sent to the other nodes, the
+/// returned future waits for those nodes.
 pub(super) fn set(
     pairs: &[&[u8]],
     context: &CommandContext<'_>,

@@ -62,7 +62,7 @@ impl ErrorReply {
 
 pub(in crate::server) const SYNTAX: ErrorReply = ErrorReply::Fixed(errors::SYNTAX);
 
-/// Removes the reply and fails if it exceeded the size limit.
+/// If the reply has exceeded the size limit, discards it and fails.
 pub(in crate::server) fn check_reply_size(reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
     if reply.take_back() { Err(CommandError::ReplyTooLong.into()) } else { Ok(()) }
 }

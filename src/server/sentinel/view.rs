@@ -21,7 +21,7 @@ pub struct SentinelView {
 /// The extent to which a node serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Availability {
-    /// It is ready.
+    /// It is ready, as `/readyz` reports it.
     Ready,
     /// It serves every key, but is not ready: for example, it is still syncing.
     NotReady,
@@ -76,8 +76,8 @@ impl SentinelView {
     /// knows no node that would serve it.
     pub(in crate::server) fn master(&self, entrance: ListenerKind) -> Option<NodeAddress> {
         let me = self.me.as_master(entrance);
-        // Each node prefers the node with the next higher id, so that no node gets the clients of
-        // all others.
+        // Among the other nodes, each node prefers the one with the next higher id, so that no node
+        // gets the clients of all others.
         let later = self.others.iter().filter(|node| node.id > self.me.id);
         let other = later.chain(&self.others).find_map(|node| node.as_master(entrance));
         match self.availability {
@@ -93,8 +93,8 @@ impl SentinelView {
         self.others.iter().filter_map(|node| node.as_sentinel(entrance)).collect()
     }
 
-    /// Returns the nodes at which a client can stay. A node that is merely not ready counts,
-    /// because every change of the placement makes all nodes sync.
+    /// Returns the nodes whose clients need not move to another node. A node that is merely not
+    /// ready counts, because every change of the placement makes all nodes sync.
     pub(super) fn usable_nodes(&self) -> impl Iterator<Item = &SentinelNode> {
         let serves = matches!(self.availability, Availability::Ready | Availability::NotReady);
         serves.then_some(&self.me).into_iter().chain(&self.others)

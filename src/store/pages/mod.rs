@@ -8,11 +8,15 @@
 //!   tombstones  ▢▣         never evicted
 //! ```
 //!
-//! An entry is addressed by its page and offset. Only its slot's table points at it, so any entry
-//! can be moved by changing one handle. A removed entry leaves a dead range until its page is
-//! freed. That happens when all entries in the page are dead, or when eviction or cleaning has
-//! moved the remaining live entries to another page. *Cleaning* gathers the live entries of sparse
-//! pages in a *compacted* page, which a queue has open in addition to its last page.
+//! Each row is a *queue* of pages. An entry is *used* if it was accessed again after it was stored.
+//! A `Target` names the open page to which an entry is appended, and a `Shape` is the layout of a
+//! record in a page.
+//!
+//! An entry is addressed by a *handle*: its page and offset. Only its slot's table points at it, so
+//! any entry can be moved by changing one handle. A removed entry leaves a dead range until its
+//! page is freed. That happens when all entries in the page are dead, or when eviction or cleaning
+//! has moved the remaining live entries to another page. *Cleaning* gathers the live entries of
+//! sparse pages in a *compacted* page, which a queue has open in addition to its last page.
 //!
 //! A large value is stored *outside* the pages, and only a small entry, its *head*, is in a page.
 //! The *weight* of an entry is its bytes, including its outside value. `segments` tracks the age of
@@ -168,7 +172,8 @@ impl Log {
         key > usize::from(u8::MAX) || !self.is_inside(key + value)
     }
 
-    /// Returns whether the shard has as many pages as four-byte handles allow.
+    /// Returns whether the shard has as many pages as four-byte handles can address, less
+    /// `PAGES_MARGIN`.
     pub(super) const fn is_full(&self) -> bool {
         self.in_use + PAGES_MARGIN >= PAGES_MAX
     }
@@ -279,7 +284,8 @@ impl Log {
         number.expect("BUG: a shape has a number that no stamp has")
     }
 
-    /// Lowers a page's expiry and tombstone bounds, so that the sweeps do not miss an entry.
+    /// Lowers a page's expiry and tombstone bounds, so that the scans for expired entries and for
+    /// old tombstones do not skip the page.
     fn lower_sweep_bounds(&mut self, page: u16, expires_at: Option<WallMillis>, clock: u64) {
         let page = &mut self.pages[usize::from(page)];
         if let Some(WallMillis(expiry)) = expires_at {

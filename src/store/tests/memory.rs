@@ -130,9 +130,9 @@ fn a_huge_value_evicts_from_every_shard() {
     check(&store, of);
 }
 
-/// Eight of these entries leave a little more than a tenth of a page unused. Cleaning copies a
-/// page's live entries to a new page, to reclaim the space of removed ones. Here it would only
-/// produce another such page, and so would never end.
+/// Eight entries of the size in this test leave a little more than a tenth of a page unused.
+/// Cleaning copies a page's live entries to a new page, to reclaim the space of removed ones. Here
+/// it would only produce another such page, and so would never end.
 #[test]
 fn pages_with_a_long_unused_tail_are_not_cleaned() {
     let store = store(1, 16 << 20, Policy::Evict);
@@ -360,7 +360,8 @@ fn memory_comes_back_when_most_has_expired() {
     check(&store, of);
 }
 
-/// Runs what the maintenance loop does with an idle store, until nothing changes any more.
+/// Runs what the maintenance loop does with an idle store. It does so three times, because a shard
+/// is compacted only once it has stopped shrinking.
 fn settle(store: &Store) {
     for _ in 0..3 {
         for index in 0..store.shards() {
@@ -390,7 +391,8 @@ fn a_shard_that_lost_a_third_of_its_slots_is_compacted() {
     }
 }
 
-/// Eviction stops in the middle of a page, which must not block the cleaning of the others.
+/// Eviction may stop in the middle of a page. That half-emptied page must not keep the other pages
+/// from being cleaned.
 #[test]
 fn a_store_that_once_evicted_shrinks_after_a_mass_deletion() {
     let store = store(1, 4 << 20, Policy::Evict);

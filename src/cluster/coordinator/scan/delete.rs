@@ -30,16 +30,17 @@ use super::{KeyScan, MATCH_STEP, PAUSE, matches};
 /// The number of keys that a primary visits for one page. Other clients wait for at most that many
 /// deletions.
 const PAGE_KEYS: u32 = 256;
-/// The time after which a call returns, provided that it has made progress.
+/// The time after which one `DELMATCH` command returns, provided that it has made progress.
 const STEP_TIME: Duration = Duration::from_millis(100);
-/// The number of keys that one call of a dry run visits.
+/// The number of keys that one `DELMATCH` command visits in a *dry run*, which counts the matching
+/// keys without deleting them.
 const DRY_RUN_KEYS: u64 = 16 * 1024;
 /// The reason given for a page that was not deleted in time.
 const TIMED_OUT: &str = "a primary did not delete its keys in time";
 
 /// The reason that a page is not known to be deleted.
 enum PageError {
-    /// The request did not reach the primary.
+    /// The primary did not execute the request.
     NotExecuted,
     /// Some keys may be deleted. The text is an error reply.
     Uncertain(String),
@@ -56,7 +57,8 @@ struct Deletion<'a> {
 }
 
 impl ClusterHandle {
-    /// Starts `DELMATCH`. It covers the whole cluster on both ports.
+    /// Starts `DELMATCH`. It covers the whole cluster, whether it arrived at the client port or at
+    /// the cluster port.
     pub(in crate::cluster) fn start_delete_match(
         &self,
         call: &CommandCall<'_>,
@@ -91,7 +93,7 @@ impl ClusterHandle {
         }))
     }
 
-    /// Runs one call of a dry run.
+    /// Runs one `DELMATCH` command of a dry run.
     async fn count_matches(
         &self,
         db: Db,
@@ -211,7 +213,8 @@ impl Deletion<'_> {
         let cache = self.walk.cache;
         let shared = &cache.shared;
         let me = shared.options.me;
-        // Longer than a normal call, because the primary waits for locks and for its replicas.
+        // Allow more time than for a normal call to a peer, because the primary waits for locks and
+        // for its replicas.
         let budget = shared.options.call_timeout.max(shared.options.op_timeout / 2);
         let filter =
             KeyNameFilter { visit_limit: PAGE_KEYS, pattern: Raw(self.pattern), kind: None };
@@ -260,7 +263,8 @@ impl Deletion<'_> {
     }
 }
 
-/// Returns a step that has no keys, and ends before `next` or, for `None`, at the end of the walk.
+/// Returns the result of a `DELMATCH` command with a key count of 0, and with `next` as the cursor
+/// at which to continue. `None` means that the walk is complete.
 fn step_before(next: Option<Cursor>) -> DeletionStep {
     DeletionStep {
         cursor: next.map_or(0, Cursor::to_number),

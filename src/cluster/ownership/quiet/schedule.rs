@@ -12,10 +12,12 @@ use crate::limits::SMALL_CLUSTER;
 use crate::types::{Instant, NodeId};
 
 /// The number of full rounds in a row that must find the cluster settled before quiet rounds begin.
-/// An alarm may arrive during the first, so at least two began after that alarm.
+/// A round during which an alarm arrives may count as the first of them. Requiring three ensures
+/// that at least two began after the alarm.
 const SETTLED_ROUNDS: u32 = 3;
-/// The minimum time between two broadcasts of figures in a large cluster. It is shorter than a span
-/// (the five seconds of activity that figures summarize), so that every span is sent.
+/// The minimum time between two broadcasts of figures in a *large* cluster, one of more than
+/// `SMALL_CLUSTER` members. It is shorter than a span (the five seconds of activity that figures
+/// summarize), so that every span is sent.
 const FIGURES_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Counters of which at least one changes whenever the input of a plan does.

@@ -3,11 +3,11 @@
 //!
 //! The tombstones of later deletions may be gone everywhere, so such a snapshot is safe only if the
 //! cluster has not served clients since the snapshot was taken. The evidence is in the slot
-//! reports: until every slot has a primary again, a restarted node reports in `kept` the clock that
-//! its previous run had reached.
+//! reports: until every slot has a primary again, a restarted node reports in `SlotReport::kept`
+//! the clock that its previous run had reached. Afterwards it reports 0.
 //!
 //! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes do
-//! not take the slots for which this node reports the newest copy.
+//! not become the primary of the slots for which this node reports the newest copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,8 +48,8 @@ struct Evidence<'a> {
     taken_at: WallMillis,
     now: WallMillis,
     /// How long another node may have kept running after the snapshot without making it unusable.
-    /// Within that time, that node's snapshot has the tombstones of all deletions, and no slot of
-    /// this node was reassigned.
+    /// If it stopped within that time, its own snapshot still has the tombstones of all deletions,
+    /// and no slot of this node was reassigned.
     tolerance: Duration,
     /// The *former members*: the other members at the time when this node last stopped.
     former: &'a BTreeSet<NodeId>,

@@ -85,8 +85,9 @@ async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     assert!(copy(&source).is_stale() && copy(&source).term() == higher);
 }
 
-/// If the sync kept the entries that only such a copy has, a node that restarts from an old
-/// snapshot could restore an earlier value of a key that has expired everywhere.
+/// If the sync kept the entries that exist only in a copy from before a restart, a node that
+/// restarts from an old snapshot could restore an earlier value of a key that has expired
+/// everywhere.
 #[test]
 fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     let shared = node(table(&[(0, Phase::Active)]));

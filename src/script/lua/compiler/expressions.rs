@@ -11,12 +11,14 @@ use super::{Compiler, Jumps, Result, compile};
 
 /// The number of items that a table constructor stores with one instruction.
 const LIST_BATCH: u8 = 50;
-/// The longest operator chain that is compiled recursively into jumps.
+/// The most operators in a condition that is compiled recursively into jumps. A longer chain is
+/// evaluated into a register, which is then tested.
 const JUMPS_MAX: usize = 32;
 
 impl Compiler<'_> {
     /// Evaluates an expression into a register. If the register belongs to a variable, the
-    /// expression must read before it writes: see [`reads_first`].
+    /// expression must read all its operands before it writes that register, because the variable
+    /// may be one of them: see [`reads_first`].
     pub(super) fn value(&mut self, expression: &Expression, to: Register) -> Result<()> {
         let free = self.free;
         match expression {
