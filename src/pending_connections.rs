@@ -1,8 +1,10 @@
 //! Decides which connection is displaced when connections that are not yet trusted reach a limit.
 //!
 //! Anyone can open connections and stay silent, so a new connection does not wait for them to
-//! close. At the limit, it displaces the oldest connection of the *busiest source*, the one with
-//! the most connections. A flood from one source therefore does not affect clients from others.
+//! close. At the limit, it displaces the oldest connection of the *busiest source*: the remote host
+//! with the most pending connections. A new connection from that source, or from one that is almost
+//! as busy, does so only if the oldest one has outlasted a grace period. A flood from one source
+//! therefore does not affect clients from others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +13,7 @@ use std::time::Duration;
 
 use crate::types::Instant;
 
-/// The origin of connections: an IPv4 address, or an IPv6 /64 network, because a single IPv6 host
+/// The source of connections: an IPv4 address, or an IPv6 /64 network, because a single IPv6 host
 /// can use any address in its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RemoteHost(IpAddr);

@@ -20,8 +20,9 @@ struct CacheState {
     last: Bytes,
     /// Earlier responses that clients are still reading.
     in_use: Vec<Bytes>,
-    /// The time until which the route would have to stay idle, for its idle time to equal the time
-    /// that it has spent building responses. If this is too far ahead, the route is overloaded.
+    /// The time until which the route would have to stay idle in order to spend at most half of its
+    /// time building responses. If this is more than `ADMIN_RESPONSE_BURST` ahead, the route is
+    /// overloaded.
     idle_until: Instant,
 }
 

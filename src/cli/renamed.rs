@@ -39,8 +39,9 @@ pub(super) fn translate(path: &str, answer: &mut Value) {
     }
 }
 
-/// In a row without `preferred`, `role` is the position in the replica set (`owner` or `replica`),
-/// and `acting` says which node is the primary.
+/// Derives the current `role` and `preferred` for a row from an older node, which lacks
+/// `preferred`. In such a row, `role` is the position in the replica set (`owner` or `replica`),
+/// and `acting` says whether the node is the primary.
 fn translate_role(row: &mut Map<String, Value>) {
     let Some(acting) = row.get("acting").and_then(Value::as_bool) else { return };
     if row.contains_key("preferred") {

@@ -36,7 +36,7 @@ impl NodeFailure {
     }
 }
 
-/// Runs a node until it leaves the cluster, or until `stop` is signalled. In that case the node
+/// Runs a node until it leaves the cluster, or until `stop` is signalled. On `stop`, the node
 /// pauses: it stops and stays on the ring. Reloads its settings on SIGHUP.
 pub(super) fn run_node(
     config: Config,

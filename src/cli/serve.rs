@@ -19,7 +19,7 @@ use crate::cli::run_node::{NodeFailure, run_node};
 use crate::cli::{logging, sources};
 use crate::runtime::tasks::Latch;
 
-/// Signals within this time count as one.
+/// Further signals that arrive within this time after the first one are ignored.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);
 
 /// Builds the runtime of the main thread.
@@ -87,8 +87,8 @@ impl Signals {
         u8::try_from(kind.as_raw_value()).unwrap_or(0)
     }
 
-    /// Opens `stop` at the first signal, for an orderly stop. Returns the number of the second
-    /// signal.
+    /// Opens the latch `stop` at the first signal, for an orderly stop. Then ignores signals for
+    /// `ONE_SIGNAL`, waits for another one, and returns its signal number.
     pub(super) async fn twice(&mut self, stop: &Latch) -> u8 {
         let number = self.next().await;
         info!(signal = number, "signal received, pausing; another one after a second ends at once");

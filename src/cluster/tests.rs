@@ -438,8 +438,8 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
 }
 
 /// The old primary's placement does not have the new node in the replica set, so the node misses
-/// the writes after a failover. The new primary's placement has it already, so no change of
-/// placement triggers a repair.
+/// the writes after a failover. The new primary's placement already has the new node in that set,
+/// so no change of placement triggers a repair.
 #[tokio::test(start_paused = true)]
 async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired() {
     use Phase::Active;
@@ -510,8 +510,9 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     assert_eq!(applied(&batch), Response::Unsupported);
 }
 
-/// Otherwise, with three copies, the answer of one replica could complete a write in flight after
-/// the other replica has taken over the slot without that write.
+/// If a fenced node still acknowledged writes, then with three copies the answer of one replica
+/// could complete a write in flight after the other replica has taken over the slot without that
+/// write.
 #[test]
 fn a_fenced_node_acknowledges_no_write_in_flight() {
     use Phase::Active;
@@ -539,8 +540,8 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     assert!(link.queued_bytes() > 0, "it is sent all the same");
 }
 
-/// If the flush ended earlier, slots without a primary would keep their keys although the client
-/// got a success reply.
+/// If the flush succeeded before every slot had been flushed by a primary, slots without a primary
+/// would keep their keys although the client got a success reply.
 #[tokio::test(start_paused = true)]
 async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
     let clock = clock();
@@ -566,7 +567,8 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
     let (flushed, ()) = tokio::join!(cache.flush(None, Port::Client), takes_over);
     assert_eq!((flushed, keys()), (Ok(()), 0));
 
-    // A retry would flush the writes made while the process was stalled.
+    // After a stall the flush must fail instead of retrying, because a retry would also flush the
+    // writes made during the stall.
     put(&shared, late, b"\0new", Version { term: 8, clock: u64::MAX >> 16, origin: 1 });
     shared.store.lock(late).header_mut(late).copy = SlotCopy::IN_SYNC;
     let stands_still = async {
@@ -636,7 +638,7 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     }
 }
 
-/// If it did not learn of the flush, the node would serve flushed keys, and its copy would differ
+/// If the node did not learn of the flush, it would serve flushed keys, and its copy would differ
 /// permanently.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
@@ -660,7 +662,8 @@ async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
 }
 
 /// A node is cut off for longer than tombstones are kept, and takes the slot when it returns.
-/// Merging the other copies is not enough: it would keep a key that they have deleted.
+/// Merging the other copies is not enough: the node would keep a key that the other nodes have
+/// deleted.
 #[tokio::test(start_paused = true)]
 async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
     let source = NodeId(1);
@@ -685,8 +688,8 @@ async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
     }
 }
 
-/// The replica would become the primary in a failover. A reply before it has all parts would
-/// acknowledge a write that only one node has.
+/// The replica would become the primary in a failover. A reply before the replica has all parts
+/// would acknowledge a write that only one node has.
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let other = NodeId(1);

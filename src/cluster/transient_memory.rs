@@ -89,9 +89,9 @@ impl TransientMemory {
         }
     }
 
-    /// Reserves bytes without checking the limit, for a command that passed the check when it
-    /// started. Two commands that start at the same time may together exceed the limit. Reserves
-    /// nothing for a payload that fits a lane.
+    /// Reserves bytes without checking the limit, for a command that was already allowed to start.
+    /// Two commands that start at the same time may together exceed the limit. Reserves nothing for
+    /// a payload that fits a lane.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         (bytes > LANE_PAYLOAD_MAX).then(|| {
             self.gauge.set(level(self.reserved.fetch_add(bytes, Ordering::Relaxed) + bytes));
@@ -99,7 +99,8 @@ impl TransientMemory {
         })
     }
 
-    /// Returns the bytes that all commands together may reserve.
+    /// Returns the budget of all commands together, in bytes. `charge` and `fits` describe when it
+    /// can be exceeded.
     pub(super) const fn limit(&self) -> usize {
         self.limit
     }
@@ -166,8 +167,8 @@ impl ClusterHandle {
         !self.shared.transient_memory.is_empty()
     }
 
-    /// Returns a future that waits until there is memory for a command, or until its timeout.
-    /// Returns `None` if the memory is available now.
+    /// Returns a future that waits until there is memory for a command, or until the command's
+    /// timeout. Returns `None` if the memory is available now.
     pub fn wait_for_memory(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
         let bytes = args_len(args);
         if self.shared.transient_memory.has_capacity(bytes) {

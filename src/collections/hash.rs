@@ -82,7 +82,8 @@ impl<'a> HashRef<'a> {
         self.find(field).map(|item| item.payload)
     }
 
-    /// Returns the expiry of a field: `None` if it is absent, `Some(None)` if it is persistent.
+    /// Returns the expiry of a field: `None` if the field is absent or expired, `Some(None)` if the
+    /// field has no expiry.
     #[expect(clippy::option_option, reason = "both are different answers")]
     pub fn ends_at(self, field: &[u8]) -> Option<Option<WallMillis>> {
         self.find(field).map(|item| ends_at(&item))
@@ -152,7 +153,7 @@ impl<'b> HashMut<'b> {
         self.write(field, value, ends_at)
     }
 
-    /// Sets or clears the expiry of a field, if it exists.
+    /// Sets or clears the expiry of a field, if the field exists.
     pub fn set_end(&mut self, field: &[u8], ends_at: Option<WallMillis>) {
         if let Some(value) = self.view().get(field).map(<[u8]>::to_vec) {
             self.write(field, &value, ends_at);

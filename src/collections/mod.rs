@@ -14,9 +14,10 @@
 //!           block 7…  leaves: item │ item │ item │ …
 //! ```
 //!
-//! So a change touches a few bytes regardless of the collection's size, and never rebuilds the
-//! collection. A large sorted set stores its members twice: ordered by score (blocks 1 and 2), and
-//! by hash with their scores (blocks 4 to 6).
+//! In block 0, each `4` is the size of a value in bytes. With this layout a change touches a few
+//! bytes regardless of the collection's size, and never rebuilds the collection. A large sorted set
+//! stores its members twice: ordered by score (blocks 1 and 2), and by hash with their scores
+//! (blocks 4 to 6).
 //!
 //! - `item` is the encoding of items, `score` that of scores.
 //! - `sequence` reads items by position; `leaves` changes them, and splits and joins leaves.

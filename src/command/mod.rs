@@ -121,7 +121,7 @@ pub fn execute(
     reply: &mut Encoder<'_>,
 ) {
     let done = match row.function {
-        // A transaction skips the arity check, because its arguments are its encoded commands.
+        // `EXEC` skips the arity check: here its arguments are the transaction's encoded commands.
         Some(function) if table::parse::takes(row, args.len()) || row.id == Id::Exec => {
             keyspace.begins(row.id);
             function(&mut Call { row, args, keyspace, reply })

@@ -1,8 +1,10 @@
-//! The value of `log.level`: a level, and other levels for some targets.
+//! The value of `log.level`: a default level, and optionally other levels for some log targets
+//! (module paths).
 //!
 //! The parser of `tracing` takes an unknown word for the name of a target, and logs only the
-//! targets that a filter names. So a misspelt level, or a filter without a default level, would
-//! silently turn off the log, including the audit log.
+//! targets that a filter names. So with that parser alone, a misspelt level, or a filter without a
+//! default level, would silently turn off the log, including the audit log. This module refuses
+//! unknown words, and supplies `info` as the default.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 

@@ -1,5 +1,5 @@
-//! The file that stores the gossip key ring, once the ring differs from the key that is derived
-//! from the secret.
+//! The file that stores the gossip key ring (here just *ring*). A ring starts with one key, derived
+//! from the cluster secret, and is stored only once it has changed.
 //!
 //! The file is encrypted with the cluster secret, and is ignored if it was written under another
 //! secret. Such a file stays in place, because the next start may have the right secret. It is set
@@ -33,7 +33,7 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
-    /// Creates the key file access for a node with this secret.
+    /// Creates the reader and writer for a node with this secret.
     pub(super) fn new(secret: &Secret, cluster: &ClusterName, rng: Randomness) -> Self {
         let seal = Arc::new(FileSeal::new(secret, MARKER, cluster.clone()));
         Self { seal, cluster: cluster.clone(), rng }

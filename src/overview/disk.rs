@@ -7,7 +7,7 @@ use super::scene::{Member, Scene};
 use super::verdict::Verdict;
 use super::words::names;
 
-/// Returns a warning if a disk of any member is full or refuses writes.
+/// Returns a warning if the disk of any member that is alive and answers is full or refuses writes.
 pub(super) fn has_disk_faults(scene: &Scene) -> Option<Verdict> {
     let members = scene.members.iter().filter(|member| member.is_well());
     let faulty: Vec<_> = members.filter_map(|it| Some((it.name.as_str(), fault(it)?))).collect();
@@ -25,7 +25,7 @@ pub(super) fn has_disk_faults(scene: &Scene) -> Option<Verdict> {
     Some(Verdict { level: Level::Care, said, cost, advice })
 }
 
-/// Describes the problem of a member's disk, as the predicate of a sentence.
+/// Describes the problem of a member's disk, as a phrase that follows the member's name.
 fn fault(member: &Member) -> Option<String> {
     let shortfall = member.figure(FigureId::DISK_SHORTFALL);
     match member.figure(FigureId::FAILED_SNAPSHOTS) {

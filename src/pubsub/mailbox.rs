@@ -41,7 +41,8 @@ pub enum Mail {
 }
 
 impl Mailbox {
-    /// Creates a client's mailbox with a capacity of `limit` bytes. A single message may be larger.
+    /// Creates a client's mailbox with a capacity of `limit` bytes. An empty mailbox also accepts
+    /// one message that is larger.
     pub fn new(client: u64, limit: usize) -> Self {
         let resp3 = AtomicBool::new(false);
         let filled = Notify::new();
@@ -54,7 +55,7 @@ impl Mailbox {
         self.client
     }
 
-    /// Returns the protocol in which its messages are encoded.
+    /// Returns the protocol in which the client's messages are encoded.
     pub fn proto(&self) -> Proto {
         if self.resp3.load(Ordering::Relaxed) { Proto::Resp3 } else { Proto::Resp2 }
     }

@@ -7,8 +7,10 @@
 //! ```
 //!
 //! Everything here is a pure function without history or clock: two nodes with equal
-//! [`PlacementId`] have the same table of replica sets, byte for byte. In the diagram, R is the
-//! number of copies. Changing the function changes the protocol; golden vectors pin it.
+//! [`PlacementId`] have the same table of replica sets, byte for byte. In the diagram, a slot's
+//! number alone determines its position, and R is the number of copies. Any change to the computed
+//! placement is a change of the protocol, so tests compare the placement with fixed expected
+//! values.
 //!
 //! `hash` maps keys to slots, `tokens` puts members on the ring, and `placement` walks the ring.
 

@@ -60,7 +60,8 @@ impl Net {
         self.bind_tcp_among(address, &[])
     }
 
-    /// Listens on `address`, which is one of the addresses `all` of a setting.
+    /// Listens on `address`. `all` has every address of the same listener setting, and determines
+    /// whether an IPv6 wildcard accepts IPv4 too (see `os_tcp_listener`).
     pub(crate) fn bind_tcp_among(
         self,
         address: SocketAddr,
@@ -138,7 +139,8 @@ pub const fn outgoing_address(listen: SocketAddr) -> SocketAddr {
 }
 
 /// Listens on `address` in the operating system's network. The IPv6 wildcard accepts IPv4 too,
-/// unless one of `all` is an IPv4 address with the same port: the two could not be bound together.
+/// unless one of `all` is an IPv4 address with the same port: a wildcard that accepts IPv4 could
+/// not be bound together with that address.
 pub(crate) fn os_tcp_listener(
     address: SocketAddr,
     all: &[SocketAddr],

@@ -110,7 +110,8 @@ impl Server {
         hello.into_stream(config).await.map(Some)
     }
 
-    /// Returns the expiry time of the certificate for clients, if there is one.
+    /// Returns the expiry time of the certificate that this node presents to clients, if there is
+    /// one.
     pub fn certificate_end(&self) -> Option<WallMillis> {
         Some(self.live().tls.as_ref()?.not_after())
     }

@@ -32,8 +32,10 @@ pub(super) struct Arrival {
 
 impl Shard {
     /// Merges a part. Returns `false` if it does not continue the earlier parts, or if the
-    /// collection is larger than the whole memory budget. For a last part, `true` means that the
-    /// store has the part's version of the key or a higher one.
+    /// collection is larger than the whole memory budget. Two kinds of part are ignored with the
+    /// result `true`: one that is no newer than the stored entry or the slot's floor, and one that
+    /// is older than the arrival and is neither a first nor a last part. So for a last part, `true`
+    /// means that the store has the part's version of the key, or a higher version or floor.
     pub fn merge_part(&mut self, slot: Slot, part: &PartRef<'_>, now: WallMillis) -> bool {
         let record = &part.record;
         let first = part.first as usize;

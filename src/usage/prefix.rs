@@ -1,9 +1,10 @@
 //! Folds the name of a key into a prefix that says what kind of key it is, but not which one.
 //!
 //! Separators such as `:` divide a name into *parts*, and delimiters such as `_` divide a part into
-//! *words*. A part is kept up to its first word that looks like an id, which becomes `*`. A prefix
-//! therefore consists of letters, digits and a few punctuation marks, and never of markup or
-//! control characters.
+//! *words*. A part is kept up to its first word that looks like an id, which becomes `*`. A part
+//! with characters other than letters, digits and delimiters is never kept. A prefix therefore
+//! consists of letters, digits and a few punctuation marks, and never of markup or control
+//! characters.
 
 /// The highest number of *named* parts in a prefix: parts that still contain a letter after
 /// folding.

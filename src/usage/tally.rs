@@ -14,9 +14,9 @@ use super::prefix::fold;
 /// The number of prefixes at which the less significant half (see `significance`) is dropped, and
 /// its counts are added to `PrefixTally::other`.
 const COUNTED_MAX: usize = 2_048;
-/// The number of prefixes that a node reports.
+/// The maximum number of prefixes that a node reports for merging with those of other nodes.
 const REPORTED_MAX: usize = 256;
-/// The number of prefixes that are shown.
+/// The maximum number of prefixes that are shown to an `Audience`.
 const SHOWN_MAX: usize = 32;
 /// The number of different keys that a prefix needs in order to be shown publicly. A prefix of
 /// fewer keys could reveal the name of a key.
@@ -34,9 +34,9 @@ pub(crate) enum Audience {
 #[derive(Debug, Default)]
 struct Sums {
     counts: PrefixCounts,
-    /// Hashes of different names, up to [`DISTINCT_KEYS_MIN`].
+    /// Hashes of different key names with this prefix, up to [`DISTINCT_KEYS_MIN`].
     names: SmallVec<[u64; 2]>,
-    /// The number of different names that nodes have reported.
+    /// The sum of the numbers of different keys that the merged tables report for this prefix.
     reported_names: u8,
 }
 
@@ -59,8 +59,9 @@ pub(crate) struct PrefixTally {
 }
 
 impl PrefixTally {
-    /// Creates a tally of prefixes with up to `depth` named parts, as `prefix::fold` derives them
-    /// from the parts between a key's separators.
+    /// Creates a tally of prefixes with up to `depth` named parts. A *part* is the text between two
+    /// separators of a key, and it is *named* if it still contains a letter after `prefix::fold`
+    /// has replaced its ids by `*`.
     pub(crate) fn new(depth: u8) -> Self {
         Self { depth, ..Self::default() }
     }
@@ -88,7 +89,7 @@ impl PrefixTally {
         }
     }
 
-    /// Adds the rates of the reads and evictions in a window.
+    /// Adds the rates of the reads and evictions that were sampled in a window of time.
     pub(crate) fn add_window(&mut self, window: &Window) {
         for (sample, name) in window.samples().filter(|(it, _)| it.outcome != Outcome::Written) {
             self.add(name, &sample.outcome.counts(window.rate(sample.weight.into())));
@@ -112,8 +113,9 @@ impl PrefixTally {
         self.into_table(REPORTED_MAX)
     }
 
-    /// Returns the table for people. An operator also sees prefixes of very few keys, if they
-    /// account for at least 1% of the keys, bytes, hits, misses or evictions.
+    /// Returns the table that `audience` may see. An operator also sees prefixes of fewer than
+    /// `DISTINCT_KEYS_MIN` keys, if they account for at least 1% of the keys, bytes, hits, misses
+    /// or evictions.
     pub(crate) fn into_shown(mut self, audience: Audience) -> PrefixTable {
         let Self { prefixes, other, total, .. } = &mut self;
         prefixes.retain(|_, sums| {

@@ -8,13 +8,13 @@
 //! - `GET /v1/status` · `/v1/members` · `/v1/ring` · `/v1/ring/locate?key=` ·
 //!   `/v1/explain?key=[&db=]` · `/v1/peers` · `/v1/slots[?from=&to=&role=]` · `/v1/stats` ·
 //!   `/v1/sd` · `/v1/cluster` · `/v1/converged` · `/v1/usage[?depth=]`
-//! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` ·
-//!   `/v1/cluster?name=&value=` · `/v1/cluster/upgrade` · `/v1/keys/add` (body: a secret file) ·
-//!   `/v1/keys/use?id=` · `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` ·
-//!   `/v1/settings` · `/v1/hotkeys[?count=]`: on the socket only
+//! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` · `/v1/cluster?name=&value=` ·
+//!   `/v1/cluster/upgrade` · `/v1/keys/add` (body: a secret file) · `/v1/keys/use?id=` ·
+//!   `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` · `/v1/settings` ·
+//!   `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix socket
 //!
-//! An error response has a status code and the body `{"error": …}`. Keys in a query are
-//! percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.
+//! An error response has a status code and the body `{"error": …}`. The names of cache keys in a
+//! query are percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.
 
 mod actions;
 mod page;
@@ -62,7 +62,8 @@ struct RouterState {
 
 type Node = State<Arc<RouterState>>;
 
-/// Returns the router. With `allow_actions`, it also has the routes that change state.
+/// Returns the router. `allow_actions` is set for the admin socket, and enables the routes that
+/// change state and the `GET` routes that work only on that socket.
 pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Router {
     let shared = Arc::new(RouterState {
         source,
@@ -296,7 +297,7 @@ impl Query {
     }
 }
 
-/// Decodes `%41` and `+`. An invalid escape is kept as it is.
+/// Decodes percent escapes such as `%41`, and `+` as a space. An invalid escape is kept as it is.
 fn percent_decoded(text: &str) -> Vec<u8> {
     let mut decoded = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,7 +1,8 @@
 //! Removes the duplicates of a scan, in bounded memory.
 //!
 //! Redis refuses a file that has a key or a member twice. A scan visits names in ascending order of
-//! their hash values, and repeats names only from the most recent pages.
+//! their hash values, and repeats names only from the most recent *pages*. A page is the reply to
+//! one step of the scan.
 
 use std::collections::HashSet;
 use std::mem;

@@ -17,7 +17,7 @@ const BATCH_WRITES: usize = 8192;
 /// The number of bytes of a key that a message shows.
 const NAME_SHOWN: usize = 200;
 
-/// A key of the source, the Redis or the file that is imported. Its database may be one that the
+/// A key of the source (the Redis or the file that is imported). Its database may be one that the
 /// cluster lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SourceKey {
@@ -25,7 +25,8 @@ pub(super) struct SourceKey {
     pub(super) name: Vec<u8>,
 }
 
-/// Different keys must display differently, because the report counts each distinct text only once.
+/// Different keys must display differently, because the import's report of failures counts each
+/// distinct text only once.
 impl fmt::Display for SourceKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shown, rest) = self.name.split_at(self.name.len().min(NAME_SHOWN));

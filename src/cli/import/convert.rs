@@ -1,9 +1,11 @@
-//! Turns the records of RDB data into writes. It does no I/O.
+//! Turns the RDB data of the source (the Redis or the file that is imported) into *writes*. A write
+//! is one or more commands for the cluster that count as one success or failure. It does no I/O.
 //!
 //! A string becomes a `SET`. A small collection becomes a `RESTORE` of the source's own bytes,
 //! which is atomic and can be repeated. Restoring a large collection would block its node, so it is
-//! rebuilt by ordinary commands, in pieces. A collection's size is known only after it has been
-//! read, so both forms are collected until the first piece is full.
+//! rebuilt by ordinary commands, in *pieces* of one write each. A collection's size is known only
+//! after it has been read, so both the `RESTORE` payload and the ordinary commands are collected
+//! until the first piece is full.
 
 use itoa::Buffer;
 
@@ -12,7 +14,8 @@ use crate::cli::import::report::{Count, Report};
 use crate::rdb::{self, Item, KeyHead, Payload, Record, ValueKind, seal_payload};
 use crate::types::{Db, WallMillis};
 
-/// The size of the commands in one piece.
+/// The size of its commands at which a piece is full. A stream that may still become a `RESTORE`
+/// uses `WHOLE_STREAM_BYTES` instead.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The maximum size of a stream that is sent as one `RESTORE`. Only `RESTORE` keeps the idle times
@@ -50,7 +53,8 @@ pub(super) struct Converter<'a> {
     dump: Vec<u8>,
     /// The items of the current piece.
     arguments: Arguments,
-    /// The commands that follow the items of the current piece.
+    /// The commands that run after the current piece's items are added: the expiries of hash
+    /// fields, and all commands that rebuild a stream.
     trailing: Commands,
     /// The current group and consumer of a stream.
     group: Vec<u8>,
@@ -159,7 +163,8 @@ impl<'a> Converter<'a> {
         Ok(())
     }
 
-    /// Deletes a key that the source does not have.
+    /// Adds a write that deletes a key from the cluster, because the source has no usable value for
+    /// it.
     pub(super) fn handle_absence(&mut self, key: &SourceKey) {
         if let Some(db) = database(key.db) {
             self.batch.push_one(db, &key.name, Purpose::Deletion, &[b"DEL", &key.name]);

@@ -1,5 +1,6 @@
-//! Applies the writes that the source, the Redis being imported, sends on its replication link,
-//! until the import is stopped.
+//! Applies the writes that the source (the Redis being imported) sends on its replication link,
+//! until the import is stopped. An *offset* is a position in the source's replication stream, in
+//! bytes.
 //!
 //! Commands go to the cluster in order, and each at most once. If a command fails, is unknown to
 //! Chickadee, or has an unknown outcome, its keys are marked *stale*: their whole values are
@@ -28,7 +29,8 @@ use crate::ring::slot_of;
 use crate::runtime::clock::sleep_until;
 use crate::types::{Db, Instant};
 
-/// How often the offset is acknowledged and the lag is measured.
+/// How often the offset that the import has reached is acknowledged to the source, and the lag is
+/// measured.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The most commands that are handled before the clock is checked again.
@@ -51,7 +53,8 @@ pub(super) struct Follower<'a> {
     /// The database that the source has selected.
     db: u64,
     stale: StaleKeys,
-    /// The commands that are not sent yet, and what is known of each.
+    /// The commands that are not sent to the cluster yet. For each, `queued` has its keys and the
+    /// check of its reply.
     batch: Batch,
     queued: Vec<QueuedCommand>,
     /// The keys that the queued commands modify without overwriting them. If such a key has already
@@ -82,7 +85,8 @@ struct Sample {
 }
 
 impl<'a> Follower<'a> {
-    /// Continues a link after its snapshot. The writes begin in database `db`.
+    /// Continues a link after the source's initial RDB data has been imported. The writes begin in
+    /// database `db`.
     pub(super) fn new(job: Job<'a>, master: &'a Master, link: Link, db: u64) -> Self {
         let mut target = job.target();
         target.set_counts_keys(false);
@@ -342,7 +346,8 @@ impl<'a> Follower<'a> {
 
     async fn fetch_stale(&mut self) -> Result<(), Failure> {
         let mut due = self.stale.due();
-        // Each group is fetched in one transaction, which a Redis Cluster limits to one slot.
+        // The keys are fetched in groups, each in one transaction. A Redis Cluster limits a
+        // transaction to one slot, so its keys are grouped by slot.
         let is_cluster = self.master.slots.is_some();
         let slot = |key: &SourceKey| is_cluster.then(|| slot_of(&key.name));
         due.sort_by_key(slot);

@@ -1,4 +1,5 @@
-//! Copies a running server, or all masters of a Redis Cluster at once.
+//! Copies the source of an import into the cluster: a running Redis server, or all masters of a
+//! Redis Cluster concurrently.
 
 use std::cell::RefCell;
 
@@ -14,7 +15,7 @@ use crate::cli::import::snapshot::Snapshot;
 use crate::cli::import::source::{Master, Source, source_failure};
 use crate::types::{SLOTS, SlotSet};
 
-/// Copies the source that `endpoint` belongs to.
+/// Copies the server at `endpoint`, or the whole Redis Cluster if that server belongs to one.
 pub(super) async fn import(
     job: Job<'_>,
     endpoint: &Endpoint,
@@ -70,7 +71,8 @@ async fn copy_master(job: Job<'_>, master: &Master, follows: bool) -> Result<(),
             }
         };
     if follows {
-        // Detect a missing permission before the snapshot is copied, not afterwards.
+        // Following needs the permission for `INFO`. Detect its absence before the master's RDB
+        // data is copied, not afterwards.
         Source::new(endpoint).offset().await?;
     }
     let framing = job.unless_stopped(link.await_snapshot()).await?.map_err(failure)?;

@@ -60,10 +60,10 @@ pub(super) enum Fetched {
     Refused(String),
 }
 
-/// Keys as they were at one moment.
+/// The states of a group of keys. If the fetch was atomic, they are all from one moment.
 pub(super) struct FetchedGroup {
     pub(super) values: Vec<Fetched>,
-    /// The replication offset of that moment, if it was asked for.
+    /// The source's replication offset at that moment; `None` unless an atomic fetch succeeded.
     pub(super) offset: Option<u64>,
 }
 
@@ -82,7 +82,8 @@ impl<'a> Source<'a> {
         Self { endpoint, connection: None, connections: 0, has_expire_time: None }
     }
 
-    /// Returns a number that changes with each new connection, which may reach another process.
+    /// Returns a number that changes with each new connection. The server may have restarted or
+    /// been replaced between two connections.
     pub(super) const fn connections(&self) -> u64 {
         self.connections
     }

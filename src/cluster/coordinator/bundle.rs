@@ -1,8 +1,8 @@
 //! Bundles the commands of one connection that go to the same node into one call.
 //!
-//! A connection starts all commands that it has read together before it waits for any. The commands
-//! for other nodes are collected here. They are sent when the connection waits, or before a request
-//! that must not overtake them. One future returns all replies of a bundle.
+//! When a connection has read several commands at once, it starts all of them before it waits for
+//! any. The commands for other nodes are collected here. They are sent when the connection waits,
+//! or before a request that must not overtake them. One future returns all replies of a bundle.
 //!
 //! A command that was not executed is retried outside any bundle, as if it had been sent alone.
 
@@ -33,14 +33,15 @@ use super::route::Target;
 pub(in crate::cluster) const REPLY: u8 = 0;
 pub(in crate::cluster) const RESPONSE: u8 = 1;
 
-// A longer bundle would be too large for the ordered lane and be sent separately, so later commands
-// could overtake it.
+// A bundle can exceed `BUNDLE_MAX` by one operation, and must still fit the ordered lane. Otherwise
+// it would be sent separately, and later commands could overtake it.
 const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
 pub(in crate::cluster) const INITIAL_CAPACITY: usize = 2048;
 
-/// The cluster level from which a bundle may hold commands such as `DEL` and `MGET`.
+/// The cluster level from which a bundle may hold commands that can fan out, such as `DEL` and
+/// `MGET`.
 const FAN_OUT_LEVEL: u16 = 2;
 
 /// Returns whether a command may be part of a bundle.
@@ -64,7 +65,8 @@ struct BundleList {
 struct Bundle {
     number: u32,
     to: NodeId,
-    /// The request, after space reserved for its header.
+    /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
+    /// header.
     request: Vec<u8>,
     members: Vec<BundledCommand>,
 }
@@ -87,7 +89,8 @@ pub struct SentBundle {
 pub enum BundleReply {
     /// The encoded reply.
     Reply(Bytes),
-    /// The command got no reply. If that is safe, the future retries it outside any bundle.
+    /// The command got no reply. The future retries it outside any bundle if a retry is safe, and
+    /// otherwise returns an error reply.
     Retry(BoxFuture<'static, Bytes>),
 }
 
@@ -142,7 +145,8 @@ impl ClusterHandle {
         sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle)));
     }
 
-    /// Sends the connection's open bundles, and returns all bundles in flight.
+    /// Sends the connection's open bundles, and returns all bundles that were sent since the last
+    /// call.
     pub fn send_bundles(&self, bundles: &Bundles) -> Vec<SentBundle> {
         self.send_open(bundles);
         mem::take(&mut lock(&bundles.0).sent)

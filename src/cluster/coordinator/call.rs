@@ -20,9 +20,9 @@ use super::ordering::CommandOrder;
 /// The port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// Keyspace commands cover the whole cluster.
+    /// Commands on the whole keyspace, such as `DBSIZE` and `SCAN`, cover the whole cluster.
     Client,
-    /// Keyspace commands cover this node only: cluster clients ask every node.
+    /// Commands on the whole keyspace cover this node only: cluster clients ask every node.
     Cluster,
 }
 

@@ -21,7 +21,8 @@ use super::split::{CommandSplitter, OwnedArgs};
 
 /// A split command whose first parts have been started.
 struct FanOut {
-    /// The remaining parts, and their positions in the connection's command order.
+    /// The parts that have not started yet. `guards` holds their positions in the connection's
+    /// command order.
     parts: CommandSplitter,
     guards: Vec<OrderGuard>,
     merged: ReplyMerger,

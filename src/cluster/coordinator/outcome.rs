@@ -62,8 +62,8 @@ impl ClusterHandle {
     }
 }
 
-/// Returns the error for a command that was bundled by mistake: its caller sends no bundles, so the
-/// command was never sent.
+/// Returns the error for a command that was bundled by mistake: the code that started it sends no
+/// bundles, so the command was never sent.
 pub(in crate::cluster) fn not_sent(proto: Proto) -> Bytes {
     error_reply(proto, "ERR BUG: the command was not sent")
 }

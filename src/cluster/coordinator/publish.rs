@@ -1,9 +1,9 @@
 //! Pub/sub commands: sends a message to the nodes where someone may listen, or queries the
 //! subscribers of every node.
 //!
-//! The messages of one connection arrive in order, because each starts after the previous one was
-//! answered. A message is sent once. If a node misses it, so do its clients, as with a disconnected
-//! replica in Redis.
+//! The messages of one connection arrive in order, because each is published only after the
+//! responsive peers have answered the previous one. A message is never resent. If a node misses it,
+//! so do its clients, as with a disconnected replica in Redis.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::types::channel::ChannelKind;
 use super::call::error_reply;
 
 impl ClusterHandle {
-    /// Starts a command that runs at all nodes.
+    /// Starts a pub/sub command, on this node and on the peers that it concerns.
     pub(in crate::cluster) fn start_on_all_nodes(
         &self,
         call: &CommandCall<'_>,

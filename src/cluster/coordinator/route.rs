@@ -1,5 +1,5 @@
-//! Routes a command to the believed primary of its slot or, while that node is unresponsive, to the
-//! next member of the replica set.
+//! Routes a command to the node that this node believes to be the primary of its slot or, while
+//! that node is unresponsive, to the first responsive member of the replica set.
 
 use crate::cluster::view::View;
 use crate::cluster::{ClusterHandle, CommandCall};
@@ -9,7 +9,7 @@ use crate::types::{NodeId, Phase, Slot};
 
 use super::ordering::Route;
 
-/// The destination of one attempt.
+/// The destination of one try at sending a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::cluster) struct Target {
     /// The node, or `None` if no known node could run the command.
@@ -22,7 +22,9 @@ pub(in crate::cluster) struct Target {
 }
 
 impl ClusterHandle {
-    /// Returns a command's slot and its believed primary, if that is another node.
+    /// Returns a command's slot and the node to which `route` would send it. Returns `None` if that
+    /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
+    /// exactly one slot.
     pub fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
         let mut slots = keys(call.row, call.args).map(slot_of);
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
@@ -32,7 +34,7 @@ impl ClusterHandle {
     }
 
     /// Returns the target for a slot: its last known primary, or the successor of a primary that is
-    /// stopping. While the primary is unresponsive, returns the next responsive member of the
+    /// stopping. While the primary is unresponsive, returns the first responsive member of the
     /// replica set, for a failover.
     pub(in crate::cluster) fn route(&self, slot: Slot) -> Target {
         let view = self.shared.view.load();
@@ -80,7 +82,8 @@ impl ClusterHandle {
 }
 
 impl Target {
-    /// Returns the route for pipelining, if the target is a primary whose term is known.
+    /// Returns the node and term to which commands can be pipelined, if the target is a primary
+    /// whose term is known.
     pub(in crate::cluster) fn route(self) -> Option<Route> {
         let node = self.node.filter(|_| self.term != 0 && !self.failover)?;
         Some(Route { node, term: self.term })

@@ -1,8 +1,9 @@
 //! The reconciler: runs this node's rounds one at a time. It performs the actions of a `Round`, and
 //! makes no decisions itself.
 //!
-//! A round runs after every change, and otherwise once a second. `pacing` lowers that rate in large
-//! or overloaded clusters, and `quiet` makes rounds cheaper while nothing changes.
+//! A round runs whenever one is requested, for example after a change of membership, and otherwise
+//! once a second. `pacing` lowers that rate in large or overloaded clusters, and `quiet` makes
+//! rounds cheaper while nothing changes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,7 +94,8 @@ enum RoundInput {
 }
 
 impl ClusterHandle {
-    /// Merges a node's copies of slots into this node's, and returns the slots that are done.
+    /// Merges a node's copies of slots into this node's, and returns the slots that were merged
+    /// completely.
     async fn pull_for_round(self, from: NodeId, slots: Vec<Slot>, lone: SlotSet) -> RoundInput {
         let (done, ended) = self.pull_slots(from, &slots, &lone).await;
         if let Err(error) = ended {

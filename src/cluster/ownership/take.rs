@@ -3,7 +3,7 @@
 //!
 //! The module `plan` selects the slots, and `round` merges the other copies into this node's before
 //! it calls these functions. Every change happens under the slot's shard lock, and raises the
-//! revision of the slot report.
+//! revision (the change counter) of this node's slot report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
 use super::attempt::ClaimAttempt;
 
 impl ClusterState {
-    /// Makes this node the primary under a new term, if it is in sync and its attempt is still
-    /// valid.
+    /// Makes this node the primary under a new term, if its copy is in sync and, since the attempt
+    /// began, this node has not been fenced and no other node has claimed the slot.
     ///
     /// The term is sent to the replicas at once, because the next failover must exceed it even if
     /// nothing was written under it.
@@ -51,8 +51,9 @@ impl ClusterState {
         self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
     }
 
-    /// Starts a new term for each of this primary's slots whose replica set no longer includes one
-    /// of its nodes. If that node returns to the set, its older term shows that its copy is behind.
+    /// Starts a new term for each of this primary's slots whose replica set has lost a node since
+    /// the last call, unless the slot has a hollow term. If that node returns to the set, its older
+    /// term shows that its copy is behind.
     pub(super) fn renew_terms(&self, view: &View, to_drive: &mut ToDrive) {
         let last = std::mem::replace(
             &mut *lock(&self.ownership.term_placement),

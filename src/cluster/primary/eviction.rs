@@ -25,8 +25,8 @@ const ENTRY_OVERHEAD: usize = 160;
 const REPLACES_MIN: usize = 16 * 1024;
 /// The number of eviction steps that maintenance takes between yields.
 const MAINTENANCE_STEPS: usize = 128;
-/// The maximum number of such batches in one run of maintenance, so that other maintenance is not
-/// delayed.
+/// The maximum number of batches of `MAINTENANCE_STEPS` steps in one run of maintenance, so that
+/// other maintenance is not delayed.
 const MAINTENANCE_BATCHES: usize = 256;
 
 /// Notifies clients and replicas of evicted entries.
@@ -111,8 +111,9 @@ fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> us
 }
 
 impl ClusterState {
-    /// Takes a few eviction steps before an operation, if the store is above its soft limit, so
-    /// that no single write pays for all of the eviction. No lock may be held.
+    /// Takes a few eviction steps before an operation, if the store is above its soft limit (the
+    /// memory use at which eviction begins), so that no single write pays for all of the eviction.
+    /// The caller must hold no shard lock.
     #[inline]
     pub(in crate::cluster) fn evict_ahead(
         &self,
@@ -126,8 +127,8 @@ impl ClusterState {
         }
     }
 
-    /// Evicts until `need` bytes fit, sparing the operation's keys. Returns `false` if they cannot
-    /// fit. No lock may be held.
+    /// Evicts until `need` bytes fit, sparing the operation's keys. Returns `false` if the bytes
+    /// cannot fit. The caller must hold no shard lock.
     pub(in crate::cluster) fn free_memory(
         &self,
         row: &CommandSpec,
@@ -142,8 +143,8 @@ impl ClusterState {
         )
     }
 
-    /// Evicts until `need` bytes fit, sparing these stored keys of a slot. Returns `false` if they
-    /// cannot fit. No lock may be held.
+    /// Evicts until `need` bytes fit, sparing these stored keys of a slot. Returns `false` if the
+    /// bytes cannot fit. The caller must hold no shard lock.
     pub(in crate::cluster) fn free_memory_for_keys<'k>(
         &self,
         slot: Slot,
@@ -170,7 +171,7 @@ impl ClusterState {
     }
 
     /// Drops entries of replica slots while the node is far over its budget, except those to which
-    /// `items` apply a partial change. No lock may be held.
+    /// `items` apply a partial change. The caller must hold no shard lock.
     pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
         if !self.store.evicts() || !self.store.is_far_over() {
             return;
@@ -236,8 +237,8 @@ impl EvictionSink for ShedCounter<'_> {
 }
 
 impl ClusterHandle {
-    /// Evicts entries of this node's own slots if records from other nodes pushed the store over
-    /// its limit.
+    /// Evicts entries of the slots whose primary is this node, if records from other nodes pushed
+    /// the store over its memory budget.
     pub(in crate::cluster) fn evict_after_replication(&self) {
         let shared = &self.shared;
         if shared.store.is_over_limit() {
@@ -268,7 +269,8 @@ impl ClusterHandle {
 }
 
 /// Returns the most bytes by which the slot's hash table may grow for the first key of one of the
-/// operation's commands. Returns 0 if eviction can free that memory later.
+/// operation's commands. Returns 0 if the store's policy allows eviction, which can free that
+/// memory later.
 fn table_growth(store: &Store, shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> usize {
     if store.evicts() {
         return 0;

@@ -4,10 +4,11 @@
 //!
 //! - `sync`, `active_syncs`, `admission`: bring a slot in sync on a node.
 //! - `repair`, `watermarks`: compare in-sync copies, and resolve their differences.
-//! - `pull`: merges the other copies of a slot into this node's before it becomes the primary.
+//! - `pull`: merges the other copies of a slot into this node's copy, before this node becomes the
+//!   primary.
 //! - `chunked`, `chunk_waiters`: transfer large collections in parts.
 //! - `warm_restart`, `outdated`: write and load snapshots, and decide whether an old one is usable.
-//! - `access`: accessors.
+//! - `access`: the methods through which other modules use the `Recovery` state.
 
 mod access;
 pub(super) mod active_syncs;

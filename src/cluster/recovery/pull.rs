@@ -2,10 +2,11 @@
 //! those slots into its own. This is a one-way repair, and the ownership round that takes the slots
 //! waits for it.
 //!
-//! Deletions arrive as tombstones, but those expire. If the other member's eviction watermark is
-//! newer than the last write in this node's copy, this node drops the entries that the member
-//! lacks, as a replica would. It does so only if its own copy is *lone*, that is, equal to no other
-//! node's copy, because an entry on two copies may have been acknowledged.
+//! Deletions arrive as tombstones, but tombstones are removed after some time. If the other
+//! member's eviction watermark is newer than the last write in this node's copy, this node drops
+//! its entries that the member lacks and that are no newer than that watermark, as a replica does
+//! in a repair. It does so only if its own copy is *lone*, that is, equal to no other node's copy,
+//! because an entry on two copies may have been acknowledged.
 
 use futures_util::{StreamExt, stream};
 
@@ -42,8 +43,8 @@ impl ClusterHandle {
                 Ok(()) => {
                     done.insert(slot);
                 }
-                // The round is waiting, so make no further calls to a member that has stopped
-                // answering.
+                // The ownership round waits for this function, so make no further calls to a member
+                // that has stopped answering.
                 Err(CallError::TimedOut | CallError::Lost | CallError::Unreachable(_)) => {
                     return (done, pulled);
                 }

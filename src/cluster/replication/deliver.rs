@@ -1,7 +1,7 @@
 //! Sends the contents of the replication queues to the replicas.
 //!
-//! The writes that a thread executes in one batch are sent together, regardless of their slots: one
-//! message to each replica, and one answer.
+//! The writes that a thread executes before its sending task runs are sent together, regardless of
+//! their slots: normally one message to each replica, and one answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use super::quorum::UnappliedGroup;
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
-    /// Sends a group (the encoded effects of one operation on one slot) to one replica. Called
+    /// Sends a group (the encoded changes of one operation on one slot) to one replica. Called
     /// under the slot's shard lock.
     pub(in crate::cluster) fn replicate_to(&self, link: &Arc<Link>, outgoing: OutgoingGroup<'_>) {
         let mut to_drive = ToDrive::new();
@@ -96,7 +96,7 @@ impl ClusterHandle {
         let shared = &self.shared;
         let timeout = self.shared.options.call_timeout;
         // A paused peer without a connection has exited. Use a shorter timeout for a paused peer,
-        // to detect that while the coordinators of these writes are still waiting.
+        // to detect its exit while the coordinators of these writes are still waiting.
         let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
         let mut budget = if is_paused() { timeout / 4 } else { timeout };
         let started = shared.clock.now();
@@ -224,7 +224,8 @@ fn full_values<'i>(
 
 impl ClusterState {
     /// Handles a replica's outcome for each item. `outcomes` is empty if all were applied in sync.
-    /// `missed` is the change count of the link's dirty slots when the message was first sent.
+    /// `missed` is the link's count of missed writes and repairs (`DirtySlots::changes`) when the
+    /// message was first sent.
     fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
         let metrics = &self.metrics.cluster;
         let node = link.node;

@@ -56,7 +56,8 @@ impl DirtySlots {
         all
     }
 
-    /// Returns the slots with missing data that is not in flight.
+    /// Returns the dirty or repairing slots for which some of the missing data is not on its way to
+    /// the peer.
     pub(in crate::cluster) fn lacking(&self) -> SlotSet {
         let mut lacking = self.all();
         lacking.subtract(&self.in_flight);
@@ -79,8 +80,9 @@ impl DirtySlots {
         self.dirty.is_empty() && self.repairing.is_empty()
     }
 
-    /// Starts repairing a slot whose digests differ. The slot does not count as clean until the
-    /// repair ends. Returns `false` if it was already being repaired as a dirty slot.
+    /// Starts repairing a slot whose digest on this node differs from the peer's. The slot does not
+    /// count as clean until the repair ends. Returns `false` if it was already being repaired as a
+    /// dirty slot.
     pub(in crate::cluster) fn begin_slot_repair(&mut self, slot: Slot) -> bool {
         let begun = self.repairing.insert(slot);
         if begun && !self.dirty.contains(slot) {

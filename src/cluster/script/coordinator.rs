@@ -1,4 +1,5 @@
-//! The coordinator's side of a script: finds its source, and sends it to the primary of its keys.
+//! The coordinator's side of a script: finds its source code, and sends the script to the primary
+//! of its keys.
 
 use std::collections::BTreeSet;
 
@@ -93,8 +94,9 @@ impl ClusterHandle {
     }
 
     /// Replaces a script's hash by its source, unless the hash is already in `expanded`. `expanded`
-    /// has the hashes that earlier calls have replaced. Returns the command to run with the
-    /// resulting arguments, such as `EVAL` in place of `EVALSHA`.
+    /// has the hashes that earlier calls of this function have replaced for the same transaction.
+    /// Returns the command to run with the resulting arguments, such as `EVAL` in place of
+    /// `EVALSHA`.
     pub(in crate::cluster) async fn expand_script(
         &self,
         row: &'static CommandSpec,
@@ -214,8 +216,8 @@ impl ClusterHandle {
         self.route_operation(&call, operation_of(&call, slot), out)
     }
 
-    /// Runs a script that declares no keys on a script thread, because it did not finish quickly.
-    /// If the script touches a key, it starts again at the primary of that key's slot.
+    /// Uses a script thread to run a script that declares no keys and did not finish quickly. If
+    /// the script touches a key, it starts again at the primary of that key's slot.
     async fn run_without_keys(&self, owned: OwnedCall) -> Bytes {
         let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
         let call = owned.call(&args, &self.shared);

@@ -2,7 +2,8 @@
 //! with a line break and the code of the function's library. From there on, the call is a script
 //! like any other.
 //!
-//! In a transaction, later calls of the same library have its hash in place of its code.
+//! In a transaction, only the first call of a library's functions carries the library's code. Later
+//! calls carry the hash of that code.
 
 use bytes::Bytes;
 

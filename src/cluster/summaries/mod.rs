@@ -1,7 +1,8 @@
 //! Exchanges summaries of subscriptions with peers, so that a message goes only to the nodes where
 //! someone may listen. A publisher holds a lease on each peer's summary, and skips that peer for
-//! channels that the summary does not cover. A node sends the entries that it adds to its summary
-//! to the lease holders, in an *announcement*. `pubsub/summary` has the state and the rules.
+//! channels that the summary does not cover. A summary consists of *entries*: hashes of channel
+//! names or of their prefixes. A node sends the entries that it adds to its summary to the lease
+//! holders, in an *announcement*. `pubsub/summary` has the state and the rules.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -84,8 +85,9 @@ impl ClusterHandle {
         let shared = Arc::clone(&self.shared);
         tasks::spawn("renew leases", async move {
             while let Some((peer, answer)) = answers.next().await {
-                // Without a lease the peer gets every message, and those calls detect whether it is
-                // unresponsive. So a failure is not recorded here.
+                // While this node has no lease on the peer's summary, it sends the peer every
+                // message, and those calls detect whether it is unresponsive. So a failure is not
+                // recorded here.
                 let update = match answer.as_deref().map(Response::decode) {
                     Ok(Some(Response::Summary(update))) => Some(update),
                     _ => None,
@@ -98,8 +100,8 @@ impl ClusterHandle {
 
 /// The subscriber's side.
 impl ClusterHandle {
-    /// Answers a request for a lease. A peer that announcements may not reach gets no lease,
-    /// because new subscribers would wait for that peer to confirm an announcement.
+    /// Answers a request for a lease. An unresponsive peer gets no lease: announcements might not
+    /// reach it, and new subscribers would wait for it to confirm them.
     pub(super) fn serve_summary(
         &self,
         peer: NodeId,
@@ -119,8 +121,8 @@ impl ClusterHandle {
     }
 
     /// Returns a future that waits until no peer skips this node for any of its current
-    /// subscriptions; `None` if none does. Except just after this node has joined, it
-    /// takes at most the length of a lease.
+    /// subscriptions; `None` if none does. Except just after this node has joined, the wait takes
+    /// at most the length of a lease.
     pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
         let shared = &self.shared;
         let skipped_until = *lock(&shared.summaries.skipped_until);

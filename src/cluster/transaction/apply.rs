@@ -17,7 +17,7 @@ use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, 
 use super::locks::Access;
 
 /// The most blocks that a collection gains at once, which happens when it outgrows a single block.
-/// A splice further beyond the collection's end is invalid.
+/// A splice is invalid if its block lies more than this many blocks beyond the collection's end.
 const BLOCKS_AHEAD_MAX: usize = 8;
 /// Bytes that an entry takes apart from its key and value, at most.
 const ENTRY_OVERHEAD: usize = 160;
@@ -111,8 +111,9 @@ fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
 }
 
 impl ClusterState {
-    /// Returns the error for writes that this node does not accept now. Evicts entries to make
-    /// space for them, so the caller must hold no shard lock.
+    /// Fails with the error for the client if too few copies or too little memory are available for
+    /// the writes. Evicts entries to make space for the writes, so the caller must hold no shard
+    /// lock.
     pub(super) fn admit(
         &self,
         slot: Slot,

@@ -1,9 +1,10 @@
 //! The stored value of a key, as a transaction found it.
 //!
-//! A small value is copied whole. The blocks of a large one are loaded when a command reads them:
-//! from this node's store if that has the same version, or else from the primary. Until a block has
-//! arrived it reads as empty and is noted as missing, which invalidates the current run of the
-//! transaction's commands.
+//! A small value is copied whole if the transaction needs its contents. The blocks of a large one
+//! are loaded when a command reads them: from this node's store if that has the same version, or
+//! else from the primary. Until a block has arrived it reads as empty and is noted as missing,
+//! which invalidates the current run of the transaction's commands: they must run again once the
+//! block is there.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -18,7 +19,7 @@ use crate::runtime::tasks::lock;
 use crate::store::{EntryRef, Shard, Store};
 use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
 
-/// Bytes of the largest value that is always copied whole.
+/// The size in bytes up to which a value is *small*: copied whole, except with `Prefetch::Nothing`.
 const SMALL_MAX: usize = 4 * 1024;
 /// The maximum bytes of a larger value that are sent in the response that grants its lock.
 const PREFIX_MAX: usize = 12 * 1024;
@@ -158,7 +159,7 @@ impl BaseValue {
         self.head.as_ref()
     }
 
-    /// Returns whether reading a block can fail.
+    /// Returns whether some blocks are loaded on demand, so that a read may find one missing.
     pub(super) const fn is_partial(&self) -> bool {
         self.rest.is_some()
     }

@@ -1,9 +1,11 @@
 //! The commit of an *attempt*, which is one try at running a transaction. *Prepare* stores an
 //! intent in each written slot but the home. *Commit* stores the home's intent and the commit
-//! record. *Finish* applies the intents, and *forget* removes the commit record.
+//! record. *Finish* applies the intents, and *forget* removes the commit record. If only one slot
+//! is written, *commit* applies the writes at once, without an intent or a commit record.
 //!
-//! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the outcome is
-//! whatever the home slot reports, or unknown. So the stored result never depends on a timeout.
+//! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the attempt
+//! succeeds if the home has its commit record, and otherwise its outcome is unknown. So the stored
+//! result never depends on a timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,9 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
 
 impl Attempt<'_, '_> {
-    /// Commits the writes of a complete run and releases all locks. After an error the caller
-    /// aborts the attempt, unless its outcome is unknown. `locks` are the lock requests that the
-    /// attempt has not sent yet.
+    /// Commits the writes of a transaction whose commands have all run, and releases all locks.
+    /// After an error the caller aborts the attempt, unless its outcome is unknown. `locks` are the
+    /// lock requests that the attempt has not sent yet.
     pub(super) async fn commit(
         &mut self,
         mut writes: BTreeMap<Slot, SlotWrites>,
@@ -40,8 +42,8 @@ impl Attempt<'_, '_> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
         let _room = shared.transient_memory.charge(2 * bytes);
-        // Choose the home: large writes are applied sooner there, and a home on this node saves a
-        // round trip.
+        // Choose the home. Prefer the slot with the largest writes, because the home's writes are
+        // applied sooner. Among similar sizes prefer a slot on this node, which saves a round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
             (writes.len() / HOME_SIZE_STEP, leases.get(*slot) == Some(&shared.options.me))
         };
@@ -51,7 +53,8 @@ impl Attempt<'_, '_> {
         };
         let home_node = *leases.get(&home).ok_or(Interruption::Retry(NO_PRIMARY))?;
 
-        // The slots that were only read confirm their locks, and keep them until the commit.
+        // The slots that were only read confirm their locks, and keep them until the commit has
+        // been decided.
         let mut envelopes = Vec::with_capacity(leases.len() + locks.len());
         for (&slot, &node) in &leases {
             let prepare = writes
@@ -94,7 +97,7 @@ impl Attempt<'_, '_> {
         Ok(())
     }
 
-    /// Sends a round that has to succeed in every slot.
+    /// Sends the requests of one step of the transaction. Fails unless all of them succeed.
     async fn confirm(&mut self, envelopes: Vec<Envelope>) -> Result<(), Interruption> {
         let targets: Vec<(Slot, NodeId)> = envelopes.iter().map(|it| (it.slot, it.node)).collect();
         let shared = &self.cache.shared;

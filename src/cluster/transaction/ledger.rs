@@ -1,7 +1,8 @@
 //! The ledger of a slot: its intents and commit records.
 //!
 //! The ledger is one entry of the slot, under a key that no client can name. Replication, sync,
-//! repair and snapshots treat it like any other entry. Eviction and flushes spare it.
+//! repair and snapshots treat it like any other entry. It is never evicted, and a flush that
+//! removes it stores it again at once, under a version above the floor.
 
 use crate::cluster::ClusterState;
 use crate::cluster::replication::group::Group;
@@ -10,13 +11,13 @@ use crate::peer::wire::transaction::{LedgerRecord, Writes, decode_ledger};
 use crate::store::{EntryRef, Shard};
 use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
 
-/// Returns the encoded ledger of a slot; `None` if it has no records.
+/// Returns the encoded ledger of a slot; `None` if it has no intents or commit records.
 pub(super) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
     let entry = shard.header(slot).has_ledger().then(|| shard.find(slot, &ledger_key(slot)));
     entry.flatten().and_then(EntryRef::value)
 }
 
-/// Returns the records of an encoded ledger.
+/// Returns the intents and commit records of an encoded ledger.
 pub(super) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
     let Some(value) = value else { return Vec::new() };
     decode_ledger(value).unwrap_or_else(|| {

@@ -1,4 +1,5 @@
-//! Deletion of entries with regard to consumer groups: `XDELEX` and `XACKDEL`.
+//! Deletion of stream entries with regard to consumer groups: `XDELEX` and `XACKDEL`. In this file,
+//! *entry* means an entry of a stream, and *group* a consumer group.
 
 use crate::collections::{EntryId, Group, StreamMut, StreamRef};
 use crate::command::call::{Args, Call, CommandResult};
@@ -123,7 +124,9 @@ pub(in crate::command) fn delete(call: &mut Call<'_, '_>) -> CommandResult {
         has_deleted |= was_there;
         if was_there || group.is_some() { DELETED } else { NOT_FOUND }
     };
-    // A change that affects only the pending lists sends no keyspace notification.
+    // A change that affects only the pending lists must send no keyspace notification. So the
+    // change runs as `XACK`, which has none, and the event of `XDEL` is added if an entry was
+    // deleted.
     call.keyspace.begins(Id::XAck);
     let codes: Vec<i64> = call
         .keyspace

@@ -1,8 +1,9 @@
 //! The gossiped identity as foca sees it.
 //!
-//! A node id has one live identity: the higher generation wins, then the higher revision. The
-//! remaining fields are compared only so that all members pick the same winner if one node id was
-//! started twice.
+//! Of several identities with one node id, only one is current: the higher generation wins, then
+//! the higher *revision*, which counts the changes of phase, weight or zone within a generation.
+//! The remaining fields are compared only so that all members pick the same winner if one node id
+//! was started twice.
 
 use std::cmp::Ordering;
 

@@ -6,12 +6,14 @@
 //! └────────────── authenticated together with the cluster name ──────┘
 //! ```
 //!
-//! Each process picks a random boot salt, and seals with its own key, derived from the ring's key
-//! and that salt. The counter is the nonce, so no nonce is used twice under one key. A receiver
-//! keeps a window of counters for each salt, and accepts no packet twice. After a restart of the
-//! *receiver*, an old packet may be accepted once more, which SWIM's incarnation order makes
-//! harmless. A packet that cannot be decrypted is counted and dropped, never answered. So an
-//! attacker learns nothing from a node's reaction, and cannot use it to amplify traffic.
+//! Each process picks a random boot salt, and seals with its own key, derived from that salt and
+//! the key ring's *primary key*, the one chosen for encryption. The counter is the nonce, so no
+//! nonce is used twice under one key. A receiver keeps a window of counters for each salt, and so
+//! rejects a repeated packet. After a restart of the *receiver*, or after it has dropped a window
+//! to stay within `GOSSIP_SENDERS_MAX`, an old packet may be accepted once more, which SWIM's
+//! incarnation order makes harmless. A packet that cannot be decrypted is counted and dropped,
+//! never answered. So an attacker learns nothing from a node's reaction, and cannot use it to
+//! amplify traffic.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -194,7 +196,7 @@ pub(super) enum RejectReason {
     Version,
     /// No key of the ring opens it.
     Sealed,
-    /// It was seen before, or is older than the window.
+    /// It was seen before, is older than the replay window, or has this process's own salt.
     Replay,
 }
 

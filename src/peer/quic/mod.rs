@@ -7,24 +7,25 @@
 //!   accept loop ─────┴─► Acceptor of thread 0, 1, … ─► dyn Serve
 //! ```
 //!
-//! - Each shard thread has a [`Pool`](pool) with its own endpoint, so that a proxied call never
-//!   changes thread. A lane carries calls in one direction only: each node dials (connects) for its
-//!   own calls.
+//! - Each of the first `peer.lanes` shard threads has a [`Pool`](pool) with its own endpoint, so
+//!   that its proxied calls never change thread. Any further threads share those pools. A lane
+//!   carries calls in one direction only: each node dials (connects) for its own calls.
 //! - A connection is up only when the dialler, the node that opened it, has received the
 //!   acknowledgement of its first message, the *hello*.
-//! - A QUIC failure only makes this node's calls fail. Only membership declares a peer dead
-//!   ([`Transport::disconnect`]).
+//! - A QUIC failure makes this node's calls fail, but does not mark the peer as dead. Only
+//!   membership declares a peer dead ([`Transport::disconnect`]).
 //! - After a restart, a node's stateless resets end its old connections within milliseconds,
 //!   because the keys for resets and connection ids derive from the secret.
 //!
 //! The files, in reading order:
 //!
-//! - `endpoint`, `connections`: configuration and dialling, and the registry of open connections.
+//! - `endpoint`, `connections`: configuration and dialling, and the table of open connections.
 //! - `handshake_times`: the timeouts of handshakes under overload.
 //! - `pool`, `lane`, `in_flight`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
 //! - `bulk`: bulk streams.
-//! - `stream`, `freshness`: whole messages on a stream, and the detection of stale ones.
+//! - `stream`, `freshness`: whole messages on a stream, and the detection of messages that arrive
+//!   too late.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -73,7 +74,7 @@ const LANES_DEFAULT: usize = 4;
 /// The interval at which connection metrics are collected.
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 
-/// The time that closing waits for peers to be notified.
+/// The longest time that `Transport::close` waits for peers to be notified.
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
 
 /// The options and dependencies of a transport.
@@ -279,8 +280,8 @@ impl Transport {
         self.local_address
     }
 
-    /// Returns the client for a shard thread. Must be called on that thread's runtime. Threads
-    /// beyond the number of lanes share a client.
+    /// Returns the pool through which a shard thread calls its peers. Must be called on that
+    /// thread's runtime. Threads beyond the number of lanes share the pool of an earlier thread.
     pub(crate) fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
         let index = thread % self.lanes;
         let mut pools = self.lock();

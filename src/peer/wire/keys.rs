@@ -21,10 +21,12 @@ impl Drop for KeyBytes {
     }
 }
 
-/// A key ring as a versioned, cluster-wide record. The last writer wins.
+/// A key ring as a versioned, cluster-wide record. Of two records, the one with the higher revision
+/// wins, and then the one with the higher origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRingRecord {
-    /// The revision; the higher one wins. Revision 0 is the ring derived from the secret.
+    /// The revision; the higher one wins. Revision 0 is the key ring derived from the cluster
+    /// secret.
     pub revision: u64,
     /// The tag (shortened id) of the node that made this revision. Breaks ties between equal
     /// revisions.
@@ -36,7 +38,7 @@ pub struct KeyRingRecord {
 }
 
 impl KeyRingRecord {
-    /// Returns the sort key of the ring: the higher one wins.
+    /// Returns the pair by which records are compared: the higher one wins.
     pub const fn order(&self) -> (u64, u32) {
         (self.revision, self.origin)
     }

@@ -12,11 +12,11 @@ const ENTRIES_MAX: usize = 128;
 /// description.
 const TEXT_MAX: usize = 1024;
 
-/// A denial is merged into an identical entry if that is among this many of the newest entries, as
-/// in Redis.
+/// A denial is merged into an identical entry only if that entry is among this many of the newest
+/// entries, as in Redis.
 const GROUPING_DEPTH: usize = 10;
 
-/// A denial is merged into an identical entry only if that was updated within this many
+/// A denial is merged into an identical entry only if that entry was updated within this many
 /// milliseconds, as in Redis.
 const GROUPING_MILLIS: u64 = 60_000;
 
@@ -123,7 +123,7 @@ impl DenialLog {
         self.entries.clear();
     }
 
-    /// Returns the number of denials since the start, or since [`Self::reset_counts`].
+    /// Returns the number of denials since the node started, or since [`Self::reset_counts`].
     pub(in crate::server) const fn counts(&self) -> DenialCounts {
         self.counts
     }

@@ -173,7 +173,8 @@ mod tests {
     use crate::server::LiveSettings;
     use crate::server::auth::acl::Users;
 
-    /// A node of level 1 would run the script without checking the user's rights.
+    /// A node that supports only cluster level 1 would run the script without checking the user's
+    /// rights.
     #[test]
     fn at_level_one_only_users_who_may_do_everything_run_scripts() {
         let folder = tempfile::tempdir().unwrap();

@@ -239,8 +239,8 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
     let server = context.server;
     let errors: u64 = server.stats().errors().map(|(_, count)| count).sum();
     let before = server.stats().baseline();
-    // A cluster client queries every node and sums the results, so each node reports the reads of
-    // its own slots.
+    // A cluster client queries every node and sums the results, so on the cluster port each node
+    // reports the reads that its own store served.
     let Lookups { hits, misses } = match context.port {
         Port::Client => server.stats().lookups(),
         Port::Cluster => Lookups {

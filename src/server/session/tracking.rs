@@ -115,7 +115,9 @@ impl Tracking {
     }
 
     /// Invalidates the keys that a command writes, and tracks those that it reads, because the
-    /// client will cache them. A script counts as reading and writing all keys that it declares.
+    /// client will cache them. Here a script counts as reading and writing all keys that it
+    /// declares. For a script that reports the commands it ran, `begin_script` and `end_script` are
+    /// used instead.
     pub(in crate::server) fn record(&self, row: &CommandSpec, args: &[&[u8]]) {
         if row.runs == Runs::Keyspace && row.is_write() {
             self.channels.miss_events();
@@ -128,11 +130,12 @@ impl Tracking {
         }
     }
 
-    /// Invalidates keys that the client writes itself.
+    /// Sends the invalidations for keys that the client writes itself, except with `NOLOOP`, or in
+    /// broadcast mode with a redirect.
     pub(in crate::server) fn invalidate(&self, names: &[&[u8]]) {
         let TrackingOptions { has_noloop, redirect, mode, .. } = &self.options;
         // An invalidation that is redirected to another client is not ordered with the reply
-        // anyway, so the write's key event can deliver it.
+        // anyway, so in broadcast mode the write's key event can deliver it.
         let awaits_event = redirect.is_some() && *mode == TrackingMode::Broadcast;
         if !names.is_empty() && !has_noloop && !awaits_event {
             self.channels.writes(self.client, names);
@@ -164,7 +167,8 @@ impl Tracking {
         for name in keys.provisional.iter().filter(|name| !read.contains(&name[..])) {
             self.channels.forgets(self.client, name);
         }
-        // An undeclared key may have changed since it was read, so it must not be cached.
+        // A key that the script read without declaring it was not tracked, and may have changed
+        // since. So it is invalidated at once, to keep the client from caching it.
         let is_unwatched = |name: &&[u8]| self.channels.keeps(self.client, name);
         let unwatched: Vec<&[u8]> = read.iter().map(Vec::as_slice).filter(is_unwatched).collect();
         if !unwatched.is_empty() {

@@ -101,7 +101,8 @@ fn a_change_applies_only_to_its_base() {
     check(&store, of);
 }
 
-/// The value takes most of the memory, and would be the first to be evicted.
+/// The value is by far the largest entry and also the oldest, so it would be the first to be
+/// evicted.
 #[test]
 fn growing_a_value_does_not_evict_it() {
     let store = store(1, 4 << 20, Policy::Evict);

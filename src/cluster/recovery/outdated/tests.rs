@@ -12,7 +12,8 @@ fn at(seconds_later: i64) -> WallMillis {
     WallMillis(TAKEN_AT.checked_add_signed(seconds_later).unwrap() * 1_000)
 }
 
-/// Returns the report of a node without a snapshot, whose last write was `seconds_later`.
+/// Returns the report of a node without a snapshot, whose last write was `seconds_later` seconds
+/// after `TAKEN_AT`, the time of the snapshot under test.
 fn crashed(seconds_later: i64) -> SlotReport {
     SlotReport { kept: hlc::reading_at(at(seconds_later)), ..SlotReport::default() }
 }

@@ -1,5 +1,5 @@
-//! Pins the encoding of a sync target's messages (see `crate::golden`). The source sends
-//! replication items.
+//! Pins the encoding of a sync target's messages (see `crate::golden`). The source's messages are
+//! not pinned here, because they consist of ordinary replication items.
 
 use crate::golden::Golden;
 

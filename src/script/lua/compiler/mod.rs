@@ -341,8 +341,8 @@ impl Compiler<'_> {
                     self.code.lines.pop();
                     self.emit(Op::TailCall(function, count));
                 }
-                // A tail call needs the `Return` too. Only a script function replaces the running
-                // frame; a native function returns here.
+                // A tail call needs the `Return` too. A called Lua function replaces the running
+                // frame, but after a native (Rust) function, execution continues at this `Return`.
                 self.emit(Op::Return(at, OPEN));
                 return Ok(());
             }
@@ -395,7 +395,8 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Evaluates all expressions into the next registers. Returns their number, or [`OPEN`].
+    /// Evaluates all expressions into the next registers. Returns their number, or [`OPEN`] if the
+    /// last one can yield any number of values.
     fn list(&mut self, values: &[Expression]) -> Result<u8> {
         for (number, value) in values.iter().enumerate() {
             let register = self.reserve()?;
