@@ -55,8 +55,8 @@ impl fmt::Display for AdminClient {
 }
 
 impl AdminClient {
-    /// Returns the client for a read-only verb: for the node that the flags select, or else for the
-    /// default admin address.
+    /// Returns the client for a read-only subcommand: for the node that the flags select, or else
+    /// for the default admin address.
     pub(super) fn for_query(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
@@ -158,7 +158,8 @@ impl AdminClient {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Returns the reasons why the node is not ready, or an empty list if it is ready.
+    /// Returns the reasons why the node is not ready, or an empty list if `/readyz` answers with
+    /// any status other than 503.
     pub(super) async fn reasons(&self) -> Result<Vec<String>, Failure> {
         let (code, body) = self.send_within(Method::GET, "/readyz", Bytes::new(), TIMEOUT).await?;
         if code != StatusCode::SERVICE_UNAVAILABLE {

@@ -21,7 +21,7 @@ use crate::types::WallMillis;
 /// The base name of the authority's files.
 const CA: &str = "ca";
 
-/// Runs a `cert` verb.
+/// Runs a subcommand of `cert`.
 pub(super) fn cert(verb: &CertVerb, output: Output) -> Result<(), Failure> {
     match verb {
         CertVerb::Ca { cluster, out, valid } => {
@@ -85,7 +85,8 @@ fn write(folder: &Path, name: &str, pair: &Pair) -> Result<[PathBuf; 2], Failure
     Ok(paths)
 }
 
-/// Prints the certificates of a file. Exits with 1 if one is not valid now.
+/// Prints the certificates of a file. Exits with status 1 if any of them has expired or is not
+/// valid yet.
 fn show(file: &Path, output: Output) -> Result<(), Failure> {
     let certificates = file_report::noting_warnings(|| pem::describe(file)).map_err(failed)?;
     let now = SystemClock::new().wall();

@@ -31,11 +31,13 @@ const SWEEP_STEP: usize = 512;
 const SWEEP_STEP_WITH_EVENTS: usize = 32;
 /// The number of sweeps between two runs of the less frequent tasks.
 const SLOW_TASKS_EVERY: u32 = 10;
-/// The number of sweeps between two reviews of the shards' sizes.
+/// The number of sweeps between two checks of whether a shard's data has shrunk enough for a
+/// compaction.
 const SIZE_REVIEW_EVERY: u32 = 50;
 /// The maximum number of steps that compact the sparse pages of one shard between two sweeps.
 const TIDY_STEPS_MAX: usize = 32;
-/// The maximum number of steps in which one run removes the old tombstones of a shard.
+/// The maximum number of steps in which one call of `reap_tombstones` removes the old tombstones of
+/// a shard.
 const REAP_STEPS_MAX: usize = 8;
 /// The minimum age at which a tombstone is removed, in milliseconds.
 const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
@@ -98,14 +100,16 @@ impl ClusterState {
     /// tombstones unless they all arrive.
     async fn sweep(&self) {
         let now = self.clock.wall();
-        // The wait visits every member, so it is skipped if nothing will be removed.
+        // The wait for writes in flight visits every member. It is skipped if no shard is due for a
+        // sweep and nobody reads keyspace events. It is also skipped if a replica may already lack
+        // writes. Without the wait, removals leave tombstones.
         let is_due = |index| self.store.lock_shard(index).is_sweep_due(now);
         let is_replicated = !self.replication.is_incomplete()
             && (self.events.are_wanted() || (0..self.store.shards()).any(is_due))
             && within(SWEEP_REPLICATION_TIMEOUT, self.has_all_arrived()).await == Some(true);
         let remains = if is_replicated { Remains::Nothing } else { Remains::Tombstone };
-        // Rotate the first shard, so that a sweep that waits for event readers does not always stop
-        // at the same shards.
+        // Start at a different shard each time. A sweep stops removing entries when the log of
+        // keyspace events is full, and the shards that it then omits must not always be the same.
         let shards = self.store.shards();
         let rotation = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
         let first = usize::try_from(rotation % shards as u128).unwrap_or(0);
@@ -129,8 +133,9 @@ impl ClusterState {
         let mut expired = 0;
         let has_readers = self.events.are_wanted();
         shard.sweep_promptly(has_readers);
-        // The sweep waits for slow event readers, except under memory pressure: keeping expired
-        // entries must not cause the eviction of live ones.
+        // While slow readers keep the event log full, removals are left to a later sweep. The
+        // exception is memory pressure: keeping expired entries must not cause the eviction of live
+        // ones.
         let waits = has_readers && (!self.store.evicts() || self.store.pressure() == 0);
         let step = if waits { SWEEP_STEP_WITH_EVENTS } else { SWEEP_STEP };
         let moment = self.clock.now();
@@ -181,7 +186,8 @@ impl ClusterState {
     }
 
     /// Updates the metrics about this node's slots. This visits every slot, so it is skipped if
-    /// neither the slot report nor the view has changed since `shown`.
+    /// neither the slot report nor the view has changed since the last update. `shown` holds the
+    /// report's revision and the view of that update.
     fn update_slot_gauges(&self, shown: &mut Option<(u64, Arc<View>)>) {
         let revision = self.ownership.reports().revision();
         let view = self.view();
@@ -211,8 +217,8 @@ impl ClusterState {
 }
 
 impl EventLog {
-    /// Counts and logs the expiry events that this node did not publish, because the node that was
-    /// the primary when the key expired may have published them.
+    /// Counts and logs the withheld expiry events. This node withholds such an event if another
+    /// node was the primary when the key expired, because that node may have published it.
     fn count_withheld_events(&self, metrics: &Metrics) {
         let events = self.take_withheld();
         if events > 0 {
@@ -298,8 +304,8 @@ mod tests {
         (shard.header(slot).keys(), shard.header(slot).tombstones())
     }
 
-    /// Without the tombstone, a repair from a stalled replica that missed a short-lived value would
-    /// bring back the previous value.
+    /// Without the tombstone, a stalled replica that missed a short-lived value would still have
+    /// the key's previous value, and a repair would bring that one back.
     #[tokio::test(start_paused = true)]
     async fn an_expired_value_leaves_a_tombstone_unless_it_was_replicated() {
         let ends = |outcomes| {

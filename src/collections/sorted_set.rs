@@ -139,8 +139,8 @@ impl<'a> SortedRef<'a> {
         self.by_score().before(self.by_score().locate(position)).map(scored)
     }
 
-    /// Takes one step of a scan over the members. A member whose score changes meanwhile is still
-    /// returned.
+    /// Takes one step of a scan over the members. A member whose score changes during the scan is
+    /// still returned by one of its steps.
     pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
         let Scanned { cursor, items } = self.by_name().scan(cursor, count);
         Scanned { cursor, items: items.into_iter().map(scored).collect() }
@@ -171,7 +171,8 @@ impl<'b> SortedMut<'b> {
         self.put_if(member, score, |_| true)
     }
 
-    /// Like [`SortedMut::put`], but only if `allows` accepts the member's current score.
+    /// Like [`SortedMut::put`], but sets the score only if `allows` accepts the member's current
+    /// score, which is `None` for a new member. Returns the previous score in either case.
     pub fn put_if(
         &mut self,
         member: &[u8],

@@ -40,7 +40,8 @@ pub(crate) struct GlobMatcher<'a> {
     text: &'a [u8],
     /// The next positions to compare.
     at: Positions,
-    /// The position after the last `*` seen, and the end of the text that it has consumed.
+    /// The position in the pattern after the last `*` seen, and the end of the text that this `*`
+    /// has consumed.
     star: Option<Positions>,
 }
 

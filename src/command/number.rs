@@ -17,7 +17,8 @@ pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }
 
-/// Parses an integer whose sign selects a mode. Its absolute value must fit in an `i64` too.
+/// Parses a count that may be negative, for a command in which the sign selects a mode. Its
+/// absolute value must fit in an `i64` too.
 pub(super) fn parse_signed_count(text: &[u8]) -> Result<i64, CommandError> {
     let error = "ERR value is out of range, value must between -9223372036854775807 and \
                  9223372036854775807";
@@ -30,8 +31,8 @@ pub(super) fn parse_count(text: &[u8]) -> Result<usize, CommandError> {
     count.ok_or(CommandError::Refused("ERR value is out of range, must be positive"))
 }
 
-/// Refuses a command that names one key too often. It would read the value each time, and block
-/// other clients meanwhile.
+/// Refuses a command that names one key more than `REPEATS_MAX` times. Such a command would read
+/// the value each time, and block other clients meanwhile.
 pub(super) fn refuse_repeats(keys: Args<'_>) -> Result<(), CommandError> {
     let mut counts = BTreeMap::new();
     let is_repeated = keys.len() > REPEATS_MAX

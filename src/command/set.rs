@@ -59,8 +59,8 @@ pub(super) fn members(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-/// Runs `SPOP`. The choice depends only on the key, the set and the time, because a script that
-/// runs again must pop the same members.
+/// Runs `SPOP`. The choice of members depends only on the key, the set and the command's time,
+/// because a script that is restarted must pop the same members as in its earlier run.
 pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let count = match options {
@@ -189,7 +189,7 @@ fn combined(
     Ok(left)
 }
 
-/// SINTER, SUNION and SDIFF.
+/// Runs `SINTER`, `SUNION` and `SDIFF`.
 pub(super) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     let members = combined(call, keys, SetOperation::of(call.row.id))?;

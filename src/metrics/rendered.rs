@@ -1,7 +1,7 @@
 //! Series whose labels name members, builds or key prefixes. They are rendered as text at each
 //! scrape and never registered, because the metrics recorder cannot remove the series of a departed
-//! member. The rows in this module declare only the label names; the values are filled in at each
-//! scrape.
+//! member. The metric definitions (`Row`) in this module declare only the label names; the values
+//! are filled in at each scrape.
 
 use crate::metrics::{Kind, Row};
 

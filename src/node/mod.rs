@@ -178,7 +178,7 @@ pub(crate) struct NodeState {
     overview: watch::Sender<Arc<OverviewSnapshot>>,
     /// Whether the node sees a majority, and whether it refuses commands for lack of one.
     minority: Arc<MinorityGuard>,
-    /// Opens when the node starts to stop. From then on it is not ready.
+    /// Opens when the node starts to stop. From then on the node reports that it is not ready.
     stopping: Latch,
     /// Whether a leave is in progress that can still be cancelled.
     is_leaving: AtomicBool,
@@ -240,7 +240,8 @@ impl Node {
 
     /// Applies the settings that can change at run time: client limits, users and passwords,
     /// certificates, keyspace notifications, the sync rate, `peer.compression` and
-    /// `cluster.minority`. All other settings in `config` must be unchanged.
+    /// `cluster.minority`. The caller must leave all other settings in `config` unchanged; this
+    /// method does not check that.
     ///
     /// # Errors
     ///
@@ -303,7 +304,8 @@ impl Node {
     /// Leaves the cluster permanently and stops. Handing the data over may take up to
     /// `cluster.leave_timeout`.
     ///
-    /// Returns the number of slots of which no other node has an in-sync copy.
+    /// Returns the number of this node's slots of which no other node had an in-sync copy when this
+    /// node stopped.
     pub async fn leave(&self) -> usize {
         Arc::clone(&self.inner).leave(None).await
     }

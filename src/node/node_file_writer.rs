@@ -2,8 +2,8 @@
 //! restart, such as the node's id and generation, the members and the cluster facts.
 //!
 //! The membership task waits for a new generation to reach the disk before it sends a packet under
-//! that generation. All other fields are updated periodically. Both paths share this writer, which
-//! writes only when the content has changed: an idle node does not write.
+//! that generation. All other fields are updated periodically. Both kinds of update go through this
+//! writer, which writes only when the content has changed: an idle node does not write.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -64,8 +64,9 @@ impl NodeFileWriter {
         lock(&self.state).remembered = members;
     }
 
-    /// Records the cluster facts, the members, and a high-water mark that this node's clock will
-    /// not pass before the next call. `newest` is the node's latest timestamp.
+    /// Records the cluster facts, the members, and the clock's high-water mark. `newest` is the
+    /// node's latest timestamp. The mark stays several seconds ahead of it, so that the clock
+    /// normally does not pass the mark before the next call.
     pub(super) async fn note(&self, table: &MemberTable, newest: u64) {
         let mut absent = lock(&self.state).remembered.clone();
         absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
@@ -157,8 +158,8 @@ mod tests {
         }
     }
 
-    /// Pausing renews the generation. If that reset the file to its content at startup, the
-    /// restarted node would form a second cluster beside its old one.
+    /// A node that pauses records a new generation. If that write reset the other fields to their
+    /// values at startup, the restarted node would form a second cluster beside its old one.
     #[tokio::test]
     async fn a_new_generation_keeps_the_other_fields() {
         let storage = MemoryStorage::default();

@@ -1,5 +1,5 @@
-//! The state of the cluster in three sentences: situation, impact and advice. The first rule that
-//! matches provides them.
+//! The state of the cluster in three sentences: situation, impact and advice. The rules in
+//! `verdict_on` are tried in order, and the first that matches provides the sentences.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub struct Verdict {
 pub(super) struct Observations {
     /// Whether the nodes have had different placements for a while.
     pub(super) disagree: bool,
-    /// Whether the node has been looking for its cluster for a while.
+    /// Whether this node has been looking for its cluster for a while.
     pub(super) is_lost: bool,
     /// Whether slots have been without a primary for a while.
     pub(super) unserved: bool,
@@ -70,8 +70,8 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
     judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)))
 }
 
-/// Mentions the nodes that are busy with one key. The key's name is left out, because it may be
-/// confidential.
+/// Adds to the verdict `well` the nodes that one key or hash tag makes much busier than the others.
+/// The key's name is left out, because it may be confidential.
 fn with_hot_spots(scene: &Scene, well: Verdict) -> Verdict {
     let hot = hot_spots(scene);
     if hot.is_empty() {
@@ -143,8 +143,8 @@ fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
 }
 
 /// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
-/// data, which assume that the silent members are down. So that it hides no unserved or lost data,
-/// its text includes the findings of those rules.
+/// data, which assume that the silent members are down. Only the first matching rule is shown, so
+/// this verdict's text also includes what those rules find about unserved or lost data.
 fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let minority = scene.minority.as_ref()?;
     let own = named(&of(scene, |it| it.is_self));
@@ -364,7 +364,8 @@ fn refuses_writes(scene: &Scene, _: Observations) -> Option<Verdict> {
 }
 
 fn moves(scene: &Scene, observations: Observations) -> Option<Verdict> {
-    // A member that died while joining or leaving counts as dead. A paused member is expected back.
+    // Skip a member that died while joining or leaving: it counts as dead, not as being in that
+    // phase. A paused member does not count as dead, because it is expected back.
     let is = |phase| {
         let is_there = move |it: &Member| it.state != MemberState::Left && !it.is_dead();
         of(scene, move |member| member.phase == phase && is_there(member))

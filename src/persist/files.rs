@@ -31,8 +31,8 @@ impl Files {
         Self { storage, thread, turn: Arc::new(Semaphore::new(1)), waiting }
     }
 
-    /// Runs `work` after all earlier calls. Once started, it completes even if the caller stops
-    /// waiting.
+    /// Runs `work` after all earlier calls. Once its turn has come, `work` completes even if the
+    /// caller stops waiting.
     pub(crate) async fn run<T, E>(
         &self,
         work: impl FnOnce(&dyn Storage) -> Result<T, E> + Send + 'static,

@@ -23,8 +23,8 @@ pub enum KeyEvent {
         /// The key.
         key: Bytes,
     },
-    /// Events were missed, so any key may have changed. This is reported at the start, when a node
-    /// dies, and when the program reads events too slowly.
+    /// Events were missed, so any key may have changed. This is reported when this node starts to
+    /// read the cluster's events, when a node dies, and when the program reads events too slowly.
     Missed,
 }
 

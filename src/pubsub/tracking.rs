@@ -1,13 +1,14 @@
 //! Client-side caching: the keys that this node's clients cache, and their invalidation. See
 //! <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
-//! A key is tracked when a client reads it. As in Redis, the first event of the key sends an
-//! invalidation to its clients and ends the tracking. In broadcast mode, the keys of the events
-//! that arrive together are sent in one message for each prefix.
+//! A key is tracked when a client reads it. An *event* is the notice that a key has changed. As in
+//! Redis, the first event of a tracked key sends an invalidation to the clients that have read it,
+//! and ends the tracking of that key. In broadcast mode, the keys of the events that arrive
+//! together are sent in one message for each prefix.
 //!
 //! A write can carry a *tag*, a number that identifies the client that made it. Its event then
-//! causes no invalidation for that client. The client has already received one with the write's
-//! reply, or does not want one (`NOLOOP`).
+//! causes no invalidation for that client. The client has already received an invalidation with the
+//! write's reply, or does not want one (`NOLOOP`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -190,8 +191,9 @@ impl TrackingTable {
         self.update_counts(&state);
     }
 
-    /// Invalidates a key at all clients that track it, except its `writer`. Broadcasts wait for
-    /// [`Self::send_broadcasts`].
+    /// Invalidates a key at all clients that track it, except its `writer`. Invalidations for
+    /// clients in broadcast mode are queued until [`Self::send_broadcasts`] is called or
+    /// `BROADCAST_BATCH` of them are waiting.
     pub(super) fn invalidate(
         &self,
         name: &[u8],
@@ -313,7 +315,8 @@ impl TrackingState {
         Some(name)
     }
 
-    /// Removes a client that has stopped tracking from the clients of a key.
+    /// Removes a client from the set of clients that cache a key. The caller updates the client's
+    /// own set of keys.
     fn leave_key(&mut self, client: u64, name: &Bytes) {
         let Some(clients) = self.keys.get_mut(name) else { return };
         if !clients.remove(&client) {

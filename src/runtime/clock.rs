@@ -2,8 +2,8 @@
 //!
 //! All other code receives `now` or a [`Clock`]. The monotonic time and the timers come from the
 //! runtime, so that a simulated node runs in its host's virtual time. The wall clock is the
-//! operating system's, or a simulated one with an offset. A node wraps either of them in a
-//! [`SteadyClock`].
+//! operating system's, or a simulated one with an offset. A node wraps either kind of wall clock in
+//! a [`SteadyClock`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -110,7 +110,7 @@ pub struct SimulatedClock {
 }
 
 impl SimulatedClock {
-    /// Creates a clock whose wall-clock time is now `epoch`.
+    /// Creates a clock whose wall-clock time starts at `epoch`.
     #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     pub fn new(epoch: WallMillis) -> Self {
         Self {
@@ -122,7 +122,8 @@ impl SimulatedClock {
         }
     }
 
-    /// Advances the monotonic clock, as if the node had been suspended for `span`.
+    /// Advances the monotonic clock, as if the node had been suspended for `span`. The wall clock
+    /// does not advance.
     pub fn skip(&self, span: Duration) {
         let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         self.skipped_millis.fetch_add(millis, Ordering::Relaxed);
@@ -226,7 +227,8 @@ pub async fn within<F: Future>(span: Duration, future: F) -> Option<F::Output> {
 mod tests {
     use super::*;
 
-    /// With real time, the nodes of a slow simulation would appear to have stalled.
+    /// If the clock read real time outside the runtime, the nodes of a slow simulation would appear
+    /// to have stalled.
     #[test]
     fn a_simulated_clock_shows_virtual_time_outside_of_the_runtime_too() {
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -3,7 +3,7 @@
 //!
 //! A connection charges the budget before it allocates. If the total exceeds the budget, the
 //! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
-//! others wait until that memory is released.
+//! other connections wait until the closed ones have released their memory.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -81,8 +81,8 @@ impl Server {
         }
     }
 
-    /// Awaits a future that may allocate on each poll, and polls it only while the budget has
-    /// capacity.
+    /// Awaits a future that may allocate on each poll. The future is not polled while the budget is
+    /// exceeded and closed connections have yet to release their memory.
     pub(super) async fn within_buffer_budget<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|context| {
@@ -96,7 +96,8 @@ impl Server {
         .await
     }
 
-    /// Returns whether the budget is exceeded and some connections are about to release memory.
+    /// Returns whether the budget is exceeded and some connections are about to release memory. If
+    /// it is exceeded, this also closes the connections with the largest buffers.
     fn are_buffers_full(&self) -> bool {
         self.buffered() as u64 > self.live().config.buffers_limit.0 && self.close_largest()
     }
@@ -113,7 +114,7 @@ impl Server {
             .map(|client| (client.buffered(), client))
             .filter(|(held, _)| *held > 0)
             .collect();
-        // Connections that are already closing do not count.
+        // The buffers of connections that are already closing do not count towards the total.
         let before = clients.len();
         clients.retain(|(_, client)| !client.is_aborted());
         let mut will_release = clients.len() < before;

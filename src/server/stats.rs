@@ -33,8 +33,9 @@ pub(crate) const REASONS: [&str; 12] = [
     "other",
 ];
 
-/// The maximum number of other error codes that `INFO errorstats` counts separately, as in Redis,
-/// and the maximum length of a code. Scripts can invent any number of codes.
+/// The maximum number of error codes outside `REASONS` that `INFO errorstats` counts separately, as
+/// in Redis. `CODE_LEN_MAX` is the maximum length of such a code. Scripts can invent any number of
+/// codes.
 const OTHER_CODES_MAX: usize = 128;
 const CODE_LEN_MAX: usize = 32;
 
@@ -117,7 +118,7 @@ pub struct CommandStats {
     sent: AtomicU64,
     /// The number of clients refused at the connection limit.
     rejected: AtomicU64,
-    /// The values that counters kept elsewhere had at the last reset.
+    /// The values that the counters of the store and the client registry had at the last reset.
     baseline: Mutex<StatsBaseline>,
     durations: [Durations; KINDS.len()],
 }
@@ -150,7 +151,8 @@ pub struct CommandCounts {
     pub name: &'static str,
     /// The number of calls that ran.
     pub calls: u64,
-    /// The number of further calls by the scripts of this node's clients.
+    /// The number of calls made by the scripts of this node's clients. `calls` does not include
+    /// them.
     pub in_scripts: u64,
     /// The total duration of `calls`. Each call counts with an equal share of the time from reading
     /// its batch to answering it.
@@ -252,7 +254,7 @@ impl CommandStats {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    /// Resets all counters, for `CONFIG RESETSTAT`.
+    /// Resets all counters, for `CONFIG RESETSTAT`. `before` becomes the new baseline.
     pub(super) fn reset(&self, before: StatsBaseline) {
         *lock(&self.baseline) = before;
         lock(&self.other_codes).clear();
@@ -267,7 +269,8 @@ impl CommandStats {
         }
     }
 
-    /// Returns the values that counters kept elsewhere had at the last reset.
+    /// Returns the values that the counters of the store and the client registry had at the last
+    /// reset.
     pub(super) fn baseline(&self) -> StatsBaseline {
         *lock(&self.baseline)
     }
@@ -390,7 +393,8 @@ impl CommandStats {
         }
     }
 
-    /// Adds and clears the counts of one batch that took `span`.
+    /// Adds the counts of one batch to the totals, and clears `batch`. `span` is the batch's
+    /// duration.
     pub(super) fn add(&self, batch: &mut BatchCounts, span: Duration) {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let bucket = BUCKETS.partition_point(|bound| *bound < micros);

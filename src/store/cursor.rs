@@ -1,8 +1,9 @@
 //! Walks a slot in the order of its key hashes, a few entries at a time.
 //!
-//! A position is a key hash. It has the same meaning on every node and after any writes, so an
-//! interrupted walk can resume, even at another replica. Every entry that exists during the whole
-//! walk is visited exactly once; one that is added or removed meanwhile may or may not be.
+//! A position within a slot is a key hash. It has the same meaning on every node and after any
+//! writes, so an interrupted walk can resume, even at another replica. Every entry that exists
+//! during the whole walk is visited exactly once; one that is added or removed meanwhile may or may
+//! not be.
 
 use crate::types::{Db, Slot};
 
@@ -20,9 +21,9 @@ const DROPPED_BITS: u32 = 60 - HASH_BITS;
 
 /// The position of a walk over one database, convertible to a `SCAN` cursor.
 ///
-/// Slot and hash together have 52 bits: clients in JavaScript and others keep numbers as doubles,
-/// which are exact up to 2^53. As in Redis, cursor 0 starts a walk, and is returned when the walk
-/// ends.
+/// In a `SCAN` cursor, slot and hash together have only 52 bits, because some clients, such as
+/// those in JavaScript, keep numbers as doubles, which are exact up to 2^53. As in Redis, cursor 0
+/// starts a walk, and is returned when the walk ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cursor {
     /// The slot in which to resume.
@@ -88,7 +89,8 @@ impl Shard {
         });
     }
 
-    /// Like [`Shard::scan`], but also stops once `visit` returns `false`.
+    /// Like [`Shard::scan`], but when `visit` returns `false`, the limit counts as reached.
+    /// Following entries that a `SCAN` cursor cannot distinguish from that entry are still visited.
     pub fn scan_while(
         &self,
         slot: Slot,

@@ -38,7 +38,7 @@ pub struct Edit<'a> {
 pub enum EditOutcome {
     /// The edit succeeded. Holds the old and the new version.
     Done(Version, Version),
-    /// The key has no value, or a value of another type.
+    /// The key has no value, or a value of a type that the edit does not apply to.
     Absent,
     /// This many bytes could not be reserved. Nothing was changed.
     Short(usize),
@@ -81,7 +81,8 @@ impl Edit<'_> {
 
 impl Shard {
     /// Edits the string of a key, if `reserve` grants the additional bytes. For other types only
-    /// the expiry can be changed. `stamp` supplies the version, as for [`Shard::write`].
+    /// the expiry can be changed. `stamp` receives the old version and returns the new one, as for
+    /// [`Shard::write`].
     pub fn edit(
         &mut self,
         place: &KeyPlace,
@@ -185,7 +186,8 @@ impl Shard {
             self.log.touch(old);
             return EditOutcome::Done(base, base);
         } else {
-            // The splices were invalid, and only some of them were applied.
+            // `change` reported no change, but the size differs: it applied some splices and then
+            // met an invalid one. The value keeps its version and expiry.
             (base, expiry)
         };
         let shape = self.log.head_shape(Some(kind), version, expires_at, 0);
@@ -315,13 +317,15 @@ impl Shard {
         // Assume the longest entry header, because the version is not known yet.
         let head = Shape::of(&record, 0, false);
         let target = Target::End(self.queue_at(place, Some(old), head));
-        // If the value moves, its old extent is freed under the same lock.
+        // If the value moves, its old allocation is freed under the same shard lock, so only the
+        // growth must be reserved.
         let freed = self.log.entry(old).outside().map_or(0, OutsideRef::charged);
         let growth = large_values::charged(record.key.len(), length).saturating_sub(freed);
         (target, growth + self.page_for(target, head.len))
     }
 
-    /// Returns whether a change can be applied, or is already obsolete.
+    /// Returns `true` if a change needs no full value from its sender: this shard has the change's
+    /// base version, the change is obsolete, or its base version is still arriving in chunks.
     pub fn has_base(&self, slot: Slot, change: &ChangeRef<'_>) -> bool {
         let is_base = |entry: EntryRef<'_>| entry.version() == change.base && !entry.is_tombstone();
         let is_there = |entry: EntryRef<'_>| is_base(entry) || entry.version() >= change.version;
@@ -330,7 +334,8 @@ impl Shard {
             || self.is_arriving(change)
     }
 
-    /// Merges a change from another node. It applies only to its exact base version.
+    /// Merges a change from another node. The change is applied only if the stored version equals
+    /// its base version.
     pub fn merge_change(&mut self, slot: Slot, change: &ChangeRef<'_>) -> MergeOutcome {
         let ChangeRef { key, base, version, expires_at, at, part } = *change;
         if version <= self.header(slot).floor(db_of(key)) {
@@ -363,9 +368,10 @@ impl Shard {
     }
 }
 
-/// Applies splices from another node to the blocks below `end`. Returns `false` if one is
-/// malformed, or begins more than `SPLICE_GAP_MAX` past the existing blocks or bytes. Gaps are
-/// padded, so without that limit a short message could allocate arbitrary amounts of memory.
+/// Applies splices from another node to the blocks whose index is below `end`, and skips the other
+/// splices. Returns `false` if one is malformed, or begins more than `SPLICE_GAP_MAX` past the
+/// existing blocks or bytes. Gaps are padded, so without that limit a short message could allocate
+/// arbitrary amounts of memory.
 pub(super) fn apply(blocks: &mut dyn BlocksMut, splices: Splices<'_>, end: usize) -> bool {
     splices.iter().filter(|splice| !splice.is_ok_and(|it| it.block >= end)).all(|splice| {
         let sound = splice.ok().filter(|splice| {

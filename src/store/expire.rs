@@ -1,9 +1,10 @@
 //! Finds and removes expired values and old tombstones, in bounded steps.
 //!
-//! Reads never serve an expired value, so this only reclaims memory. There is no index of expiry
-//! times. Instead, each scan of a page (a fixed-size buffer of entries) computes when 1/32 of the
-//! page's expiring bytes will have expired, and schedules the next scan for that time. This costs
-//! about 2 µs of CPU per expiry when lifetimes are spread over an hour (measured on a prototype).
+//! Reads never serve an expired value, whether or not the sweep has removed it. There is no index
+//! of expiry times. Instead, each scan of a page (a fixed-size buffer of entries) computes when
+//! 1/32 of the page's expiring bytes will have expired, and schedules the next scan for that time.
+//! This costs about 2 µs of CPU per expiry when lifetimes are spread over an hour (measured on a
+//! prototype).
 //!
 //! If clients subscribe to expiry events, a page is scanned as soon as any of its entries expires
 //! ([`Shard::sweep_promptly`]).
@@ -17,9 +18,10 @@ use super::table::NEVER;
 
 /// 1/N of a page's expiring bytes may expire before the page is scanned.
 const EXPIRY_LAG_DIVISOR: usize = 32;
-/// Histogram buckets (spans) for each doubling of the remaining time.
+/// The number of histogram buckets for each doubling of the time until expiry. In this file, a
+/// *span* is one such bucket.
 const SPANS_PER_OCTAVE: u32 = 4;
-/// Spans of remaining time: enough for 2^48 milliseconds.
+/// The number of spans in a histogram: enough for 2^48 milliseconds.
 const SPANS: usize = 48 * SPANS_PER_OCTAVE as usize;
 
 /// The state of a shard's expiry sweep.
@@ -128,7 +130,7 @@ impl Shard {
         self.sweep.is_prompt = is_prompt;
     }
 
-    /// Returns whether a page must be scanned for values that have expired by `now`.
+    /// Returns whether any page must be scanned for values that have expired by `now`.
     pub(crate) const fn is_sweep_due(&self, now: WallMillis) -> bool {
         now.0 >= self.sweep.from || self.sweep.scan.is_some()
     }
@@ -271,7 +273,7 @@ impl Shard {
         self.sweep.reaped
     }
 
-    /// Returns the milliseconds for which the expiry sweep is overdue.
+    /// Returns by how many milliseconds the expiry sweep is overdue.
     pub const fn expiry_lag(&self, now: WallMillis) -> u64 {
         now.0.saturating_sub(self.sweep.from)
     }

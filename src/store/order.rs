@@ -1,14 +1,17 @@
 //! The order of eviction across shards: the queues of all shards act as one.
 //!
 //! A shard keeps its entries in fixed-size *pages*, which form FIFO queues. Each queue has one
-//! clock for the whole store, which counts the bytes appended to that queue. A page records the
-//! clock's current value as its *ticket*, so older pages have lower tickets. For each queue, every
-//! shard publishes its oldest ticket and its *weight*, the bytes of its entries, so the next page
-//! to evict is found without a lock: S3-FIFO picks the queue by the sums of the weights, and the
-//! lowest ticket picks the shard.
+//! clock for the whole store, which counts the bytes appended to that queue. S3-FIFO puts new
+//! entries of this node's primary slots into a *small* queue, and those that are used again into a
+//! *main* queue. Entries of other slots are in the *replica* queue. A page records its queue's
+//! clock as its *ticket*, so older pages have lower tickets. For each queue, every shard publishes
+//! its oldest ticket and its *weight*, the bytes of its entries, so the next page to evict is found
+//! without a lock: S3-FIFO picks the queue by the sums of the weights, and the lowest ticket picks
+//! the shard.
 //!
-//! A shard's published summary may be about a page out of date. The summary only guides the choice,
-//! which the shard checks under its lock. So all atomics are relaxed.
+//! What a shard has published (its `Summary`) may be about a page out of date. That only guides the
+//! choice: the chosen shard checks under its lock whether it has the work. So all atomics are
+//! relaxed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -17,15 +20,16 @@ use crate::limits::STORE_SHARDS_MAX;
 
 use super::queue::Queue;
 
-/// The small queue holds 1/N of the evictable bytes of primary slots.
+/// Eviction prefers the small queue while it holds at least 1/N of the evictable bytes of primary
+/// slots.
 const SMALL_DIVISOR: u64 = 10;
-/// The small queue shrinks to 1/N of the evictable bytes while the debt exceeds `DEBT_PAGES`, which
-/// means that eviction finds hardly any unused entry in the main queue.
+/// The small queue shrinks to 1/N of the evictable bytes while the debt `Order::spared` exceeds
+/// `DEBT_PAGES`, which means that eviction finds hardly any unused entry in the main queue.
 const SMALL_DIVISOR_IN_DEBT: u64 = 100;
 /// Bytes of used entries that eviction may keep and move for each byte that it evicts. Any excess
 /// accumulates as *debt*.
 const MOVES_PER_EVICTION: u64 = 32;
-/// The debt, in pages, from which eviction prefers the small queue.
+/// The debt, in pages, above which `SMALL_DIVISOR_IN_DEBT` replaces `SMALL_DIVISOR`.
 const DEBT_PAGES: u64 = 32;
 /// The upper bound of `debt_per_use`: the bytes of debt for which eviction disregards one use of an
 /// entry.
@@ -39,7 +43,7 @@ const NO_TICKET: u64 = u64::MAX;
 
 const _: () = assert!(STORE_SHARDS_MAX <= u64::BITS as usize, "a shard is a bit of `started`");
 
-/// The entries that a pass may evict.
+/// The entries that a run of eviction may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// Entries of slots whose primary is this node, unless entries of replica slots have nearly
@@ -77,7 +81,7 @@ pub(super) struct Tally {
     pub(super) copied: usize,
 }
 
-/// The amount of memory that cleaning would free in a shard.
+/// The amount of memory that cleaning (see `Task::Clean`) would free in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holes {
     None,
@@ -95,7 +99,7 @@ pub(super) struct Summary {
     /// An estimate of the bytes that evicting and cleaning everything would free.
     pub(super) reclaimable: usize,
     pub(super) holes: Holes,
-    /// Whether its replica queue may hold entries of slots whose primary is now this node.
+    /// Whether the shard's replica queue may hold entries of slots whose primary is now this node.
     pub(super) has_inherited: bool,
 }
 
@@ -161,7 +165,7 @@ impl Survey {
         self.primary_weight() * REPLICA_RATIO_MAX < self.weight(Queue::Replica)
     }
 
-    /// Returns whether a pass of [`Scope::Primary`] has entries to evict.
+    /// Returns whether a run of eviction with [`Scope::Primary`] has entries to evict.
     pub(super) const fn has_primary_victims(&self) -> bool {
         self.inherited.shard.is_some() || self.primary_weight() > 0 && !self.is_displaced()
     }
@@ -198,10 +202,10 @@ pub(super) struct Order {
     /// One bit for each shard that is emptying a page or has removed data whose memory is not freed
     /// yet.
     started: AtomicU64,
-    /// The weight of spared entries. A high value shifts eviction to the small queue.
+    /// The debt from the weight of spared entries. A high value shifts eviction to the small queue.
     spared: Debt,
-    /// The bytes that were copied to keep spared entries. A high value makes eviction disregard
-    /// uses, which bounds the search for a victim.
+    /// The debt from the bytes that were copied to keep spared entries. A high value makes eviction
+    /// disregard uses, which bounds the search for a victim.
     copied: Debt,
     /// Whether the last task was for inherited entries: entries in the replica queue whose slot now
     /// has this node as its primary.

@@ -14,9 +14,9 @@ pub struct RemovedEntry<'a> {
     pub header: &'a SlotHeader,
     /// The stored key.
     pub key: &'a [u8],
-    /// The version that is removed.
+    /// The entry's version.
     pub version: Version,
-    /// Its expiry, if it has one.
+    /// The entry's expiry, if it has one.
     pub expires_at: Option<WallMillis>,
 }
 

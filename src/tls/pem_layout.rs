@@ -17,7 +17,8 @@ const WITHOUT_BEGIN: &str = "a certificate ends here, but its BEGIN line is miss
 /// A certificate that the parser skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SkippedCertificate {
-    /// The line, from 1.
+    /// The number, from 1, of the certificate's BEGIN line, or of its END line if BEGIN is missing
+    /// or damaged.
     pub(super) line: usize,
     /// The cause, with advice.
     pub(super) cause: &'static str,

@@ -7,7 +7,8 @@
 //!  format (1 byte) | count (4 bytes) | count × fingerprint (4 bytes) | records
 //! ```
 //!
-//! Numbers are big-endian. Another key with the same fingerprint is spared too, which is harmless.
+//! The `records` are the ledger's encoded intents and commit records. Numbers are big-endian.
+//! Another key with the same fingerprint is spared too, which is harmless.
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -120,8 +120,9 @@ pub struct PartRef<'a> {
 }
 
 impl<'a> PartRef<'a> {
-    /// Creates a chunk that only names a version, and continues no earlier chunk. Only a node that
-    /// already has this version accepts it.
+    /// Creates a chunk without blocks, which only names the key and version of `record`. Its
+    /// `first` is `u32::MAX`, so it cannot start or continue a transfer. Only a node that already
+    /// has this version accepts it.
     pub const fn naming(record: RecordRef<'a>) -> Self {
         Self {
             record: RecordRef { body: BodyRef::Tombstone, ..record },
@@ -142,7 +143,8 @@ pub struct ChangeRef<'a> {
     pub version: Version,
     /// The expiry; `None` if the key does not expire.
     pub expires_at: Option<WallMillis>,
-    /// The offset at which `part` is written in a string. A shorter string is padded with zeros.
+    /// The offset at which `part` is written in a string. A string that ends before this offset is
+    /// padded with zeros.
     pub at: usize,
     /// The new data; empty if only the expiry changes. For a string these are the bytes to write,
     /// and for a collection they are [`super::Splices`].

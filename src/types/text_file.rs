@@ -7,7 +7,7 @@ use thiserror::Error;
 /// The byte-order mark that some editors put at the start of a UTF-8 file.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// The reason why a file is not text. It must be saved again.
+/// The reason why a file cannot be decoded as text. The user must save the file again as UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EncodingError {
@@ -17,7 +17,7 @@ pub enum EncodingError {
     /// The file is in UTF-32.
     #[error("is in UTF-32: save it as UTF-8")]
     Utf32,
-    /// The line with this number, from 1, is in another encoding.
+    /// The line with this number, from 1, is not valid UTF-8.
     #[error("is not UTF-8 in line {0}: save it as UTF-8")]
     Line(usize),
 }
@@ -43,7 +43,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
         [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
         [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
         // UTF-16 without a byte-order mark may also be valid UTF-8. Read that way, its last line
-        // would be a zero byte, which would become a password.
+        // would be a zero byte, which a password file would then accept as a password.
         _ if is_wide(bytes) => Err(EncodingError::Utf16),
         _ => match str::from_utf8(bytes) {
             Ok(text) => Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned()),
@@ -64,7 +64,8 @@ fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Encodi
         text.push(character.map_err(|_| EncodingError::Utf16)?);
     }
     // `echo >>` in a shell appends single-byte text to a UTF-16 file. Decoding those bytes as
-    // UTF-16 would yield wrong characters.
+    // UTF-16 would yield wrong characters. Detect this by the last character, which then combines
+    // an ASCII byte with a line feed.
     if text.ends_with(|last| matches!(u32::from(last), 0x0a0d | 0x0a20..=0x0a7e)) {
         return Err(EncodingError::Utf16);
     }

@@ -352,7 +352,7 @@ async fn the_page_needs_nothing_from_elsewhere() {
     // The SVG namespace looks like a URL, but is never fetched.
     let page = page.replace("http://www.w3.org/2000/svg", "");
     assert!(!page.contains("http://") && !page.contains("https://"));
-    // Inserted markup could run code, and the page's content security policy would block inline
-    // styles.
+    // The page must not use `innerHTML`, because inserted markup could run code. It must not use
+    // inline styles, because its content security policy would block them.
     assert!(!page.contains("innerHTML") && !page.contains(" style="));
 }

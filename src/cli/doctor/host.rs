@@ -8,8 +8,8 @@ use crate::types::ByteSize;
 use super::Finding;
 use super::facts::{Facts, Folder};
 
-/// The minimum memory that a process needs beyond `memory.limit`. The estimate is a quarter of the
-/// limit if that is more.
+/// A node's process is estimated to need, beyond `memory.limit`, a quarter of that limit but at
+/// least this many bytes.
 const MEMORY_OVERHEAD_MIN: u64 = 64 << 20;
 
 /// Checks the UDP receive buffer. QUIC loses packets if it is small.
@@ -139,8 +139,8 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Reports disk errors of the node. With such errors, the node would lose its data when it stops,
-/// and might not start again.
+/// Reports disk errors of the node. With such errors, the node might be unable to save its snapshot
+/// when it stops, and might not start again.
 pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "disk";
     const FIX: &str = "free space or repair the data folder; do not restart the node before that";
@@ -157,7 +157,8 @@ pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
     faults.into_iter().flatten().map(|found| Finding::fail(CHECK, found, FIX)).collect()
 }
 
-/// Reports snapshots that were set aside. They may hold the only copy of some keys.
+/// Reports snapshot files that a node *set aside* (renamed) because it did not load them
+/// completely. They may hold the only copy of some keys.
 pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "snapshot files";
     const FIX: &str = "the node's log has the reason; restore the data, or remove the files";

@@ -1,7 +1,8 @@
 //! Reads a value in pieces, for the case that its `DUMP` payload exceeds the size limit of a reply.
 //!
-//! A string is read again if it changes meanwhile. A collection may change while it is read. The
-//! result then contains, exactly once, every item that existed during the whole read.
+//! If a string changes while it is read, the read fails with `Changed`, and the caller reads it
+//! again, a limited number of times. A collection may change while it is read. The result then
+//! contains, exactly once, every item that existed during the whole read.
 
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
@@ -15,11 +16,13 @@ use super::source::{self, ReadError};
 
 /// The number of elements by which the reader of a list recognizes its position.
 const ANCHOR_LEN: usize = 8;
-/// The farthest that a list may shift between two pages, in elements.
+/// The farthest that a list may shift between two pages, in elements. A *page* is the part of a
+/// collection that one reply contains.
 const SHIFT_MAX: u64 = 64 * 1024;
 
 impl Export {
-    /// Writes a key in pieces. After `Changed`, the caller discards what was written.
+    /// Writes a key to the export file in pieces. If this fails with `Changed`, the caller discards
+    /// what was written for the key.
     pub(super) async fn write_large(&mut self, name: &[u8]) -> Result<(), ReadError> {
         let [kind, expiry] =
             self.source.atomically([&[b"TYPE", name], &[b"PEXPIRETIME", name]]).await?;
@@ -112,8 +115,9 @@ impl Export {
         Ok(())
     }
 
-    /// Writes a hash in the given dialect. If no dialect is given, returns `false` at the first
-    /// field that has an expiry.
+    /// Writes a hash. `expiring` is the dialect, that is the variant of the RDB format, in which to
+    /// write the expiries of fields. If it is `None`, returns `false` at the first field that has
+    /// an expiry, and leaves the hash incomplete.
     async fn write_hash_as(
         &mut self,
         key: LargeKey<'_>,
@@ -126,7 +130,7 @@ impl Export {
         let mut scan = ItemScan::new(b"HSCAN", key.name, 2);
         let mut count = 0;
         while let Some(strings) = scan.next(&mut self.source).await? {
-            // The expiries of this many fields always fit in one reply.
+            // The expiries of one chunk of fields always fit in one reply, at 24 bytes per field.
             for fields in strings.as_chunks::<2>().0.chunks(REPLY_LIMIT_MIN / 24) {
                 let expiries = self.field_expiries(key.name, fields).await?;
                 for ([name, value], expiry) in fields.iter().zip(expiries) {

@@ -1,8 +1,9 @@
 //! Reads a stream in pieces.
 //!
-//! The groups are read first, then the counters, and then the entries up to the last id. So no
-//! group is ahead of the entries, and the read ends however fast entries are added. The pending
-//! entries of the stream are held in memory.
+//! The consumer groups are read first, then the stream's counters, which include its last id, and
+//! then the entries up to that id. So no group's last delivered id exceeds the exported last id,
+//! and the read ends however fast entries are added. The groups' lists of pending entries are held
+//! in memory until the entries are written.
 
 use std::collections::BTreeMap;
 
@@ -110,8 +111,8 @@ impl Export {
         Ok(consumers.into_iter().map(state).collect())
     }
 
-    /// Returns the node's current time. It is needed because replies give idle times instead of
-    /// timestamps.
+    /// Returns the current time of the node from which the export reads. It is needed because
+    /// replies give idle times instead of timestamps.
     async fn node_time(&mut self) -> Result<WallMillis, ReadError> {
         let [seconds, micros] = source::tuple(self.source.call(&[b"TIME"]).await?)?;
         let seconds: u64 = source::parsed(&bulk(seconds)?)?;

@@ -1,4 +1,5 @@
-//! Fetches a large value in pages of a size that suits its items.
+//! Fetches a large value in pages of a size that suits its items. Here a *page* is the part of the
+//! value that one reply contains.
 
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::resp::Reply;
@@ -8,7 +9,8 @@ use super::source::{self, Command, ReadError, Source};
 
 /// The size of a page in bytes that [`PageSize`] aims at.
 pub(super) const PAGE_BYTES: u64 = 512 * 1024;
-/// The number of items in the first page, and the maximum number in any page.
+/// The number of items to ask for in the first page. `PAGE_ITEMS_MAX` bounds that number for later
+/// pages.
 const PAGE_ITEMS_FIRST: u64 = 256;
 const PAGE_ITEMS_MAX: u64 = 8192;
 
@@ -29,7 +31,7 @@ pub(super) struct ItemScan<'a> {
     key: &'a [u8],
     /// The number of strings of an item; the first is its name.
     width: usize,
-    /// `None` at the end.
+    /// The cursor of the next page; `None` once the scan has ended.
     cursor: Option<Vec<u8>>,
     size: PageSize,
     recent: RecentNames,
@@ -92,7 +94,8 @@ impl<'a> ItemScan<'a> {
         Self { command, key, width, cursor, size: PageSize::new(), recent: RecentNames::default() }
     }
 
-    /// Returns the strings of the next new items, or `None` at the end.
+    /// Returns the strings of the next page's items, without the items that were returned before.
+    /// Returns `None` once the scan has ended.
     pub(super) async fn next(
         &mut self,
         source: &mut Source,

@@ -31,7 +31,7 @@ pub(super) fn is_chickadee(hello: &Reply) -> bool {
     matches!(hello, Reply::Array(items) if items.iter().any(is_marker))
 }
 
-/// Consecutive slots and their master.
+/// A range of consecutive slots, and the address of the master that serves them.
 pub(super) struct SlotRange {
     first: Slot,
     last: Slot,

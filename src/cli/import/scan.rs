@@ -29,7 +29,8 @@ const DATABASES_MAX: u64 = 65_536;
 /// The maximum number of times that the scan of one database restarts after a reconnection.
 const RESTARTS_MAX: u32 = 5;
 
-/// The most changed keys that wait for their fetch. Further notifications wait at the source.
+/// The number of changed keys at which `Changes::take` stops reading notifications. Further
+/// notifications stay unread until these keys are fetched.
 const CHANGED_MAX: usize = 100_000;
 
 /// The interval at which `PING` is sent on the subscription.
@@ -148,9 +149,9 @@ impl<'a> Scanner<'a> {
         Ok(keys.len())
     }
 
-    /// Follows until the import is stopped. The answer to a `PING` on the subscription comes after
-    /// all earlier notifications, so its delay measures the lag. After the stop, one last `PING`
-    /// ensures that all earlier changes are copied.
+    /// Copies changed keys until the import is stopped. The answer to a `PING` on the subscription
+    /// comes after all earlier notifications, so its delay measures the lag. After the stop, one
+    /// last `PING` ensures that all earlier changes are copied.
     async fn follow(&mut self, mut changes: Changes) -> Result<(), Failure> {
         let Job { clock, stop, .. } = self.job;
         let mut display = LagDisplay::new(self.job, self.endpoint);

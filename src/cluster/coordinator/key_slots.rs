@@ -10,8 +10,9 @@ use crate::store::KeyPlace;
 use super::call::operation_of;
 
 impl ClusterHandle {
-    /// Starts a command that does not fan out. It is a single operation if its keys share a slot,
-    /// and otherwise a transaction.
+    /// Starts a command that does not fan out. It is normally a single operation if its keys share
+    /// a slot. It is a transaction if they do not, or if it reads keys that its arguments do not
+    /// name.
     pub(in crate::cluster) fn resolve_slot(
         &self,
         call: &CommandCall<'_>,
@@ -31,7 +32,8 @@ impl ClusterHandle {
             return self.start_transaction(call);
         }
         if is_spread {
-            // Cluster level 1 has no transactions, and the cluster port allows none.
+            // Transactions over several slots do not exist at cluster level 1, and are not allowed
+            // on the cluster port.
             return self
                 .start_gathered(call)
                 .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));

@@ -1,8 +1,8 @@
 //! Checks the health of all members, using a fresh slot report from each.
 //!
-//! The requests use the peer connections, where no node can answer for another. A member's other
-//! addresses are not used, because they may reach the wrong node: a loopback address, for example,
-//! refers to the host that runs the check.
+//! The requests use the peer connections, which verify the id of the node that answers. A member's
+//! other addresses are not used, because they may reach the wrong node: a loopback address, for
+//! example, refers to the host that runs the check.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub enum MemberProblem {
     Fenced,
     /// The member's placement differs from this node's.
     OtherPlacement,
-    /// This many of the member's slots are out of sync.
+    /// The member is in the replica set of this many slots without having an in-sync copy of them.
     OutOfSync(usize),
 }
 
@@ -38,7 +38,8 @@ pub struct Agreement {
 }
 
 impl ClusterHandle {
-    /// Asks every member that is not gone for its slot report, this node included.
+    /// Asks every peer that is not gone for its slot report, and summarizes those reports together
+    /// with this node's own.
     pub async fn agreement(&self) -> Agreement {
         let shared = &self.shared;
         let view = self.view();

@@ -1,13 +1,13 @@
 //! Custody: a running node holds the slots whose replica sets have stopped entirely.
 //!
 //! When every member of a replica set is paused or dead, the view adds one active node to the set,
-//! the *custodian*. The custodian syncs the slot from the stopping primary and asks for the role,
-//! as any new member of a set does. When a member of the set returns, the custodian is treated like
-//! any other former replica.
+//! the *custodian*. The custodian syncs the slot from its primary, which has announced its pause
+//! but is still running, and asks for the role, as any new member of a set does. When a member of
+//! the set returns, the custodian is treated like any other former replica.
 //!
 //! A custodian never evicts to make space for these slots. When its memory runs short, it declines
 //! the remaining slots and reports that in the statistics that it sends to its peers, so that the
-//! stopping node does not wait.
+//! pausing primary does not wait for it to take these slots.
 
 use super::Ownership;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,8 +33,9 @@ impl CustodyDeclined {
 }
 
 impl ClusterState {
-    /// Declines custody if a sync message of `bytes` might not fit into memory. The slots in
-    /// custody are then removed from `syncing`, and their partial copies are dropped.
+    /// Declines custody if a sync message of `bytes` might not fit into memory. The slots for which
+    /// this node is the custodian are then removed from `syncing`, and their partial copies are
+    /// dropped.
     pub(in crate::cluster) fn guard_custody(&self, bytes: usize, syncing: &mut SlotSet) {
         let view = self.view();
         let needed = (bytes as u64).saturating_mul(MEMORY_PER_BYTE);

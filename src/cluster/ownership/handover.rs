@@ -18,15 +18,15 @@ use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 use super::attempt::ClaimAttempt;
 
-/// The time that a handover waits for earlier writes to reach the requester.
+/// The longest time that a handover waits for earlier writes to reach the requester.
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
-/// The time that a handover waits for earlier writes to reach the other copies. The next primary
-/// repairs the copies that have not received them by then.
+/// The longest time that a handover waits for earlier writes to reach the other copies. The next
+/// primary repairs the copies that have not received them by then.
 const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
 
 impl ClusterHandle {
-    /// Asks `primary` to hand over `slots`. First repairs the slots in `both`, for which both nodes
-    /// act as the primary.
+    /// Asks `primary` to hand over `slots`. First repairs the slots in `both`, for which both this
+    /// node and `primary` currently act as the primary.
     pub(super) async fn ask_handover(&self, primary: NodeId, slots: &Arc<SlotSet>, both: &SlotSet) {
         let shared = &self.shared;
         if let Some(link) = shared.replication.link(primary) {
@@ -95,13 +95,15 @@ impl ClusterHandle {
 }
 
 impl ClusterState {
-    /// Hands the primary role to `requester`, for each of `slots` that meets all these conditions:
+    /// Gives up the primary role in favour of `requester`, for each of `slots` that meets all these
+    /// conditions:
     ///
     /// - this node has the role;
-    /// - the requester precedes this node in the slot's replica set, according to this node's view,
-    ///   and has missed no write.
+    /// - the requester precedes this node in the slot's replica set, according to this node's view
+    ///   (see `comes_before` for the exceptions), and has missed no write.
     ///
-    /// A repeated request gets the same answer.
+    /// If the request is repeated, the result again includes the slots that were already handed to
+    /// `requester`.
     pub(in crate::cluster) fn hand_over(
         &self,
         view: &View,
@@ -139,7 +141,8 @@ impl ClusterState {
         handed_over
     }
 
-    /// Takes back slots whose handover failed, unless another node took them.
+    /// Takes back slots whose handover failed, except those that are no longer recorded as handed
+    /// to `requester` under the same term.
     pub(in crate::cluster) fn take_back(
         &self,
         handed_over: &[SlotHandover],
@@ -155,7 +158,8 @@ impl ClusterState {
         }
     }
 
-    /// Takes the primary role of the slots that `from` handed over, and returns their number.
+    /// Takes the primary role of those handed-over slots whose copy on this node is in sync, and
+    /// returns their number. `from` is the node that handed them over.
     ///
     /// If this node's copy already has the term under which `from` was the primary, it has every
     /// write of that term, which proves the copies equal. Otherwise the copies are repaired. A
@@ -187,8 +191,8 @@ impl ClusterState {
                 if !header.copy.is_primary() {
                     header.followers.clear();
                 }
-                // This node has no link to a node that it does not know yet. That node's copy is
-                // repaired later.
+                // Skip a follower that is not yet a known member, because there is no link to it.
+                // That follower's copy is repaired later.
                 let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
                 for node in handover.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
@@ -215,9 +219,10 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// Waits until the queued writes have reached the other replicas and followers of handed-over
-    /// slots. These writes carry the old term, so those nodes refuse them once they know the next
-    /// term.
+    /// Waits at most `FOLLOWERS_DRAIN` for the queued writes to reach the other replicas and
+    /// followers of handed-over slots, and records in `handed_over` which nodes have them all. The
+    /// wait is needed because these writes carry the old term, so those nodes refuse them once they
+    /// know the next term.
     pub(in crate::cluster) async fn drain_followers(
         &self,
         clock: &SharedClock,
@@ -282,8 +287,9 @@ fn followers(
         .collect()
 }
 
-/// Returns whether `requester` is entitled to the role in this node's view: it precedes this node
-/// in the replica set. If this node is paused, every member of the replica set is entitled.
+/// Returns whether `requester` is entitled to the role in this node's view: it is in the replica
+/// set and not gone, and this node comes later in the set or is not in it. If this node is paused,
+/// the members that follow it in the replica set are entitled too.
 fn comes_before(view: &View, requester: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
     match set.find(|placed| placed.node == requester || placed.node == view.me) {

@@ -25,7 +25,7 @@
 //! - `attempt`, `terms`, `take`, `failover`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `fence`, `after_fence`: dropping all roles, and validating the copies afterwards.
-//! - `custody`: holding the slots of stopped replica sets.
+//! - `custody`: holding a slot while its whole replica set is paused or dead.
 //! - `progress`, `agreement`, `access`: status and accessors.
 
 mod access;
@@ -94,8 +94,8 @@ pub(super) struct Ownership {
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
     /// The placement at the last call of `renew_terms`, or at the start. That function compares it
-    /// with the current placement, and starts a new term for each of this primary's slots whose
-    /// replica set has lost a node.
+    /// with the current placement, and starts a new term for each slot of which this node is the
+    /// primary and whose replica set has lost a node.
     term_placement: Mutex<Arc<Placement>>,
     /// The result of the last round. The *reconciler* is the task that runs the rounds.
     progress: Mutex<Progress>,
@@ -113,7 +113,7 @@ pub(super) struct Ownership {
     roles_lost: AtomicUsize,
     /// The number of slots that this node took over while they had no primary.
     taken_over: AtomicUsize,
-    /// Slots that started empty on this node because no copy was left.
+    /// The number of slots that started empty on this node because no copy was left.
     lost: AtomicUsize,
 }
 

@@ -1,7 +1,7 @@
 //! Sends a large collection to a copy that lacks it, in parts.
 //!
-//! Each part is read under a short lock, and is ordered among the collection's changes in the
-//! replication queue, so clients can keep writing. The next part is sent once the replica has
+//! Each part is read under a short lock, and enters the replication queue in order with the
+//! collection's changes, so clients can keep writing. The next part is sent once the replica has
 //! accepted the previous one.
 
 use std::sync::Arc;
@@ -52,8 +52,8 @@ impl ClusterHandle {
     ) -> bool {
         let mut have_arrived = true;
         for key in keys {
-            // Repairs transfer one value at a time, so a second transfer of the same value finds
-            // that it has already arrived.
+            // Repairs on one link transfer one value at a time. A second transfer of the same value
+            // thus finds that the replica already has it, and sends only the version.
             let _one_at_a_time = match purpose {
                 TransferPurpose::Repair => link.transfers.acquire().await.ok(),
                 TransferPurpose::Sync => None,
@@ -64,7 +64,8 @@ impl ClusterHandle {
         have_arrived
     }
 
-    /// Sends the values that writes are waiting for. Never returns.
+    /// Sends the large collections that a replica must receive before it can acknowledge a waiting
+    /// write. Never returns.
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
             let WaitingWrite { link, slot, term, keys, acks } =
@@ -75,8 +76,8 @@ impl ClusterHandle {
             if !copy.is_primary() || copy.term() != term {
                 acks.disown();
             } else if have_arrived {
-                // Send an item without data. The replica's answer to it shows whether the replica
-                // is in sync, and so whether it counts as an acknowledgement of the write.
+                // Send an item without data. The replica's answer shows whether the replica is in
+                // sync, and so whether that answer counts as an acknowledgement of the write.
                 let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
                 self.replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
             } else {
@@ -113,7 +114,8 @@ impl ClusterHandle {
     }
 
     /// Queues the step `next`, and returns its pending write and the following step. Returns `None`
-    /// if this node is not the primary, or has evicted the value.
+    /// if this node is not the primary, or no longer has an entry for the key, for example after an
+    /// eviction.
     fn queue_part(
         &self,
         link: &Arc<Link>,

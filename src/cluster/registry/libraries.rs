@@ -68,7 +68,8 @@ pub(in crate::cluster) enum InstallPolicy {
 pub(in crate::cluster) struct Libraries {
     by_name: BTreeMap<String, Arc<FunctionLibrary>>,
     /// The library of each function, by the function's name in lower case. If libraries that were
-    /// loaded at the same time register the same name, the library whose name sorts first wins.
+    /// loaded concurrently at different nodes register the same function name, the library whose
+    /// name sorts first wins.
     by_function: BTreeMap<Vec<u8>, (Arc<FunctionLibrary>, usize)>,
     deleted: BTreeSet<String>,
 }
@@ -194,7 +195,7 @@ mod tests {
         Libraries::of(libraries.iter().map(entry).collect::<Vec<_>>().iter())
     }
 
-    /// These bytes are stored, and sent between nodes.
+    /// The encoding must not change, because it is stored and sent between nodes.
     #[test]
     fn a_library_keeps_its_bytes() {
         assert_eq!(library("a", "f", b"code").encode(), b"\x01\x01f\x01\x01d\x05code"[..]);

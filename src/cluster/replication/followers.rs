@@ -21,9 +21,9 @@ use super::group::Group;
 use super::link::{OutgoingGroup, ToDrive};
 
 impl ClusterState {
-    /// Makes former replicas followers of this primary's slots, and dismisses those that are no
-    /// longer needed. Returns whether more followers can be dismissed as soon as queued writes or
-    /// repairs complete.
+    /// For the slots of which this node is the primary, adds the former replicas as followers, and
+    /// dismisses those that are no longer needed. Returns whether more followers can be dismissed
+    /// as soon as queued writes or repairs complete.
     pub(in crate::cluster) fn update_former_replicas(
         &self,
         view: &View,
@@ -40,8 +40,8 @@ impl ClusterState {
             }
             held.iter()
                 .for_each(|slot| self.replication.follow_former_replica(&self.store, *node, slot));
-            // Do not dismiss a node with another placement: it may consider itself a member of the
-            // replica set.
+            // Do not dismiss a node whose placement differs from this node's: it may consider
+            // itself a member of the replica set.
             if peer.report.placement != view.placement.id().get() {
                 continue;
             }
@@ -59,8 +59,9 @@ impl ClusterState {
     /// Removes the followers that have joined the replica set, and so get the writes as replicas,
     /// and those that are gone.
     pub(in crate::cluster) fn forget_done_followers(&self) {
-        // Hold the view lock: in an older view, a former replica would still be a member of the
-        // replica set.
+        // Hold the view lock, so that no new view is published meanwhile. Otherwise a replica could
+        // become a follower under the new view, and be removed here because the older view still
+        // has it in the replica set.
         let _view_stays = self.ownership.lock_view();
         let view = self.view();
         forget_followers(&self.store, |node, slot| {
@@ -70,7 +71,8 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// Keeps a former replica up to date, because the next node that claims the slot may merge the
+    /// Adds a former replica as a follower, and marks the slot as dirty for it if it was not one
+    /// yet. It must stay up to date, because the next node that claims the slot may merge the
     /// former replica's copy.
     fn follow_former_replica(&self, store: &Store, node: NodeId, slot: Slot) {
         let Some(link) = self.link(node) else { return };
@@ -157,8 +159,8 @@ pub(in crate::cluster) fn forget_followers(
 }
 
 /// Returns whether every other member of the replica set reported the slot as in sync in this
-/// round. While a member of the set is dead, the former replica may have the only copy besides the
-/// primary's.
+/// round. A dead member therefore prevents a dismissal, as it must: the former replica may then
+/// have the only copy besides the primary's.
 fn is_held_by_set(view: &View, peers: &BTreeMap<NodeId, PeerReport>, slot: Slot) -> bool {
     view.replica_set(slot).map(|it| it.node).filter(|node| *node != view.me).all(|node| {
         let peer = peers.get(&node).filter(|peer| peer.fresh && peer.is_reliable());

@@ -35,7 +35,8 @@ struct AckState {
     accepts_any_copy: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
-    /// In a counter for followers: the write's counter for its replicas.
+    /// Set only in a counter made by `for_followers`: the counter that counts the replicas'
+    /// acknowledgements of the same write.
     parent: Option<Arc<AckCounter>>,
 }
 
@@ -113,8 +114,8 @@ pub(in crate::cluster) struct UnappliedGroup {
     pub(in crate::cluster) acks: Option<Arc<AckCounter>>,
 }
 
-/// Derives a group's outcome from those of its items. `None` or an empty list means that an in-sync
-/// replica applied them all.
+/// Derives a group's outcome from those of its items. For `items`, `None` or an empty list means
+/// that an in-sync replica applied them all.
 ///
 /// The last item decides, because a refusal of one item also refuses the later ones. But
 /// `MissingBase` or `Partial` for any item takes precedence, because the whole group is then
@@ -147,8 +148,9 @@ impl AckCounter {
         lock(&self.0).accepts_any_copy
     }
 
-    /// Creates a second counter for the followers. `self` waits for all followers together as if
-    /// they were one replica.
+    /// Creates a second counter, for the answers of the write's followers. `self` waits for all
+    /// followers together as if they were one replica, so the `waiting` with which `self` was
+    /// created must include one for them.
     ///
     /// The followers' answers are not acknowledgements. But a write with too few acknowledgements
     /// waits for them, because a former replica may have the only other in-sync copy.

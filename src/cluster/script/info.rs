@@ -1,4 +1,5 @@
-//! `INFO` in a script: the fields of the executing node that scripts use to adapt themselves.
+//! `INFO` in a script: only the few fields that scripts check to choose their behaviour, such as
+//! the Redis version. They describe the node that runs the script.
 
 use crate::command::REDIS_VERSION;
 use crate::store::Store;

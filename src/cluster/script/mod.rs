@@ -1,17 +1,18 @@
 //! Scripts: `EVAL` and its variants, from the client to the primary of their keys.
 //!
-//! 1. The coordinator (`coordinator`) finds the source (`sources`) and the slot, and sends the
-//!    script to the slot's primary like any operation. A script that declares no keys runs at the
-//!    coordinator until it touches one.
+//! 1. The coordinator (`coordinator`) finds the script's source code (`sources`) and the slot, and
+//!    sends the script to the slot's primary like any operation. A script that declares no keys
+//!    runs at the coordinator until it touches one.
 //! 2. The primary (`primary`) runs the script without locks on a *draft*, a private view of the
 //!    keyspace that buffers its writes. A *long* script, one that would block a shard thread, runs
-//!    on a script thread instead (`long`). There are two: the main one, called "the script thread"
-//!    below, and a spare one.
+//!    on a script thread instead (`long`). There are two script threads: the main one, called "the
+//!    script thread" below, and a spare one.
 //! 3. The writes are applied atomically if nothing that the script read has changed. After a
 //!    conflict the script runs again under key locks, which block other writers.
 //!
 //! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
-//! transaction (`cluster::transaction`). A script that is stopped writes nothing.
+//! transaction (`cluster::transaction`). A script that is stopped by `SCRIPT KILL`, or by its time
+//! or memory limit, writes nothing.
 //!
 //! `functions` has the subcommands of `FUNCTION`, and `function_call` turns `FCALL` into a script.
 //! `running` lists the functions in progress, and `info` answers a script's `INFO`.
@@ -68,8 +69,9 @@ const SPARE_MEMORY_DIVISOR: usize = 4;
 pub(super) struct Scripts {
     /// The thread for long scripts.
     pub(super) thread: Executor,
-    /// The thread for long scripts while the main one is busy, so that one endless script delays no
-    /// other. A script that needs much memory moves to the main thread.
+    /// The thread for long scripts while the main one is busy, so that a single endless script does
+    /// not block all others. A script that exceeds the lower memory limit of this thread needs the
+    /// main script thread.
     spare_thread: Executor,
     spare_turn: Semaphore,
     functions: RunningFunctions,
@@ -80,7 +82,8 @@ pub(super) struct Scripts {
     seeds: AtomicU64,
     /// Admits one script at a time to the script thread.
     turn: Semaphore,
-    /// Limits concurrent scripts over the whole keyspace, and those over several slots.
+    /// At cluster level 1, limits concurrent scripts over the whole keyspace (index 0), and those
+    /// over several slots (index 1).
     pub(super) wide: [Semaphore; 2],
     /// The number of scripts that wait for the script thread or run on it.
     waiting: AtomicUsize,
@@ -250,7 +253,7 @@ pub(super) struct ScriptLimits {
 }
 
 impl ScriptLimits {
-    /// Returns the script's memory limit, given the one on the main thread.
+    /// Returns the script's memory limit, given the limit on the main script thread.
     pub(super) const fn memory(self, on_main: usize) -> usize {
         if self.is_on_spare { on_main / SPARE_MEMORY_DIVISOR } else { on_main }
     }
@@ -317,7 +320,8 @@ impl ClusterState {
         if self.scripts.kills.load(Ordering::Relaxed) != kills {
             return Err(Stop::Killed);
         }
-        // Bound the work as well as the time, because a simulated clock does not advance.
+        // Bound the work as well as the time, because a simulated clock does not advance while a
+        // script runs.
         let most = self.scripts.time_limit().as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
         let is_over = self.clock.now() >= until || work as u128 > most;
         if is_over { Err(Stop::Time) } else { Ok(()) }

@@ -1,6 +1,7 @@
 //! Drives a *program* (a command, a script or the commands of a `MULTI`) at its coordinator. An
-//! *attempt* locks keys, runs the program and commits. It needs several *runs* if a run touches
-//! keys that are not locked yet. An interrupted attempt is aborted and retried.
+//! *attempt* locks keys, runs the program and commits. A *run* is one execution of the program. If
+//! a run touches keys that are not locked yet, the attempt locks them and makes another run. An
+//! interrupted attempt is aborted and retried.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -31,16 +32,17 @@ use super::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
 
 /// The first pause before another attempt, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
-/// For this long, a new run of a program uses the same current time as the previous run, so that
-/// both touch the same keys.
+/// The runs of a program see the same current time until that time is this many milliseconds old. A
+/// program that derives key names from the time thus touches the same keys in each run.
 const TIME_KEPT_MILLIS: u64 = 50;
-/// The number of consecutive runs that may each find only one or two missing keys. After that, a
-/// script waits for each missing key instead of being run again.
+/// The number of consecutive runs that may each find only one or two *missing* keys: keys that are
+/// not locked and fetched yet. After that, a script waits for each missing key instead of being run
+/// again.
 const SHORT_RUNS_MAX: usize = 8;
-/// The total size of values, in bytes, from which a command that reads them entirely runs on the
+/// The total size of values, in bytes, above which a command that reads them entirely runs on the
 /// script thread.
 const HEAVY_BYTES: usize = 256 * 1024;
-/// How long the script thread waits for one key.
+/// How long the script thread waits for one missing key to be locked and fetched.
 const KEY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The reason why a program ended without producing a reply.
@@ -60,7 +62,7 @@ struct Coordinator<'c> {
     mode: LockMode,
     pace: Pace,
     limits: ScriptLimits,
-    /// No commit begins after this time.
+    /// The time after which the transaction no longer waits for locks, and no attempt is retried.
     deadline: Instant,
     random_seed: u64,
     now: WallMillis,
@@ -84,7 +86,8 @@ struct Coordinator<'c> {
 /// The locked values, as the source of a draft.
 struct LockedSource {
     values: Arc<LockedValues>,
-    /// Set while the run waits for each further key, instead of going on without it.
+    /// If set, the run requests each key that is not locked yet, and waits for it. Otherwise the
+    /// run continues without that key, and must be repeated.
     line: Option<KeyChannel>,
 }
 
@@ -108,7 +111,8 @@ impl Source for LockedSource {
     }
 }
 
-/// A source in which every key is absent.
+/// A source for a blind run. It has no stored values: it returns a placeholder for a key whose
+/// value is not needed, and `None` otherwise.
 struct BlindSource(Arc<BaseValue>);
 
 impl Source for BlindSource {
@@ -233,13 +237,15 @@ impl<'c> Coordinator<'c> {
         self.deadline.saturating_since(self.cache.shared.clock.now())
     }
 
-    /// Returns whether a program of one slot has to go to another node.
+    /// Returns whether the program is confined to one slot, and this node is no longer that slot's
+    /// primary.
     fn has_lost_slot(&self) -> bool {
         matches!(self.scope, Scope::Slot(slot) if self.cache.shared.own_term(slot) == 0)
     }
 
-    /// Makes attempts until one commits. Returns the result of its last run, and whether it wrote
-    /// anything.
+    /// Makes attempts until one commits, one fails without permitting a retry, or the time for
+    /// retries ends. Returns the result of the committed attempt's last run, and whether that run
+    /// wrote anything.
     async fn run_attempts(
         &mut self,
         messenger: &mut Messenger<'c>,
@@ -299,8 +305,8 @@ impl<'c> Coordinator<'c> {
         Ok((completion, has_written))
     }
 
-    /// Runs the program without any stored value. Returns `None` if it depends on one, or if it
-    /// would probably have to wait for a lock.
+    /// Runs the program without any stored value. Returns `None` if the program depends on a stored
+    /// value, writes nothing, or would probably have to wait for a lock.
     fn run_blind(&self) -> Option<Completion> {
         let shared = &self.cache.shared;
         let now = self.cache.shared.clock.wall();
@@ -326,7 +332,8 @@ impl<'c> Coordinator<'c> {
         (is_blind && !completion.writes.keys().any(is_busy)).then_some(completion)
     }
 
-    /// Runs the program until a run has all that it needs.
+    /// Runs the program until a run finds all its keys locked and all the data that it reads
+    /// fetched.
     async fn complete_run(
         &mut self,
         attempt: &mut Attempt<'_, 'c>,
@@ -411,14 +418,16 @@ impl<'c> Coordinator<'c> {
         let Some(thread) = thread else {
             let since = shared.clock.now();
             let result = run(shared, &mut source);
-            // Leases cannot be renewed while a program occupies this thread. So if this run was
-            // slow, further runs use the script thread.
+            // Leases cannot be renewed while a program occupies this thread. So if this run of a
+            // program without scripts was slow, further runs use the script thread.
             let is_slow = shared.clock.now().saturating_since(since) > super::LEASE / 4;
             self.is_heavy = is_slow && matches!(pace, Pace::Plain);
             return Ok(result);
         };
 
-        // A script that stops at each missing key would need as many runs as it has keys.
+        // A script that discovers only one missing key per run would need as many runs as it has
+        // keys. So after `SHORT_RUNS_MAX` such runs, it requests missing keys over a channel, and
+        // waits for them.
         let (requests, mut receiver) = tokio::sync::mpsc::channel(1);
         let (answers, values) = mpsc::sync_channel(1);
         let waits = self.short_runs >= SHORT_RUNS_MAX && shared.scripts.has_own_thread();
@@ -435,7 +444,8 @@ impl<'c> Coordinator<'c> {
         tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(NODE_STOPPING))
     }
 
-    /// Runs a script's command over the whole keyspace, and returns its record.
+    /// Runs a script's command over the whole keyspace, and returns the command with its reply, for
+    /// the script's history.
     async fn run_on_keyspace(&mut self, command: Program) -> Result<Record, Interruption> {
         let Program { row, db, args, proto, reply_limit: room } = command;
         let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
@@ -449,7 +459,8 @@ impl<'c> Coordinator<'c> {
             .cache
             .run_standalone(row, db, &sent, options, ClusterHandle::start_keyspace_command)
             .await;
-        // The script cannot handle these errors: the command may or may not have written.
+        // These two errors are not passed to the script, which could not handle them: the command
+        // may or may not have written.
         if errors::is_outcome_unknown(&reply) {
             return Err(Interruption::Unknown("a flush of the script was not acknowledged"));
         }

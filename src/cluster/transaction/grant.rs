@@ -16,7 +16,8 @@ use super::locks::KeyHashes;
 const PREFETCH_MAX: usize = 4 * 1024 * 1024;
 
 impl ClusterState {
-    /// Grants locks if they are free.
+    /// Grants all requested locks or none, without waiting. The answer is `Busy` if a key has a
+    /// conflicting lock or a pending intent, or if the request must queue behind others.
     pub(super) fn try_lock(
         &self,
         id: TransactionId,

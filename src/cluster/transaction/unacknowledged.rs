@@ -37,7 +37,7 @@ impl ClusterState {
             return false;
         }
         // A write is recorded as unacknowledged only after the wait for it has ended, so also treat
-        // any recent change of the ledger as possibly missed.
+        // a change of the ledger within the last `op_timeout` as possibly missed.
         let age =
             ledger_age(&self.options, shard, slot, self.clock.wall()).map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)

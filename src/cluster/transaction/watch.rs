@@ -67,8 +67,9 @@ impl ClusterHandle {
     /// Updates the states of watched keys that did not exist and still do not. A deletion or flush
     /// can change the version of a missing key.
     ///
-    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: at least one
-    /// such version has changed, and all these keys have stayed missing.
+    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: all watched
+    /// keys that were missing have stayed missing, and the version of at least one of them has
+    /// changed.
     pub(super) async fn renew_missing(&self, watched: &mut [WatchedKey], port: Port) -> bool {
         let mut is_renewed = false;
         for WatchedKey { db, key, seen } in watched.iter_mut().filter(|it| !it.seen.is_live) {

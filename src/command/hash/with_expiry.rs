@@ -29,7 +29,7 @@ enum Lifetime {
 #[derive(Default)]
 struct Options<'a> {
     lifetime: Option<Lifetime>,
-    /// `FXX` or `FNX`: whether all fields must exist, or none.
+    /// `FXX` or `FNX`: `true` if all fields must exist, `false` if none may exist.
     must_exist: Option<bool>,
     /// The fields. For `HSETEX`, each is followed by its value.
     fields: Args<'a>,
@@ -76,7 +76,8 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Takes `numfields` and that many fields of `width` arguments. Returns the other arguments.
+    /// Takes `numfields` and that many fields, each of which consists of `width` arguments. Returns
+    /// the remaining arguments.
     fn take_fields(&mut self, args: Args<'a>, width: usize) -> Result<Args<'a>, CommandError> {
         const TOO_FEW: CommandError = CommandError::Refused("ERR wrong number of arguments");
         if !self.fields.is_empty() {
@@ -107,7 +108,7 @@ pub(in crate::command) fn get_ex(call: &mut Call<'_, '_>) -> CommandResult {
     get_and_change(call, key, options.fields, options.lifetime.unwrap_or(Lifetime::Keep))
 }
 
-/// Fails if the key has a value of another type. Does not count as an access.
+/// Fails if the key has a value that is not a hash. The check does not count as a use of the key.
 fn require_hash(call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
     let is_other = call.keyspace.peek(key).is_some_and(|entry| entry.value.kind() != "hash");
     if is_other { Err(CommandError::WrongType) } else { Ok(()) }

@@ -121,7 +121,7 @@ impl Point {
         2.0 * EARTH_RADIUS * a.sqrt().asin()
     }
 
-    /// Appends longitude and latitude.
+    /// Appends longitude and latitude to a reply.
     pub(in crate::command) fn encode(self, reply: &mut Encoder<'_>) {
         reply.array(2);
         for degrees in [self.longitude, self.latitude] {
@@ -219,7 +219,8 @@ pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> CommandResult {
             let Point { longitude, latitude } = Point::of_score(score);
             let latitude = cell(latitude, STANDARD_LATITUDES, STEPS);
             let bits = interleave(latitude, cell(longitude, LONGITUDES, STEPS));
-            // Only two bits remain for the last letter, so it is always `0`.
+            // Ten letters use 50 of the 52 bits. As in Redis, the other two bits are dropped, and
+            // the eleventh letter is always `0`.
             let letter =
                 |shift: u32| LETTERS.get(usize::try_from(bits >> shift & 31).ok()?).copied();
             let letters = (2..48).rev().step_by(5).filter_map(letter);

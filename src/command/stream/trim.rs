@@ -126,8 +126,8 @@ impl TrimOptions {
     }
 }
 
-/// Returns whether a request of `XTRIM` or `XADD` has an option for entries that consumer groups
-/// still refer to.
+/// Returns whether a request of `XTRIM` or `XADD` has `KEEPREF`, `DELREF` or `ACKED`. These options
+/// decide what happens to entries that consumer groups still refer to.
 pub(in crate::command) fn names_references(command: Id, args: Args<'_>) -> bool {
     let options = TrimOptions::parse(command, args.get(2..).unwrap_or_default());
     options.is_ok_and(|(options, _)| options.references.is_some())
@@ -153,7 +153,8 @@ impl Trim {
         count
     }
 
-    /// Removes only entries that no group needs, which may leave gaps.
+    /// Removes only entries that every consumer group has read and that none has pending. This may
+    /// leave gaps in the stream.
     fn remove_acknowledged(self, stream: &mut StreamMut<'_>) -> usize {
         let view = stream.view();
         let head = view.head();

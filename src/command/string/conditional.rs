@@ -7,7 +7,8 @@ use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::keyspace::Value;
 
-/// The number of hexadecimal digits in a digest.
+/// The number of hexadecimal digits in a digest. In this file, a *digest* is the XXH3 hash of one
+/// string value, as `DIGEST` returns it.
 const DIGEST_LEN: usize = 16;
 
 /// The option that introduces a comparison.

@@ -6,7 +6,7 @@ use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::parse_integer;
 
-/// The maximum number of byte pairs to compare. That many comparisons block the slot for a few
+/// The maximum number of byte pairs to compare. That many comparisons hold the shard lock for a few
 /// milliseconds.
 const PAIRS_MAX: usize = 4 * 1024 * 1024;
 
@@ -76,7 +76,8 @@ impl Table {
         self.lengths.get(index).copied().unwrap_or(0)
     }
 
-    /// Returns the common subsequence, and the substrings that it consists of, last one first.
+    /// Returns the common subsequence, and the substrings that it consists of. The substrings are
+    /// in reverse order.
     fn walk(&self, a: &[u8], b: &[u8]) -> (Vec<u8>, Vec<Match>) {
         let mut i = a.len();
         let mut j = b.len();

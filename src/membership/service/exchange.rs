@@ -1,5 +1,5 @@
-//! A member's calls and periodic work: push-pull (the exchange of the full membership state), pings
-//! and notices.
+//! A member's calls and periodic work: push-pull (the exchange of the full membership state),
+//! pings, and requests whose answer is ignored.
 
 use std::time::Duration;
 

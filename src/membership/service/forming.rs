@@ -1,22 +1,24 @@
 //! The rules that choose the node that forms a new cluster.
 //!
 //! A node with seeds keeps asking all of them, and joins the first member that answers. Nodes that
-//! are still looking for a cluster answer as *starters*. Exactly one starter may form the cluster:
+//! are still looking for a cluster answer as *starters*. These rules aim to let exactly one starter
+//! form the cluster. It is:
 //!
 //! 1. A node without seeds, at once.
 //! 2. The node whose own address is first in its seed list, after five seconds without finding a
 //!    member. If the lists differ and several such nodes reach each other, the one with the lowest
 //!    id.
 //! 3. If no such node is reachable, the starter with the lowest id among those that reach more than
-//!    half of the seeds, after five seconds. While the name of a seed is not resolved, more than
-//!    half of the last known members are enough.
-//! 4. A node that the operator tells to: `serve --form` once all seeds were asked or after ten
-//!    seconds, or `chickadee form` at once.
+//!    half of the seeds, after five seconds. While the name of a seed is not resolved, it is enough
+//!    to reach more than half of the members that the cluster had before this node's start.
+//! 4. A node that the operator tells to form it: `serve --form` once all seeds were asked or after
+//!    ten seconds, or `chickadee form` at once.
 //!
-//! These rules never let a node form a cluster next to one that it has found. A node that a member
-//! has refused waits until it is admitted. It keeps waiting if that member stops answering, unless
-//! the operator runs `chickadee form`. It stops waiting if the member becomes a starter itself. A
-//! node of an incompatible release counts as a member that refuses.
+//! These rules never let a node with seeds form a second cluster while a member of an existing one
+//! answers it. A node that a member has refused waits until it is admitted. It keeps waiting if
+//! that member stops answering, unless the operator runs `chickadee form`. It stops waiting if the
+//! member becomes a starter itself. A node of an incompatible release counts as a member that
+//! refuses.
 //!
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
 //! because of a network split during the first start, they merge when they meet.
@@ -32,7 +34,7 @@ use crate::types::{Instant, NodeId};
 /// long after an answer that left unclear whether the responder is a member.
 const FORM_DELAY: Duration = Duration::from_secs(5);
 
-/// The time for which `serve --form` waits for the names of its seeds.
+/// The longest time for which `serve --form` waits until all seeds were resolved and asked.
 const RESOLVE_DELAY: Duration = Duration::from_secs(10);
 
 /// The time after which a silent starter is forgotten. A starter asks its seeds twice a second.
@@ -41,13 +43,14 @@ const STARTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The result of the last request to a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SeedState {
-    /// The first request, or the lookup of the name before it, has not ended.
+    /// There is no result yet: the lookup of the seed's name, or the first request, has not ended.
     Unasked,
     /// The lookup of its name failed, with the reason.
     Unresolved(String),
     /// The seed is this node.
     Myself,
-    /// The seed is also looking for a cluster.
+    /// The seed is also looking for a cluster. A seed that admits this node gets this state too,
+    /// but then the search is over.
     Starter,
     /// The seed refused this node or did not answer, with the reason.
     Failed(String),
@@ -56,13 +59,15 @@ pub(super) enum SeedState {
 /// The kind of node that answered without admitting this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RefuserKind {
-    /// A member. Its cluster is assumed to exist until that member reports itself as a starter.
+    /// A member. Its cluster is assumed to exist until that member, or another node at its address,
+    /// reports itself as a starter.
     Member,
     /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,
     /// A node with a different secret or cluster name. It keeps this node from forming a cluster
-    /// only while this node is in contact with no other starter. Such a starter shares this node's
-    /// secret and cluster name, so the stranger is then the misconfigured node.
+    /// only while this node is in contact with no other starter. If there is such a starter, two
+    /// nodes agree on the secret and the cluster name, so the stranger is taken to be the
+    /// misconfigured node.
     Stranger,
 }
 
@@ -354,8 +359,8 @@ mod tests {
         assert_eq!(forced.decide(at(9)), Decision::Form);
     }
 
-    /// Without this rule, a first seed that returns with an empty data folder would form a second
-    /// cluster, which acknowledges writes.
+    /// If a refusal did not keep a node from forming, a first seed that returns with an empty data
+    /// folder would form a second cluster, which acknowledges writes.
     #[test]
     fn a_node_refused_by_a_member_forms_no_cluster() {
         for forced in [false, true] {

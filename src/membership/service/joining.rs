@@ -20,7 +20,8 @@ use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
 /// The interval at which a starter (a node that is still looking for a cluster) asks its seeds.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay before a starter logs that it is waiting. Running seeds have answered by then.
+/// The delay before a starter logs that it is waiting. Seeds that are running have normally
+/// answered by then.
 const WAITING_LOG_DELAY: Duration = Duration::from_secs(2);
 
 impl MembershipTask {
@@ -73,7 +74,8 @@ impl MembershipTask {
             levels: Trailer(Some(self.levels())),
         };
         let request = (self.client.codec.encode)(MemberRequest::Join(Box::new(join)));
-        // A member skips the addresses of known live members. A starter asks all addresses.
+        // A seed's name may resolve to several addresses. If this node is a member, it skips those
+        // of known live members. As a starter, it asks them all.
         let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
         let asking = self.client.clone().ask_seed(address, request, alive);
         self.spawn(async move { Outcome::Join { seed, report: asking.await } });
@@ -174,8 +176,8 @@ impl MembershipTask {
         }
     }
 
-    /// Joins or merges with the cluster of a seed. The error is the reason why its answer is
-    /// unusable.
+    /// Joins the cluster of a seed or, if this node is already a member of a cluster, merges the
+    /// two. The error is the reason why the seed's answer is unusable.
     fn handle_joined(
         &mut self,
         now: Instant,
@@ -212,7 +214,7 @@ impl MembershipTask {
         if let Some(identity) = announced {
             self.core.announce(now, identity);
         }
-        // Gossip may be encrypted with a key that this node does not have.
+        // The cluster may encrypt gossip with a key that this node does not have yet.
         self.exchange_keys(seed);
         self.push_pull_with_some();
         Ok(())
@@ -229,7 +231,8 @@ impl MembershipTask {
         self.former.until = now + self.facts.ring_grace;
     }
 
-    /// Forms a cluster on the operator's command, unless members of an existing one answer.
+    /// Forms a cluster on the operator's command, unless a member of an existing one has recently
+    /// refused this node.
     pub(super) fn form_on_command(&mut self, now: Instant) -> Result<(), FormError> {
         let forming = self.forming.as_ref().ok_or(FormError::Formed)?;
         if let Some(by) = forming.refused_by(now) {
@@ -244,7 +247,7 @@ impl MembershipTask {
         self.level.form(now);
         self.enter_cluster(now);
         self.core.set_ring_grace(now, self.facts.ring_grace);
-        // There is no node to sync from.
+        // Become active at once, because there is no node to sync from.
         self.core.set_phase(now, Phase::Active);
         tracing::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
@@ -323,8 +326,8 @@ impl MembershipTask {
         }
     }
 
-    /// Answers a join under this node's own id. It comes from this node itself, or from a node with
-    /// a copy of its data folder.
+    /// Answers a join under this node's own id. The request comes from this node itself, or from a
+    /// node with a copy of this node's data folder.
     fn serve_own_id(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
         let holder = self.core.identity().gossip;
         let yours = join.identity.gossip;
@@ -339,9 +342,9 @@ impl MembershipTask {
         self.refuse(now, join, JoinRefusal::IdInUse { node: self.own.node, holder, yours })
     }
 
-    /// Checks whether the joiner has taken over the address of a live member, which would then be
-    /// dead without the others knowing. This node pings that address, so the result is known by the
-    /// joiner's next request.
+    /// Checks whether the joiner has taken over the address of a live member, which must then have
+    /// died, although the cluster has not noticed yet. This node pings that address in the
+    /// background, so the result affects only a later request of the joiner.
     fn look_for_predecessor(&mut self, join: &Join) {
         let node = join.identity.node;
         let at = join.meta.peer;

@@ -42,10 +42,11 @@ pub(super) const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// The pause in receiving after an error of the gossip socket.
 const SOCKET_PAUSE: Duration = Duration::from_millis(100);
 
-/// The maximum number of outcomes and of commands handled per batch of datagrams.
+/// The maximum number of further outcomes (results of calls to peers), and of further commands
+/// (from other tasks of this node), that are handled after each wake-up of the task.
 const INPUT_BATCH: usize = 64;
 
-/// A prepared service, to be started with its parts.
+/// A prepared service, to be started with its dependencies (`MembersParts`).
 pub(crate) struct MemberService {
     pub(super) options: MembersOptions,
     pub(super) commands: mpsc::Receiver<Command>,
@@ -287,8 +288,8 @@ impl MembershipTask {
         self.forming.is_none()
     }
 
-    /// Handles a datagram and those queued behind it, so that received packets count before any
-    /// timer fires.
+    /// Handles a datagram and those queued behind it, so that received packets take effect before
+    /// any timer fires.
     pub(super) fn handle_datagrams(
         &mut self,
         first: io::Result<(usize, SocketAddr)>,
@@ -511,7 +512,7 @@ impl MembershipTask {
         let incarnation = member.incarnation;
         if before != Some(state) {
             let node = self.name(node);
-            // A member that paused for a restart is expected back.
+            // A member that paused for a restart is expected back, so its death causes no warning.
             if state == MemberState::Dead && phase != Phase::Paused {
                 tracing::warn!(%node, %phase, generation, incarnation, "member died");
             } else {

@@ -391,7 +391,8 @@ async fn a_name_belongs_to_one_alive_member_and_a_dead_one_loses_it() {
         .await;
 }
 
-/// The node is refused while its name is taken. It must not form a second cluster meanwhile.
+/// A node that replaces the first seed is refused while the crashed seed still holds its name. The
+/// replacement must not form a second cluster meanwhile.
 #[tokio::test(start_paused = true)]
 async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_nothing() {
     for (profile, in_place) in [GossipProfile::Lan, GossipProfile::Wan]
@@ -631,7 +632,7 @@ async fn a_key_is_added_used_and_removed_at_any_nodes_and_joiners_get_the_ring()
     for node in &nodes {
         assert_eq!(keys(node).await, (vec![2], 2));
     }
-    // The joiner's own key, derived from the secret, cannot open the others' packets.
+    // The joiner's own key, derived from the secret, cannot decrypt the others' packets.
     let [a, b, c] = nodes;
     let all = [a, b, c, world.start(Setup::new(4, &SEEDS))];
     world.until(5, "a joiner hears and is heard", || converged(&all)).await;
@@ -748,8 +749,8 @@ async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_
     let old = |id| world.start(Setup { levels: FIRST_RELEASE, ..Setup::new(id, &SEEDS) });
     let pair = [old(1), old(2)];
     world.until(20, "two nodes are one cluster", || converged(&pair)).await;
-    // The node has the third address in the others' seed list. It has no seeds of its own, and no
-    // files.
+    // The next node starts at the third address of the others' seed list. It has no seeds of its
+    // own, and no files.
     let seed = world.start(Setup::new(3, &[]));
     world.until(1, "it forms at the newest level", || level(&seed) == 2).await;
     let [first, second] = pair;
@@ -768,7 +769,8 @@ async fn clusters_that_formed_under_one_seed_name_merge_when_it_lists_them_all()
     };
     let nodes: Vec<Node> = (1..).zip(&names).map(start).collect();
     world.until(10, "each forms", || nodes.iter().all(|it| it.members.table().formed)).await;
-    // The list starts with more dead addresses than are asked at a time.
+    // The seed's name now resolves to a list that starts with more unused addresses than a node
+    // asks at a time.
     let dead = (0..20).map(|port| SocketAddr::from(([127, 0, 0, 2], 9000 + port)));
     for names in &names {
         *names.0.lock().unwrap() = dead.clone().chain(addresses).collect();

@@ -27,7 +27,8 @@ pub(super) enum ProbeAnswer {
 /// The probe in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
-    /// A unique probe counter. foca's own number has only eight bits.
+    /// A number that identifies this probe among all probes of this node. foca's own number has
+    /// only eight bits, so it repeats.
     pub(super) serial: u64,
     pub(super) target: Identity,
     /// foca's number of the probe.
@@ -35,7 +36,7 @@ pub(super) struct Probe {
     pub(super) answered: ProbeAnswer,
 }
 
-/// The shared record.
+/// The state that the engine shares with the codec and the broadcast handler.
 #[derive(Debug)]
 pub(super) struct Backchannel {
     own: Identity,
@@ -46,7 +47,8 @@ pub(super) struct Backchannel {
     probe: Option<Probe>,
     probes: u64,
     finished: Option<ProbeAnswer>,
-    /// The highest generation of each node that is known to be removed from the ring.
+    /// For each node that is known to be removed from the ring, the highest generation at which it
+    /// was removed.
     removed: BTreeMap<NodeId, Generation>,
     heard: Vec<(NodeId, Generation)>,
     /// The sender of the last packet that foca read.
@@ -54,7 +56,8 @@ pub(super) struct Backchannel {
 }
 
 impl Backchannel {
-    /// Returns this node's identity and its short name in packets.
+    /// Returns this node's identity and the abbreviation by which packets to this node name their
+    /// receiver.
     pub(super) fn own(&self) -> (Identity, ShortName) {
         (self.own.clone(), self.own_name)
     }
@@ -200,7 +203,7 @@ impl SharedBackchannel {
         })))
     }
 
-    /// Runs `f` on the record.
+    /// Runs `f` on the shared state, under its lock.
     pub(super) fn with<T>(&self, f: impl FnOnce(&mut Backchannel) -> T) -> T {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

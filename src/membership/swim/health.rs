@@ -1,4 +1,5 @@
-//! Local health, as in Lifeguard: a node that is slow or receives nothing probes more slowly.
+//! Local health, as in Lifeguard, an extension of SWIM: a node that is slow or receives nothing
+//! probes more slowly.
 //!
 //! The score rises with late timers, with other members' suspicions of this node, and with probes
 //! that fail while no packet arrives at all. It falls with successful probes. The probe period and

@@ -14,8 +14,8 @@ use crate::limits::GOSSIP_DATAGRAM_MAX;
 use crate::membership::swim::seal::SEAL_OVERHEAD;
 
 /// The minimum number of times an update is repeated. With fewer, updates die out in small clusters
-/// that lose packets. At 20 % loss, three nodes declare each other dead with foca's default of 2,
-/// and never with 10.
+/// that lose packets. At 20 % loss, three live nodes declared each other dead with foca's default
+/// of 2, and did not with 10.
 const TRANSMISSIONS_MIN: u8 = 10;
 
 /// The largest size of a packet before it is encrypted.
@@ -35,9 +35,9 @@ pub(super) fn config_for(
     config.max_packet_size = NonZeroUsize::new(PACKET_MAX).unwrap_or(NonZeroUsize::MIN);
     config.max_transmissions =
         config.max_transmissions.max(NonZeroU8::new(TRANSMISSIONS_MIN).unwrap_or(NonZeroU8::MIN));
-    // Push-pull delivers the full state, and this crate's own code forgets dead members. So foca
-    // need do neither: its periodic announcements, which fetch member lists, would add a tenth to
-    // the idle traffic, and its cleanup would add a timer per dead member.
+    // Push-pull delivers the full state, and this crate's own code forgets dead members. So both of
+    // these foca features are turned off: its periodic announcements, which fetch member lists,
+    // would add a tenth to the idle traffic, and its cleanup would add a timer per dead member.
     config.periodic_announce = None;
     config.remove_down_after = None;
     if let Some(interval) = probe_interval.filter(|interval| !interval.is_zero()) {

@@ -1,4 +1,5 @@
-//! Suspicions: filtering foca's verdicts, fallback pings over QUIC, and notifying suspects.
+//! Suspicions: filtering the timers on which foca declares suspects dead, fallback pings over QUIC,
+//! and notifying suspects.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Passes one of foca's timers to foca, unless it is out of date.
+    /// Passes an expired timer to foca. The timer of a suspicion is dropped if the suspicion has
+    /// ended, and is set again if it fires more than `STALL_THRESHOLD` late.
     pub(super) fn fire(&mut self, now: Instant, late: Duration, timer: Timer<Identity>) {
         match &timer {
             // When this timer fires, foca tells the member that it is dead, even if the suspicion
@@ -56,9 +58,9 @@ impl Membership {
     }
 
     /// Declares a suspect dead if a suspicion that was learned by gossip has timed out without
-    /// being refuted. In foca, only the node whose probe failed declares the suspect dead. A node
-    /// that misses that verdict would keep the dead member as suspect until its own probe, a minute
-    /// later in a cluster of a hundred.
+    /// being refuted. In foca, only the node whose probe failed declares the suspect dead. Without
+    /// this function, a node that misses the gossip of that death would keep the dead member as
+    /// suspect until it probes that member itself, a minute later in a cluster of a hundred.
     pub(super) fn decide_suspicion(
         &mut self,
         now: Instant,
@@ -98,8 +100,8 @@ impl Membership {
     /// sender can then refute the suspicion.
     ///
     /// The suspicions that a partitioned node raises reach no other node, and foca gossips each one
-    /// only a few times. Without this notification, the node would declare its suspects dead after
-    /// the partition heals.
+    /// only a few times. Without this notification, the partitioned node would declare its suspects
+    /// dead after the partition heals.
     pub(super) fn accuse_sender(&mut self, now: Instant) {
         let Some((node, generation)) = self.back.with(Backchannel::take_sender) else { return };
         let suspect = self.table.get(node).filter(|member| {

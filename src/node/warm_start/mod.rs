@@ -2,8 +2,9 @@
 //! that snapshot.
 //!
 //! A file that is not loaded completely is *set aside*, that is, renamed (see `disk`), before the
-//! node may write a new one. Unless the cluster has a newer state, it then counts as *unused*, and
-//! stays until an operator removes it. The cluster layer decides whether an outdated file is used
+//! node may write a new one. Unless a newer state of the cluster supersedes the file, the file then
+//! counts as *unused*, and stays until an operator removes it. The cluster layer decides whether to
+//! use an outdated file, one whose data is at least as old as `tombstone_grace`
 //! (`cluster::recovery::outdated`).
 
 use std::sync::Arc;
@@ -102,8 +103,9 @@ impl NodeState {
         });
     }
 
-    /// Loads the intact parts of the snapshot file, and notifies the cluster layer. It first waits
-    /// until the clock was compared with those of the peers, because expired entries are skipped.
+    /// Loads the intact parts of the snapshot file, and notifies the cluster layer. Loading skips
+    /// expired entries, which needs a correct clock, so it first waits until this node's clock was
+    /// compared with those of the peers.
     async fn load_snapshot(&self) {
         self.shared.clock_is_set().await;
         match self.disk.files.run(SnapshotReader::open).await {
@@ -158,11 +160,11 @@ impl NodeState {
     }
 
     /// Describes the snapshot if it is outdated, that is, if the tombstones of later deletions may
-    /// already have been removed. A snapshot from the future is outdated too, because this node's
-    /// clock is wrong now or was wrong then.
+    /// already have been removed. A snapshot whose time is at least `tombstone_grace` in the future
+    /// is outdated too, because this node's clock is wrong now or was wrong then.
     fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
-        // A file may be newer than its data: copies from an earlier snapshot may have been saved
-        // again before they were verified.
+        // Prefer the data's clock to the time at which the file was written. The data may be older:
+        // copies from an earlier snapshot may have been saved again while still unconfirmed.
         let clock = Some(head.clock).filter(|clock| *clock > UNKNOWN_CLOCK);
         let taken_at = clock.map_or(head.taken_at, hlc::wall_of);
         let age = Duration::from_millis(self.clock.wall().0.abs_diff(taken_at.0));
@@ -222,7 +224,7 @@ impl NodeState {
         }
     }
 
-    /// Counts the unused files until an operator has removed them all.
+    /// Recounts the unused files periodically, until an operator has removed them all.
     async fn watch_unused(&self) {
         while self.disk.unused() > 0 {
             tokio::time::sleep(RECOUNT_INTERVAL).await;

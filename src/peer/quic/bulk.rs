@@ -3,7 +3,8 @@
 //! Each message has a u32 LE length, the sender's clock when it read the content (u32 LE
 //! milliseconds), and the content. A side that is done finishes its half (its sending direction)
 //! cleanly. A lost connection or a reset half aborts the stream, and the receiver can distinguish
-//! such an abort from a clean finish. The channels and QUIC's flow control bound both directions.
+//! such an abort from a clean finish. Bounded channels and QUIC's flow control limit the data in
+//! flight in both directions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,8 @@ pub(super) fn pump(
     let pump = async move {
         let connection = registered.connection();
         tokio::join!(send_all(connection, send, source), receive_all(&context, recv, sink));
-        // Both directions are done. The dialler closes first.
+        // Both directions are done. The side that opened the connection closes it first, so the
+        // accepting side waits for that, for at most `LINGER`.
         if direction == Direction::In {
             let _closed_or_late = timeout(LINGER, connection.closed()).await;
         }
@@ -72,8 +74,8 @@ pub(super) fn pump(
     (BulkStream { outgoing, incoming }, Box::pin(pump))
 }
 
-/// Sends messages until the sender is dropped, then finishes the half and waits until the peer has
-/// received everything.
+/// Sends the messages from `source` until the sending end of that channel is dropped, then finishes
+/// the half and waits until the peer has received everything.
 async fn send_all(
     connection: &Connection,
     mut send: SendStream,

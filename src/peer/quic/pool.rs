@@ -1,8 +1,8 @@
 //! One thread's implementation of [`Peers`], with the lanes that it dials.
 //!
-//! Lanes are created on first use. Each bulk stream and each call to an address dials its own
-//! connection. Bulk streams use a separate endpoint, so that their packets never delay those of a
-//! lane.
+//! Lanes are created on first use. Each bulk stream dials its own connection, and so does each call
+//! to an address rather than to a node id (`call_address`). Bulk streams use a separate QUIC
+//! endpoint, so that their packets never delay those of a lane.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use super::freshness::stamp;
 use super::lane::{Lane, Load};
 use super::{Context, bulk, stream};
 
-/// One thread's lanes. Its endpoints run on the runtime that created it.
+/// One thread's lanes. The pool's QUIC endpoints run on the runtime that created the pool.
 pub(super) struct Pool {
     context: Arc<Context>,
     dialer: Arc<Dialer>,

@@ -30,13 +30,13 @@ const CALLER: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 const STRANGER: NodeId = NodeId(99);
 
-/// A budget so long that a call exceeds it only if something is broken.
+/// A time limit for calls (a *budget*) so long that a call exceeds it only if something is broken.
 const LONG_BUDGET: Duration = Duration::from_secs(20);
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// The address of peers that will be restarted. It differs from `LOOPBACK`, so that the sockets
-/// bound there cannot take a peer's port while the peer is down.
+/// bound to `LOOPBACK` cannot take a peer's port while the peer is down.
 const PEER_LOOPBACK: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 0);
 
@@ -404,8 +404,9 @@ async fn an_aborted_bulk_stream_ends_with_an_error(flock: &mut dyn Flock) {
     assert_eq!(cut, Some(Err(CallError::Lost)));
 }
 
-/// Runs on QUIC only: a message is stale if it was delayed for too long. Detecting that needs
-/// clocks, and the memory network has none.
+/// Runs on QUIC only: the receiver aborts a bulk stream if a message was delayed for too long,
+/// which the test's name calls *stale*. Detecting that needs clocks, and the memory network has
+/// none.
 #[tokio::test]
 async fn a_stale_bulk_message_aborts_the_stream() {
     let mut flock = QuicFlock::new();
@@ -430,7 +431,8 @@ async fn a_seed_is_called_by_its_address(flock: &mut dyn Flock) {
     assert!(flock.caller().call_address(flock.address(), Bytes::new(), LONG_BUDGET).await.is_ok());
 }
 
-/// Returns the errors of a lane call and an address call from a caller with changed options.
+/// Returns the errors of two calls from a caller with changed options: one by node id over a lane,
+/// and one by address, as to a seed.
 async fn refusal_of(change: impl FnOnce(&mut TransportOptions)) -> (CallError, CallError) {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(ScriptedServer::default()));
@@ -741,8 +743,9 @@ mod simulated {
         trace.take()
     }
 
-    /// A dial that began while the peer was down must not wait for its next retransmission, or
-    /// writes that wait for the peer end with an unknown outcome.
+    /// When a peer returns and connects to this node, a dial to it that began while it was down
+    /// must succeed without waiting for the next retransmission of the handshake. Otherwise writes
+    /// that wait for the peer end with an unknown outcome.
     #[test]
     fn a_peer_that_is_back_and_dials_is_reached_at_once() {
         for away in [400, 600, 800, 1_000].map(Duration::from_millis) {
@@ -801,7 +804,7 @@ mod simulated {
         sim.run().unwrap();
     }
 
-    /// Without keep-alives, only unacknowledged data shows that a lane is broken.
+    /// Lanes send no keep-alives, so only unacknowledged data shows that a lane is broken.
     #[test]
     fn an_idle_lane_outlasts_a_partition_and_a_used_one_is_closed() {
         let mut sim = turmoil::Builder::new()

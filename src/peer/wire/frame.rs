@@ -9,7 +9,8 @@
 //! `len` counts the bytes that follow it. The caller chooses `id`, and the answer repeats it;
 //! answers may come in any order. `budget` is the time left until the caller's timeout when the
 //! frame was written, and `sent` is the caller's monotonic clock at that time, which wraps around.
-//! Both are 0 in an answer. The same header precedes a payload that has its own stream.
+//! Both are 0 in an answer. A payload that is too large for the lane is sent on a QUIC stream of
+//! its own, with the same header.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -55,7 +56,7 @@ pub struct FrameHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The length is below that of a header.
+    /// The length field is less than the size of the rest of the header.
     #[error("frame of {0} bytes is shorter than its header")]
     Short(u32),
     /// The payload exceeds the limit of this stream.
@@ -66,7 +67,7 @@ pub enum FrameError {
         /// The largest allowed payload.
         limit: usize,
     },
-    /// A kind that this version does not know.
+    /// A kind that this release does not know.
     #[error("frame of unknown kind {0}")]
     Kind(u8),
 }
@@ -99,7 +100,7 @@ impl FrameHeader {
 
     /// Decodes the header at the start of `bytes`; `None` if it is incomplete.
     ///
-    /// A length above `payload_max` is an error as soon as the length field has arrived.
+    /// A payload length above `payload_max` is an error as soon as the length field has arrived.
     pub fn decode(bytes: &[u8], payload_max: usize) -> Result<Option<Self>, FrameError> {
         let Some((length, rest)) = bytes.split_first_chunk::<LENGTH_LEN>() else {
             return Ok(None);

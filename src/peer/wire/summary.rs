@@ -17,7 +17,8 @@ const PREFIX_MAX: u8 = 63;
 /// The lowest byte of the entry for a whole name.
 const WHOLE_NAME: u8 = 0xff;
 
-/// The bytes that a filter has per entry. With three probes, the false positive rate is 1 in 200.
+/// The bytes that a filter has per entry. With three probes (bits set per entry), the false
+/// positive rate is 1 in 200.
 const BYTES_PER_ENTRY: usize = 2;
 
 /// A channel name or a prefix, as a hash. The lowest byte is not part of the hash: it holds the
@@ -69,7 +70,8 @@ impl SummaryFilter {
         Self { prefix_lengths: 0, bits: vec![0; bytes] }
     }
 
-    /// Returns whether a received filter has a size that [`Self::with_capacity`] can choose.
+    /// Returns whether a received filter has a size within the bounds that [`Self::with_capacity`]
+    /// observes.
     pub fn has_valid_size(&self) -> bool {
         (SUMMARY_BYTES_MIN..=SUMMARY_BYTES_MAX).contains(&self.bits.len())
     }

@@ -2,7 +2,8 @@
 //!
 //! The summary has two parts: a filter that was built from all subscriptions, and the entries added
 //! since that build. Additions are announced to the lease holders, and removals take effect only at
-//! the next build. So a holder's copy may cover too much, but covers every confirmed subscription.
+//! the next build. So a holder's copy may cover too much, but covers every subscription that this
+//! node has confirmed to its client.
 //!
 //! Each addition costs a call to every holder, so each build sets a budget of additions. Beyond the
 //! budget, a name's leading letters are added as a prefix: for `reply:1f3a` that is `reply`, which
@@ -20,7 +21,7 @@ use crate::types::{Generation, Instant, NodeId};
 /// The minimum time between two builds.
 const BUILD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time that each subscription adds to that interval, because a build reads them all.
+/// The time that each subscription adds to `BUILD_INTERVAL`, because a build reads them all.
 const BUILD_INTERVAL_PER_NAME: Duration = Duration::from_micros(200);
 
 /// The budget of additions grows by one for this many subscriptions, so that it keeps pace with the
@@ -39,11 +40,12 @@ pub(crate) struct Lease {
 pub(crate) struct Announcement {
     pub(crate) entries: Vec<SummaryEntry>,
     pub(crate) leases: Vec<Lease>,
-    /// The number of entries in this announcement and all earlier ones.
+    /// The total number of entries in this announcement and all earlier ones, which serves as its
+    /// sequence number.
     pub(super) sequence: u64,
 }
 
-/// This node's summary. It is maintained only from the first request for it on.
+/// This node's summary. It is not maintained until a peer first requests it.
 #[derive(Debug, Default)]
 pub(super) struct OwnSummary {
     /// The number of builds.
@@ -52,7 +54,8 @@ pub(super) struct OwnSummary {
     filter: Option<SummaryFilter>,
     /// The entries added since the last build.
     additions: Vec<SummaryEntry>,
-    /// The number of exact additions. After that many, names are added by their leading letters.
+    /// The number of additions per build that cover exactly their channel or pattern. After that
+    /// many, names are added by their leading letters.
     budget: usize,
     /// Whether the subscriptions have changed since the last build.
     has_changed: bool,

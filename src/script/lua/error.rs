@@ -22,7 +22,9 @@ pub enum Stop {
     Memory,
     /// It was killed on request.
     Killed,
-    /// It cannot continue in this run. The caller must run it again from the beginning.
+    /// The code that executes its Redis commands has interrupted this run, for example because a
+    /// key is not locked yet. To get a result, the caller must run the script again from the
+    /// beginning.
     Restart,
 }
 

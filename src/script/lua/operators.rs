@@ -13,7 +13,8 @@ use super::vm::{Outcome, Vm};
 const HOPS_MAX: usize = 100;
 
 impl Value {
-    /// Returns a field of a table; `None` if a metatable must be consulted.
+    /// Returns a field of a table; `None` if this value is not a table, or if the table lacks the
+    /// field and has a metatable.
     pub(super) fn field(&self, key: &Self) -> Option<Self> {
         let Self::Table(table) = self else { return None };
         let value = match key {
@@ -197,7 +198,8 @@ impl Vm<'_> {
         Ok(joined)
     }
 
-    /// Returns whether two values are equal. Uses `__eq` if both have the same metamethod.
+    /// Returns whether two values are equal. Two distinct tables are compared with `__eq` if both
+    /// have the same such metamethod.
     pub(super) fn equals(&mut self, one: &Value, other: &Value) -> Result<bool, Error> {
         if one.raw_equals(other) {
             return Ok(true);

@@ -10,7 +10,7 @@ use crate::types::Instant;
 /// The state of a session as other connections see it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::server) struct SessionSummary {
-    /// The number of commands in its open transaction.
+    /// The number of commands queued since `MULTI`; `None` outside `MULTI`.
     pub(in crate::server) queued: Option<usize>,
     pub(in crate::server) queued_bytes: usize,
     /// The number of watched keys.
@@ -36,7 +36,8 @@ impl SocketState {
         self.descriptor.get_or_init(|| descriptor);
     }
 
-    /// Records the buffer of unprocessed requests, and the size of the unsent replies.
+    /// Records the used and free size of the buffer of unprocessed requests, and the size of the
+    /// unsent replies.
     pub(in crate::server) fn set_buffers(&self, input: &Vec<u8>, output: usize) {
         self.input.store(input.len(), Ordering::Relaxed);
         self.input_free.store(input.capacity() - input.len(), Ordering::Relaxed);

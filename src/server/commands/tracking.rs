@@ -205,8 +205,8 @@ pub(in crate::server) fn caching(
     Ok(())
 }
 
-/// Returns the id of the client that receives the invalidations: 0 without a redirect, and -1 if
-/// tracking is off.
+/// Returns the id of the client to which this client's invalidations are redirected: 0 without a
+/// redirect, and -1 if tracking is off.
 pub(in crate::server) fn redirect(context: &CommandContext<'_>) -> i64 {
     let tracking = context.session.tracking.as_ref();
     let client = |to: &Redirect| i64::try_from(to.client).unwrap_or(i64::MAX);

@@ -28,12 +28,14 @@ pub(in crate::server) async fn shut_down(
         }
         stream.shutdown().await
     };
-    // An empty socket buffer accepts the line at once. A client that is not reading misses it.
+    // If the socket's send buffer has room, the write completes at once. If the client has stopped
+    // reading and the buffer is full, the write times out and the client misses the error.
     let _said = within(limits::REFUSAL_TIMEOUT, sent).await;
 }
 
-/// Lets a client finish sending the request that caused the close, so that it goes on to read the
-/// error.
+/// Lets a client finish sending the request that caused the close, so that the client goes on to
+/// read the error. That applies after a protocol error or a stall of this node. Otherwise, or if
+/// the client is being closed, this discards only the input that is already there.
 pub(in crate::server) async fn drain(stream: &mut TcpStream, client: &Client, ended: &CloseReason) {
     let has_reply = matches!(ended, CloseReason::Protocol | CloseReason::Stalled);
     if has_reply && !client.is_closing() {

@@ -58,7 +58,7 @@ impl Outbox {
         self.sent
     }
 
-    /// Returns the memory in use, in bytes.
+    /// Returns an estimate of the memory in use: the unwritten bytes and the spare buffer.
     pub(super) const fn memory_bytes(&self) -> usize {
         self.length + self.spare.capacity()
     }
@@ -83,9 +83,9 @@ impl Outbox {
         self.parts.push_back(Part::Shared(reply));
     }
 
-    /// Appends pub/sub messages and invalidations. Short ones are joined to the preceding replies,
-    /// because a client that caches values must receive the invalidation of its own write together
-    /// with the reply.
+    /// Appends pub/sub messages and invalidations. Short ones are joined to the last buffer of
+    /// replies, unless its writing has begun, because a client that caches values must receive the
+    /// invalidation of its own write together with the reply.
     pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
         let has_begun = self.written > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {

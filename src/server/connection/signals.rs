@@ -21,7 +21,9 @@ pub(super) async fn unblock_requested(
     pending().await
 }
 
-/// Waits until the mailbox has messages or, if the client is backlogged, until it has many more.
+/// Waits until the client's mailbox has pub/sub messages or invalidations. If the client is behind
+/// in reading its replies (`is_backlogged`), waits instead until the mailbox has grown by more than
+/// `BATCH_REPLY_BYTES`.
 pub(super) async fn messages_arrived(mailbox: Option<&Mailbox>, is_backlogged: bool) {
     match mailbox {
         Some(mailbox) if is_backlogged => mailbox.grown(limits::BATCH_REPLY_BYTES).await,

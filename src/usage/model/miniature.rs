@@ -9,7 +9,7 @@ use crate::types::WallMillis;
 
 use super::StoredValue;
 
-/// The small queue holds 1/N of the bytes.
+/// Eviction takes from the small queue while that queue holds at least 1/N of the bytes.
 const SMALL_DIVISOR: u64 = 10;
 /// The use count that promotes a value from the small queue to the main queue.
 const PROMOTING_USES: u8 = 2;
@@ -39,7 +39,7 @@ struct Cell {
 #[derive(Debug, Default)]
 pub(super) struct Miniature {
     cells: Vec<Cell>,
-    /// The keys and the bytes of each [`Queue`].
+    /// The keys in each [`Queue`]. The field `bytes` has the total size of each queue's values.
     queues: [VecDeque<u16>; 2],
     bytes: [u64; 2],
     /// The number of evictions from the small queue.
@@ -69,7 +69,7 @@ impl Miniature {
         cell.ghost > 0 && (self.ghosts.wrapping_sub(cell.ghost) as usize) < length
     }
 
-    /// Counts a use of a key. Returns whether the read hits.
+    /// Returns whether a key has a live value, and if so counts a use of it.
     pub(super) fn read(&mut self, key: u16, now: WallMillis) -> bool {
         let is_hit = self.holds(key, now);
         if is_hit {
@@ -79,7 +79,7 @@ impl Miniature {
         is_hit
     }
 
-    /// Stores a value. [`Self::shrink_to`] makes room for it afterwards.
+    /// Stores a value without evicting. The caller makes room afterwards, with [`Self::shrink_to`].
     pub(super) fn write(&mut self, key: u16, value: StoredValue) {
         let old = self.cell(key);
         let first_queue = if self.is_ghost(old) { Queue::Main } else { Queue::Small };
@@ -106,7 +106,8 @@ impl Miniature {
         }
     }
 
-    /// Removes all traces of a key. Its index may be reused after the next sweep.
+    /// Removes a key's value, and takes the key out of the ghost queue. The small or main queue
+    /// lists the key until the next sweep, after which its index may be reused.
     pub(super) fn forget(&mut self, key: u16) {
         self.remove(key);
         if let Some(cell) = self.cells.get_mut(usize::from(key)) {

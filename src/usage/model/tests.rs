@@ -1,4 +1,4 @@
-//! The model against loads whose hit ratios are known.
+//! Tests the model's estimates against workloads whose hit ratios are known.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -26,7 +26,8 @@ impl Replay {
     }
 
     /// Reads from 60,000 keys at 5,000 reads a second for four minutes. Keys with low numbers are
-    /// read far more often. Returns the estimated hit ratios in per cent.
+    /// read far more often. Returns the estimated hit ratios in per cent, for four memory sizes in
+    /// ascending order. Index `ACTUAL` is the actual size.
     fn run(mut self) -> [u64; 4] {
         let mut draws = Draws::new(3);
         for number in 0..1_200_000 {

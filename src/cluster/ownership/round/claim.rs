@@ -21,7 +21,7 @@ pub(super) struct Claim {
     attempt: ClaimAttempt,
     /// The slots of which this node has an in-sync copy.
     takes: SlotSet,
-    /// The slots of which no copy is in sync.
+    /// The slots of which no node has an in-sync copy.
     promotes: SlotSet,
     /// The other nodes' copies that remain to be merged, with their digests.
     copies: BTreeMap<NodeId, Vec<(Slot, u64)>>,
@@ -53,8 +53,8 @@ impl Claim {
         self.promotes.subtract(slots);
     }
 
-    /// Returns the copies that the others have of the claimed slots. Gives up the slots that turn
-    /// out to have a primary.
+    /// Handles the other members' answers to the claim, and returns the copies that those members
+    /// have of the claimed slots. Gives up the slots that turn out to have a primary.
     pub(super) fn handle_terms(&mut self, terms: &BTreeMap<NodeId, Terms>) -> Vec<PeerCopy> {
         let slots = self.slots();
         let mut copies = Vec::new();
@@ -92,8 +92,9 @@ impl Claim {
         Some((node, digests))
     }
 
-    /// Limits the number of slots in one pull, because the round waits for the pull. Returns
-    /// whether any slots were deferred to the next round.
+    /// Truncates `differing` to `PULLS_PER_ROUND_MAX` slots, because the round waits for the pull.
+    /// The claim gives up the other slots, which a later round can claim again. Returns whether
+    /// there were any such slots.
     pub(super) fn defer_excess(&mut self, differing: &mut Vec<Slot>) -> bool {
         let later = differing.split_off(differing.len().min(PULLS_PER_ROUND_MAX));
         if !later.is_empty() {

@@ -81,7 +81,8 @@ impl Body {
         })
     }
 
-    /// Appends a hash. Returns the dialect that it needs.
+    /// Appends a hash. Returns the dialect (the variant of the RDB format) that the hash needs,
+    /// which depends on whether any field has an expiry.
     fn put_hash(&mut self, hash: HashRef<'_>) -> Option<Dialect> {
         let expires = hash.is_timed() && hash.iter_timed().any(|field| field.expires_at.is_some());
         let dialect = if expires { Dialect::Redis } else { Dialect::Common };
