@@ -18,8 +18,8 @@ use crate::runtime::clock::within;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest time to wait for data from a server. It equals Redis's default timeout for a
-/// replication link.
+/// The default for the longest time to wait for data from a server. It equals Redis's default
+/// timeout for a replication link.
 pub(super) const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// The least number of bytes that one read asks for.
@@ -71,7 +71,7 @@ pub(super) fn error_text(reply: &Reply) -> Option<String> {
     if let Reply::Error(text) = reply { Some(printable(text)) } else { None }
 }
 
-/// A connection on which the client has logged in. After an error it must be dropped.
+/// A connection, logged in if its endpoint has a password. After an error it must be dropped.
 pub(super) struct Connection {
     incoming: Incoming,
     writer: Box<dyn AsyncWrite + Unpin>,

@@ -44,9 +44,9 @@ impl RingMembers {
     /// Fails if a slot may have lost all its copies, that is, if the number of nodes on the ring
     /// that have stopped or restarted reaches the number of copies per slot.
     ///
-    /// Gossip takes seconds to detect a stop or a restart. So a node also counts as stopped if it
-    /// does not confirm its membership within `timeout`. The error advises the user to run `verb`
-    /// again.
+    /// Gossip takes seconds to detect a stop or a restart. So a node also counts as stopped if
+    /// `/v1/converged` still describes it with one of the `DOUBTS` after `timeout`. The error
+    /// advises the user to run `verb` again.
     pub(super) async fn check_copies(
         &self,
         admin_client: &AdminClient,

@@ -180,7 +180,8 @@ impl Plan<'_> {
         // Only `dev` itself may notify a service manager such as systemd, so its nodes must not
         // inherit this variable.
         command.env_remove(service::NOTIFY_VARIABLE);
-        // Do not inherit the secret and the password of another cluster.
+        // This variable names a service manager's folder of credentials. The nodes must not read
+        // another cluster's secret and password from there.
         command.env_remove(CREDENTIALS_VARIABLE);
         // A separate process group, so that Ctrl-C reaches only this process, which ends the nodes.
         command.process_group(0).kill_on_drop(true);

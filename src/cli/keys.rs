@@ -16,7 +16,8 @@ use crate::cli::file_report;
 use crate::cli::output::{self, Output, Page};
 use crate::tls::Secret;
 
-/// How long a change may take: each member has a second to confirm.
+/// The timeout of a request that changes the key ring. The node answers only after it has waited
+/// for the members to confirm the ring, for which each has a second.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The longest secret that is read from stdin.
@@ -46,7 +47,8 @@ pub(super) async fn keys(
     }
 }
 
-/// Reads the secret locally, so that a file that others can read is refused before it is sent.
+/// Reads the secret in this process, not at the node, so that a file that other users can read is
+/// refused before the secret is sent.
 fn secret(file: &Path) -> Result<Secret, Failure> {
     let read = if file == Path::new("-") {
         let mut contents = Zeroizing::new(Vec::new());

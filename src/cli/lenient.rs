@@ -1,9 +1,10 @@
 //! Deserializes a struct from JSON that another release has produced, and whose fields may differ.
 //!
 //! A missing field gets a blank value (zero, empty, false), and an unknown value of an enum becomes
-//! its first variant. Each such field is returned as a *gap*. The caller must report the gaps to
-//! the user, because the node did not send these values. Subcommands that only display a response
-//! use the module `cli::answer` instead, which reads the JSON field by field.
+//! its first variant. Each such field is returned as a *gap*, except that a missing `Option` is
+//! simply `None`. The caller must report the gaps to the user, because the node did not send these
+//! values. Subcommands that only display a response use the module `cli::answer` instead, which
+//! reads the JSON field by field.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

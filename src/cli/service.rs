@@ -21,8 +21,8 @@ const TICK: Duration = Duration::from_millis(500);
 const WATCHDOG_DIVISOR: u32 = 3;
 /// The timeout extension that a starting or stopping node requests each time.
 const EXTENSION: Duration = Duration::from_secs(30);
-/// A new node that has not found its cluster counts as started after this time, because hosts may
-/// be installed one after the other.
+/// A node that has never been in a cluster, and has not found one, is reported to the service
+/// manager as ready after this time, because hosts may be installed one after the other.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of ticks beyond the stop timeout during which a stopping node keeps requesting
 /// extensions without making progress.
@@ -92,8 +92,9 @@ struct Notifier<'a> {
     manager: &'a ServiceManager,
     /// For how many ticks a stop may request extensions.
     stop_ticks: u32,
-    /// Ticks since the stop began. A change of status counts as progress: it sets a count that has
-    /// passed the stop timeout back to that timeout, so the extra ticks start again.
+    /// Ticks since the stop began. A change of the status text counts as progress: if this count
+    /// has passed the stop timeout, it is set back to that timeout, so the node gets another
+    /// `STOP_EXTRA_TICKS`.
     ticks: u32,
     has_waited: bool,
     is_stuck: bool,

@@ -1,5 +1,5 @@
 //! `status --wait`: waits until a node is ready, or its cluster has converged or is fully
-//! replicated.
+//! replicated. *Converged* means that every alive member is ready and has the same placement.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// second, from reports that are up to two seconds old.
 const VERDICT_LAG: Duration = Duration::from_secs(3);
 
-/// Waits for `goal`, then shows the status. It also waits for a node that does not answer yet.
+/// Waits for `goal`, then shows the status. If the node does not answer yet, it is polled again
+/// until `timeout`.
 pub(super) async fn wait(
     admin_client: &AdminClient,
     goal: Goal,

@@ -6,7 +6,7 @@
 pub enum Rule {
     /// Only the primary writes.
     PrimaryRole,
-    /// A slot that has a primary moves only by handover.
+    /// A node takes the role from a reachable primary only by handover.
     Handover,
     /// A replica pings the primary before it takes over by failover.
     FailoverPings,
@@ -20,7 +20,7 @@ pub enum Rule {
     RepeatOnlyHarmless,
     /// A coordinator reports an unknown outcome of a write as unknown.
     UnknownIsReported,
-    /// The higher version is kept.
+    /// Of two versions of a key, a copy keeps the higher one.
     HigherVersion,
     /// A delete leaves a tombstone.
     Tombstones,
@@ -41,14 +41,16 @@ pub enum Rule {
     Groups,
     /// Client-side caches are invalidated when key events may have been missed.
     InvalidateAfterGap,
-    /// A change is applied only to the base version that it names.
+    /// A replica applies a partial change to a value only if it has the version to which the
+    /// primary applied that change.
     Bases,
     /// While a large value is transferred in parts, a change to it is also applied to the parts
     /// that have arrived so far.
     PartsFollowChanges,
     /// A write wakes the clients that are blocked on its key.
     WakeBlocked,
-    /// A node that loses a slot redirects its blocked clients to the next primary.
+    /// A node that loses the primary role wakes the commands that are blocked on the slot, so that
+    /// they go to the next primary.
     RedirectBlocked,
     /// No copy is promoted while a paused member may return with a newer one.
     PausedIsAwaited,
@@ -56,7 +58,7 @@ pub enum Rule {
     Custody,
     /// Writes to several slots are stored as intents before any is applied.
     Intents,
-    /// Every step of a transaction needs the locks that it began with.
+    /// A step of a transaction fails if the transaction has lost its locks in that slot.
     StillHeld,
     /// A transaction's home slot never commits a transaction that it has reported as aborted.
     ResolveDropsLock,
@@ -83,7 +85,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The rules whose violation the simulated worlds must detect.
+    /// The rules whose violation the simulation of whole clusters must detect.
     pub const ALL: [Self; 24] = [
         Self::PrimaryRole,
         Self::Handover,
@@ -111,8 +113,8 @@ impl Rule {
         Self::Custody,
     ];
 
-    /// The rules of transactions. Most matter only between two particular messages, so each has a
-    /// scenario of its own in `transaction::tests`.
+    /// The rules of transactions. Breaking most of them has an effect only if something happens
+    /// between two particular messages, so each has a scenario of its own in `transaction::tests`.
     pub const OF_TRANSACTIONS: [Self; 12] = [
         Self::Intents,
         Self::StillHeld,
@@ -143,7 +145,7 @@ impl Rule {
 
 #[cfg(feature = "simulation")]
 thread_local! {
-    /// The broken rule. All nodes of a simulated world run on one thread.
+    /// The broken rule. All nodes of a simulation run on one thread.
     static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 

@@ -19,7 +19,7 @@
 //!
 //! - `state`: `ClusterState`, which all threads share, and `ClusterHandle`, one thread's access to
 //!   it. `assemble` builds the state.
-//! - `view`: an immutable snapshot of the members and the placement.
+//! - `view`: an immutable list of the members and the placement.
 //!
 //! The path of a command:
 //!
@@ -53,7 +53,8 @@
 //! - `clocks`: keeps the node's wall clock in agreement with the cluster.
 //! - `timer_lag`: measures how late timers fire.
 //! - `usage/`: samples operations for the usage by prefix and the hot keys.
-//! - `facts`, `overview_input`: data for the admin interface. `aliases` has deprecated names.
+//! - `facts`, `overview_input`: data for the admin interface (not the *cluster facts*). `aliases`
+//!   has deprecated names.
 //!
 //! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
 //! replicated bytes.

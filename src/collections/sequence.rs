@@ -15,10 +15,11 @@ use super::item::{Item, Layout};
 pub(super) const LARGE: u8 = 1;
 /// A flag in the same byte: fields of the hash may have an expiry.
 pub(super) const TIMED: u8 = 2;
-/// Bytes in block 0 before the list of free block numbers.
+/// The length of the header in block 0 of a large collection: the flags and the item count. The
+/// numbers of the unused blocks follow it.
 pub(super) const HEAD: usize = 5;
-/// Bits of a hash that a cursor omits: clients in JavaScript and others keep numbers as doubles,
-/// which are exact up to 2^53.
+/// The low bits of a name's hash that are dropped, because the rest serves as a scan cursor:
+/// clients in JavaScript and others keep numbers as doubles, which are exact up to 2^53.
 const DROPPED_BITS: u32 = 16;
 /// The number of leaf counts that are summed in one chunk.
 const SUM_CHUNK: usize = 64;
@@ -48,7 +49,7 @@ impl SequenceShape {
 
     /// Returns the maximum number of items in a leaf. A search by name reads a leaf item by item,
     /// so leaves that are searched by name are shorter. Lists are accessed by position, and longer
-    /// leaves keep queues dense.
+    /// leaves store a list that is used as a queue with less overhead.
     pub(super) const fn leaf_items(self) -> usize {
         match (self.order, self.layout) {
             (ItemOrder::Positional, Layout::Text) => 128,
@@ -186,8 +187,8 @@ impl<'a> Sequence<'a> {
         Location { leaf, at, nth }
     }
 
-    /// Returns the items at `positions`, in that order. The start of each leaf is computed only
-    /// once.
+    /// Returns the items at `positions`, in that order. The position of each leaf's first item is
+    /// computed only once.
     pub(super) fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<Item<'a>> {
         let mut begins = vec![0];
         if !self.is_small() {

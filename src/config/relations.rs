@@ -7,7 +7,7 @@ use crate::config::settings::find;
 use crate::config::{ClientConfig, Config, SentinelConfig};
 use crate::types::units::format_span;
 
-/// The highest number of prefixes with metrics. Each adds six series.
+/// The most key prefixes that `admin.metric_prefixes` may list. Each adds six series.
 const METRIC_PREFIXES_MAX: usize = 32;
 
 /// Checks every rule, and returns the first violation.
@@ -99,8 +99,8 @@ impl ClientConfig {
     }
 }
 
-/// Returns the key and the error message of a client listener that lacks authentication or a
-/// certificate.
+/// Returns the setting and the error message for a client listener that is open beyond loopback
+/// without authentication, or that uses TLS without a server certificate.
 fn trust_of_clients(client: &ClientConfig) -> Option<(&'static str, &'static str)> {
     let known = client.password_file.is_some()
         || client.acl_file.is_some()
@@ -129,9 +129,10 @@ fn trust_of_clients(client: &ClientConfig) -> Option<(&'static str, &'static str
     None
 }
 
-/// Returns the key and the error message if a sentinel port would send its clients to a client port
-/// that they cannot reach. This rule also ensures that a sentinel port is never more exposed than a
-/// client port, so the client port's rules for passwords and certificates protect both.
+/// Returns the setting and the error message if a sentinel port would send its clients to a client
+/// port that they cannot reach. This rule also ensures that a sentinel port is never more exposed
+/// than a client port, so the client port's rules for passwords and certificates protect the
+/// sentinel port too.
 fn masters_of_sentinels(
     sentinel: &SentinelConfig,
     client: &ClientConfig,

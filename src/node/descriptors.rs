@@ -1,8 +1,8 @@
 //! The budget of file descriptors.
 //!
 //! Each client needs one. Without a free descriptor, a node cannot answer admin HTTP, write its
-//! files, or even reject a client. So the limit is raised to the maximum, some descriptors are
-//! reserved for other uses, and the rest determines the client limit.
+//! files, or even reject a client. So the process's soft limit of open files is raised to its hard
+//! limit, some descriptors are reserved for other uses, and the rest determines the client limit.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -16,7 +16,7 @@ use super::shards::shards_of;
 const RESERVED: u64 = 80;
 /// Descriptors reserved for each shard thread: its wakers and its sockets to peers.
 const RESERVED_PER_SHARD: u64 = 8;
-/// The minimum number of admin HTTP connections, for TCP and for the Unix socket each.
+/// The lowest limit of admin HTTP connections, for TCP and for the Unix socket each.
 const ADMIN_MIN: u64 = 4;
 
 /// The connection limits that the descriptor budget allows.
@@ -29,7 +29,8 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// No limit, for the simulation, which uses no descriptors.
+    /// No limit of clients, and the highest limit of admin connections. It applies if open files
+    /// are unlimited, and in the simulation, which uses no descriptors.
     pub(super) const UNLIMITED: Self = Self { clients: usize::MAX, admin: ADMIN_CONNECTIONS_MAX };
 
     /// Raises the process's limit to the maximum, and divides it for a node with `shards` shard

@@ -6,7 +6,7 @@ use crate::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
 
-/// The nice value of the script thread, which lowers its priority.
+/// The nice value of the two script threads, which lowers their priority.
 const NICENESS: i32 = 10;
 
 /// The threads of a node. They end when this is dropped.
@@ -25,7 +25,7 @@ pub(super) struct OwnThreads {
     admin: RuntimeThread,
     /// The shard threads, which serve clients and peers and send calls to peers.
     shards: Vec<RuntimeThread>,
-    /// The reader of the peer port, if several shards share that port.
+    /// The reader of the peer port, if several shard threads share that port.
     port: Option<RuntimeThread>,
     /// Blocking disk I/O.
     files: RuntimeThread,
@@ -45,14 +45,14 @@ pub(super) struct Executors {
     pub(super) spare_scripts: Executor,
     pub(super) shards: Vec<Executor>,
     /// The reader of the peer port. It is not the control thread, which must not wait behind data
-    /// traffic. A single shard reads the port itself, because passing packets between threads would
-    /// cost a sixth as much as a whole replicated write.
+    /// traffic. If there is only one shard thread, it reads the port itself, because passing
+    /// packets between threads would cost a sixth as much as a whole replicated write.
     pub(super) port: Executor,
 }
 
 impl Threads {
-    /// Starts the threads, `shards` of them for shards. The peer port gets a thread only if there
-    /// are several shards.
+    /// Starts the threads, including `shards` shard threads. The peer port gets its own thread only
+    /// if there are several shard threads.
     pub(super) fn own(shards: usize) -> Result<Self, Error> {
         let control = RuntimeThread::start("control").map_err(Error::Thread)?;
         let admin = RuntimeThread::start("admin").map_err(Error::Thread)?;

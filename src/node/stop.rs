@@ -1,8 +1,9 @@
 //! The shutdown sequence.
 //!
-//! The node reports that it is not ready, stops accepting clients, and asks the clients that
-//! support it to move. It hands its slots over, announces its departure, and answers the remaining
-//! requests. Then it writes the snapshot, if it is pausing, and closes its connections.
+//! The node reports that it is not ready, stops accepting clients, and asks the clients that listen
+//! for such notifications to move to another node. It hands its slots over, announces its
+//! departure, and answers the remaining requests. Then it writes the snapshot, if it is pausing,
+//! and closes its connections.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -89,8 +90,8 @@ impl NodeState {
             _ => self.config.cluster.leave_timeout,
         };
         let saved = async {
-            // Write the cluster level to the node file first: that keeps an older release from
-            // reading the snapshot.
+            // Write the cluster level to the node file first: a release that does not support that
+            // level then refuses to start, and so never reads the snapshot.
             self.update_node_file().await;
             self.save_snapshot().await
         };
@@ -133,8 +134,8 @@ impl NodeState {
         held
     }
 
-    /// Withdraws if all data can be handed over within the timeout. Otherwise the node stays a
-    /// member and keeps serving; the error says why.
+    /// Runs `withdraw` if all data can be handed over within the timeout. Otherwise the node stays
+    /// a member and keeps serving; the error says why.
     pub(super) async fn withdraw_or_stay(
         &self,
         timeout: Option<Duration>,
@@ -174,8 +175,9 @@ impl NodeState {
         ))
     }
 
-    /// Takes the node off the ring and waits until the others have its slots, or until `abort`.
-    /// Returns how many slots it still holds.
+    /// Takes the node off the ring and waits until the others have its slots, the timeout passes,
+    /// no member is left to take them, or `abort` returns `true`. Returns how many slots it still
+    /// holds.
     async fn hand_everything_over(
         &self,
         timeout: Option<Duration>,
@@ -227,7 +229,8 @@ impl NodeState {
         self.server.clients().notify_moving(&addresses);
     }
 
-    /// Waits for moving clients to disconnect, then closes the others once they have their replies.
+    /// Waits up to `MOVING_GRACE` for the clients that got a `MOVING` notification to disconnect,
+    /// then closes the others once they have their replies.
     async fn close_clients(&self) {
         let deadline = self.clock.now() + MOVING_GRACE;
         self.wait_until(deadline, |inner| {

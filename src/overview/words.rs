@@ -6,7 +6,8 @@ use time::OffsetDateTime;
 
 use crate::types::WallMillis;
 
-/// The most names that are listed. Further ones are only counted.
+/// The number of names that are listed before the rest are only counted. A single further name is
+/// listed too.
 const NAMES_MAX: usize = 3;
 
 /// Formats `1234567` as `1,234,567`.

@@ -21,7 +21,7 @@ pub enum Record<'a> {
     },
     /// The source of a function library.
     Library(&'a [u8]),
-    /// Data of a module that belongs to no key. It is skipped.
+    /// A module's global data, which is not part of any key. It is skipped.
     ModuleData(ModuleName),
     /// The start of a key. Its items and [`KeyEnd`](Self::KeyEnd) follow.
     Key(KeyHead<'a>),
@@ -89,7 +89,7 @@ enum State {
 }
 
 impl FileReader {
-    /// Returns whether the whole file has been read and its checksum verified.
+    /// Returns whether the whole file has been read, and its checksum verified if it has one.
     pub fn is_finished(&self) -> bool {
         matches!(self.state, State::Finished)
     }

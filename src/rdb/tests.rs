@@ -1,5 +1,5 @@
-//! Tests that read RDB files whole, in pieces, and after damaging them. Real servers wrote the
-//! files, driven by `tests/rdb/record`.
+//! Tests that read RDB files whole, in pieces, and after damaging them. The script
+//! `tests/rdb/record` had real Redis and Valkey servers write the files.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -65,7 +65,8 @@ impl Contents {
         }
     }
 
-    /// Returns a key on one line. The items of the types without an order are sorted.
+    /// Returns the type and the items of a key as one line. The items of the types without an order
+    /// are sorted.
     fn line(&self, key: &str) -> String {
         let mut parts = self.keys[key].clone();
         if matches!(parts[0].as_str(), "set:" | "hash:" | "sorted set:") {

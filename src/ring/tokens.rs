@@ -1,10 +1,11 @@
 //! Virtual nodes: the points of each member on the ring.
 //!
-//! Only this file uses the `hashring` crate. A virtual node is hashed by one write of fixed
-//! little-endian bytes, because derived `Hash` implementations may vary with the compiler and the
-//! machine, which would move the points. The crate's ring is built once, in node id order so that
-//! ties resolve identically everywhere. That ring is then copied into a plain list, because the
-//! crate's replica search copies the whole ring and repeats nodes.
+//! Only this file uses the `hashring` crate. A virtual node is hashed by passing a fixed array of
+//! little-endian bytes to the hasher in one call, because derived `Hash` implementations may vary
+//! with the compiler and the machine, which would move the points. The crate's ring is built once,
+//! in node id order so that ties resolve identically everywhere. That ring is then copied into a
+//! plain list, because the crate's replica search copies the whole ring and can return several
+//! points of the same member.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 

@@ -1,4 +1,4 @@
-//! `MONITOR`: streams every command of this node's clients to the monitoring clients.
+//! `MONITOR`: streams the commands of this node's clients to the monitoring clients.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,8 +3,9 @@
 //! A slot's *table* indexes its entries, which are stored in the shard's buffers, the *pages*. The
 //! entries of a detached table are still in the pages, where they count as live until a step marks
 //! them dead. Until all are marked, no code is allowed to iterate over the shard's pages. So the
-//! expiry sweep, page compaction and tombstone removal wait, and eviction frees garbage first. If
-//! the shard has no other entries, its pages are freed without being read.
+//! expiry sweep, page compaction and tombstone removal wait, and eviction frees the garbage before
+//! it evicts any entry. If the shard has only detached entries, its pages are freed without being
+//! read.
 
 use std::mem;
 
@@ -28,8 +29,8 @@ const FREE_STEP: usize = 16;
 pub(super) struct Garbage {
     /// Tables whose entries are still in the pages.
     tables: Vec<SlotTable>,
-    /// The entries that are being marked dead. They are taken from `tables`, one part of a table at
-    /// a time.
+    /// The entries that are being marked dead. They are taken from `tables`, one *part* at a time.
+    /// A part is a hash table that covers a range of a slot's key hashes.
     handles: Vec<Handle>,
     /// Tables whose pages have been discarded.
     dead_tables: Vec<SlotTable>,

@@ -1,17 +1,19 @@
 //! The allocator for large values and for pages, the buffers that hold a shard's entries. It hands
-//! out extents of slabs, which are large enough for the system allocator to map them individually.
+//! out *extents*, which are ranges of bytes in slabs. A slab is large enough for the system
+//! allocator to map it individually. In this file, a *block* is a range of free bytes, not a piece
+//! of a collection.
 //!
 //! ```text
 //!   slab 0   ▓▓▓▓░░▓▓▓░▓▓▓▓▓▓▓▓░░░▓▓      ▓ extents in use   ░ blocks of free bytes
 //!   slab 1   ▓▓▓▓▓▓░░░░░░░░░░░░░░░░░
 //! ```
 //!
-//! A general allocator fragments when long-lived and short-lived allocations mix: with requests of
-//! 100 KB in flight a process uses a third more than its budget, and twice its budget when small
-//! values follow large ones. This allocator takes the shortest free block that fits, and merges
-//! adjacent free blocks. When the slabs have much free space in total, one slab is *evacuated*: its
-//! contents move to other slabs, or are packed into a new one, and its memory returns to the
-//! system. Memory that was never written costs nothing.
+//! A general allocator fragments when long-lived and short-lived allocations mix: with such an
+//! allocator and requests of 100 KB in flight, a process uses a third more than its budget, and
+//! twice its budget when small values follow large ones. This allocator takes the shortest free
+//! block that fits, and merges adjacent free blocks. When the slabs have much free space in total,
+//! one slab is *evacuated*: its contents move to other slabs, or are packed into a new one, and its
+//! memory returns to the system. The part of a slab that was never written uses no physical memory.
 //!
 //! A value larger than a sixteenth of a slab gets a standalone allocation, because moving it would
 //! hold a lock too long. That allocation is at least as large as a slab, so that it is mapped
@@ -68,8 +70,8 @@ impl Extent {
         self.slab == slab && !self.bytes.is_empty()
     }
 
-    /// Returns whether the extent was all zeros when it was allocated. Zeroing it again would fault
-    /// in every page: 50 ms for 60 MB, under a shard lock.
+    /// Returns whether the extent is known to have been all zeros when it was allocated. Zeroing it
+    /// again would fault in every operating system page: 50 ms for 60 MB, under a shard lock.
     pub(super) const fn is_zeroed(&self) -> bool {
         self.slab == STANDALONE
     }

@@ -13,9 +13,9 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `sampler` | chooses events, at a rate that does not depend on the load |
+//! | `sampler` | chooses about the same number of events per second under any load |
 //! | `log` | keeps the latest samples |
-//! | `prefix` | folds a key's name into a prefix without ids |
+//! | `prefix` | reduces a key's name to a prefix, with `*` for words that look like ids |
 //! | `tally` | sums samples by prefix |
 //! | `hot` | sums samples by key, hash tag and slot |
 //! | `model` | simulates the cache at other sizes |

@@ -37,7 +37,7 @@ pub(super) struct Facts {
     pub(super) ports: Vec<Port>,
     /// The seeds.
     pub(super) seeds: Vec<Seed>,
-    /// The routes to the seeds, and to the peers of the local node.
+    /// The routes to the seeds, and to the peers of the queried node if it runs on this machine.
     pub(super) routes: Vec<Route>,
     /// The reports of the node whose admin API was queried; `None` if no node answered.
     pub(super) node: Option<NodeFacts>,
@@ -63,7 +63,7 @@ pub(super) struct MachineFacts {
     /// The receive buffer that a UDP socket got when it requested as much as a node does, in bytes.
     /// `None` if the test failed.
     pub(super) receive_buffer: Option<usize>,
-    /// The limit of open files; `None` if unlimited.
+    /// The hard limit of open files; `None` if unlimited.
     pub(super) open_files: Option<u64>,
     /// The mode of transparent huge pages; `None` if the system has none.
     pub(super) huge_pages: Option<String>,

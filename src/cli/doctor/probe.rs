@@ -67,7 +67,8 @@ async fn seed(name: String) -> Seed {
     Seed { name, addresses }
 }
 
-/// Looks up the routes to the seeds and peers. Addresses without a route are left out.
+/// Looks up the routes to the seeds and, if `node` runs on this machine, to its peers. Addresses
+/// without a route are left out.
 fn routes(seeds: &[Seed], node: Option<&NodeFacts>) -> Vec<Route> {
     let seeds = seeds.iter().flat_map(|seed| seed.addresses.iter().flatten().copied());
     let peers = node.filter(|node| node.is_here).into_iter().flat_map(|node| &node.peers);
@@ -82,8 +83,8 @@ fn route_mtu(to: SocketAddr) -> io::Result<u32> {
     Ok(if to.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) }?)
 }
 
-/// Lists the snapshots that were set aside. Finds none in an unreadable folder; the function
-/// `folder` reports that case.
+/// Lists the snapshot files that a node has set aside under another name instead of deleting them.
+/// Finds none in an unreadable folder; the function `folder` reports that case.
 fn set_aside(folder: &Path) -> SetAsideFiles {
     let existing = |name: &str| Some(folder.join(name)).filter(|path| path.exists());
     SetAsideFiles {
@@ -177,7 +178,8 @@ fn validity(path: &Path, any_will_do: bool) -> Validity {
     from.zip(until).map_or_else(none, |(from, until)| Validity::Between(from, until))
 }
 
-/// Tries to bind every port in the settings. Port 0 is not reported.
+/// Tries to bind every port in the settings. Addresses with port 0, which selects any free port,
+/// are left out of the result.
 fn ports(config: &Config) -> Vec<Port> {
     let tcp = |address: SocketAddr| Net::Os.bind_tcp(address).map(drop);
     let udp = |address: SocketAddr| Net::Os.bind_udp(address, UDP_BUFFER).map(drop);

@@ -9,9 +9,9 @@
 //!                        └─────► commands, in order ───────┘
 //! ```
 //!
-//! A *stale* key here is one whose commands cannot be replayed in the cluster, so its whole value
-//! is fetched from the source. Whatever does not arrive in the cluster is named and counted in the
-//! `report`.
+//! `snapshot` is the module that reads RDB data, not a node's snapshot. A *stale* key here is one
+//! whose commands cannot be replayed in the cluster, so its whole value is fetched from the source.
+//! Whatever does not arrive in the cluster is named and counted in the `report`.
 //!
 //! | files | purpose |
 //! |---|---|
@@ -19,7 +19,7 @@
 //! | `snapshot`, `convert`, `batch` | from RDB data to writes |
 //! | `target`, `nodes` | sending writes to the cluster |
 //! | `live`, `link`, `source`, `scan` | reading a running server |
-//! | `follow`, `translate`, `stale`, `databases` | applying its later writes |
+//! | `follow`, `translate`, `stale`, `databases` | applying that server's later writes |
 //! | `url`, `replies` | the address of a source, and what servers say of themselves |
 
 mod batch;
@@ -63,7 +63,8 @@ enum Origin {
     Server(Endpoint),
 }
 
-/// Runs `import`. The summary is printed even if the import fails midway.
+/// Runs `import`. The summary is printed even if the import fails midway, provided that it has
+/// copied, or failed to copy, any key.
 pub(super) async fn import(
     admin_client: &AdminClient,
     args: &ImportArgs,

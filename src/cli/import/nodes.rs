@@ -33,9 +33,9 @@ const ARGUMENT_MAX_DEFAULT: usize = 64 << 20;
 
 /// The nodes of the cluster, as they were when the import began.
 pub(super) struct Nodes {
-    /// The reachable nodes. The first is the one whose admin API the command uses.
+    /// The reachable nodes. The first is the one whose admin API the import uses.
     reachable: Vec<Node>,
-    /// The names of the other living members.
+    /// The names of the alive or suspect members that cannot be reached from here.
     unreachable: Vec<String>,
     /// For each slot, the index of the node that gets its keys.
     node_of_slot: Vec<usize>,
@@ -150,7 +150,8 @@ impl Nodes {
         Err(failure)
     }
 
-    /// Reports the evictions since the import began, and fails if all copies of a slot may be lost.
+    /// Reports the evictions since the import began, and fails if a slot may have lost all its
+    /// copies since then.
     pub(super) async fn audit(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
         let steady = self.report_evictions(report).await;
         let Ok(members) = admin.get::<Value>("/v1/members").await else {
@@ -248,7 +249,8 @@ async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
     let opened = within(NODE_SILENCE_MAX, Connection::open(endpoint)).await;
     let mut connection = opened.unwrap_or_else(|| Err(io::Error::other("no answer")))?;
     connection.set_silence_max(NODE_SILENCE_MAX);
-    // A refused `SELECT` in a pipeline would send the following keys to the wrong database.
+    // Check now that the user may run `SELECT`. If it were refused later in a pipeline, the import
+    // would send the following keys to the wrong database.
     if let Some(error) = error_text(&connection.call(&[b"SELECT", b"0"]).await?) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, error));
     }

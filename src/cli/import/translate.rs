@@ -6,7 +6,8 @@
 //! expiry only if the command changes the expiry. Commands that change an expiry are therefore sent
 //! in a form whose reply shows whether the key still had an expiry in the cluster. The same holds
 //! for the fields of a hash. Any other late command may create the key again, without an expiry, so
-//! `follow` compares the expiry afterwards.
+//! the module `follow` afterwards checks whether a key without an expiry in the cluster has none at
+//! the source either.
 
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::link::Command;
@@ -44,9 +45,10 @@ pub(super) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     Any,
-    /// The command's condition held, as it did at the source.
+    /// The reply shows that the command took effect, as it did at the source: its condition, such
+    /// as `XX`, held.
     TookEffect,
-    /// The condition held for each field.
+    /// The reply shows that the command took effect on each hash field that it names.
     FieldsChanged,
     /// No reply can confirm that the states were the same, so the check always fails.
     Never,

@@ -11,7 +11,8 @@
 //! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone (`retry`) |
 //!
 //! The module `primary` continues the path. If a command has keys in several slots, `resolve_slot`
-//! passes it to the module `transaction` instead.
+//! passes it to the module `transaction` instead, provided that it came from the client port and
+//! the cluster level has transactions.
 //!
 //! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which client
 //! libraries retry); or `outcome unknown`, for a write that was sent, was not answered, and is not

@@ -25,7 +25,8 @@ const FIELDS_PER_ROUND: usize = 200_000;
 const HASHES_PER_STEP: usize = 16;
 /// The number of fields, or of entries in the background scan, visited per acquisition of a lock.
 const STEP: usize = 500;
-/// The minimum interval between two checks of a hash, in milliseconds.
+/// The minimum delay, in milliseconds, with which a check of a hash schedules the next one. A write
+/// or the background scan may schedule an earlier check.
 const PAUSE: u64 = 1_000;
 /// `PAUSE` is lengthened by one millisecond for every `FIELDS_PER_MILLI` fields of the hash.
 const FIELDS_PER_MILLI: u64 = 10;
@@ -55,7 +56,8 @@ impl ClusterHandle {
         for checked in 0..HASHES_PER_ROUND {
             if checked % HASHES_PER_STEP == HASHES_PER_STEP - 1 {
                 tokio::task::yield_now().await;
-                // The remaining hashes wait until the readers of keyspace events have caught up.
+                // If a reader of keyspace events is far behind, leave the remaining hashes to a
+                // later round.
                 if shared.events.are_wanted() && !shared.events.has_capacity(shared.clock.now()) {
                     return;
                 }

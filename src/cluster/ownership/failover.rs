@@ -1,5 +1,5 @@
-//! Failover from the perspective of a write, which waits until its slot has a primary again. `plan`
-//! decides which node becomes the primary.
+//! Failover from the perspective of a write, which waits until its slot has a primary again. The
+//! module `plan` decides which node becomes the primary.
 //!
 //! 1. The coordinator suspects the primary, or gets no answer from it. If the write was certainly
 //!    not executed, or is harmless to repeat, it goes to the next member of the replica set, with a
@@ -9,7 +9,7 @@
 //! 3. The replica waits for the result. Either the replica becomes the primary, or the existing
 //!    primary is healthy and the coordinator is told to use that node.
 //!
-//! A primary that answers *busy* never causes a failover.
+//! If the primary answers that it is too busy for the write, the coordinator requests no failover.
 
 use std::time::Duration;
 

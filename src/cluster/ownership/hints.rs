@@ -55,7 +55,8 @@ impl Hints {
         for slot in slots.iter() {
             let hint = self.slots[slot.index()].load(Ordering::Relaxed);
             let index = usize::try_from(hint >> 16).unwrap_or_default().checked_sub(1);
-            // A node that was added concurrently may not be in `nodes` yet.
+            // A node that was added after `nodes` was loaded above is not in that list. Its slots
+            // count as having no hint.
             match index.and_then(|index| known.get_mut(index)) {
                 Some(set) => set.get_or_insert_with(SlotSet::new).insert(slot),
                 None => unknown.insert(slot),

@@ -1,7 +1,8 @@
 //! Looks up the node that this node believes to be a slot's primary, and ends this node's own role
 //! as the primary.
 //!
-//! A node that learns of a higher term than its own is no longer the primary.
+//! A node that learns of a higher term than its own is no longer the primary. `deposed` describes
+//! the exception for a hollow term.
 
 use super::Ownership;
 use std::sync::atomic::Ordering;
@@ -44,9 +45,9 @@ impl ClusterState {
                     && self.view.load().standing(hint.node) != Liveness::Gone
             });
             if header.copy.is_primary() && header.copy.term().is_hollow() && successor.is_none() {
-                // The higher term's primary is gone, so this node takes an even higher term. A
-                // repair sends the new term to the nodes that were synced under this node's hollow
-                // term (see `promote`).
+                // The higher term's primary is gone or unknown, so this node takes an even higher
+                // term. A repair sends the new term to the nodes that were synced under this node's
+                // hollow term (see `promote` in `take.rs`).
                 header.copy.go_above(term, self.options.me);
                 let view = self.view.load();
                 let set = view.replica_set(slot).map(|placed| placed.node);
@@ -100,7 +101,8 @@ impl Ownership {
 }
 
 impl Ownership {
-    /// Drops this node's copy of the slot. Called under the slot's lock.
+    /// Drops this node's copy of the slot, unless this node is the slot's primary. Called under the
+    /// slot's lock.
     pub(in crate::cluster) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
         let header = shard.header_mut(slot);
         if header.copy.drop_copy() {

@@ -30,8 +30,9 @@ impl ClusterState {
         lagging
     }
 
-    /// Marks a slot as dirty for each replica that reports its copy as doubtful, so that the copy
-    /// is repaired. A replica that was fenced may have missed writes, or follow an older term.
+    /// For each slot whose primary is this node, marks the slot as dirty for each replica that
+    /// reports its copy as doubtful, so that the copy is repaired. A replica that was fenced may
+    /// have missed writes, or follow an older term.
     pub(in crate::cluster) fn mark_doubtful_dirty(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.own_report().primary;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
@@ -45,8 +46,9 @@ impl ClusterState {
     }
 
     /// Returns whether every member that has not left is alive, active and up to date, and no sync
-    /// is running here. A dead member makes the result `false` even after its removal from the
-    /// ring, because it may return with old data.
+    /// is running here. A peer is up to date if it has missed none of this node's writes, and
+    /// reports all its assigned slots as in sync. A dead member makes the result `false` even after
+    /// its removal from the ring, because it may return with old data.
     pub(in crate::cluster) fn is_fully_replicated(&self) -> bool {
         let view = self.view.load();
         let links = self.replication.links.load();

@@ -42,7 +42,7 @@ impl Commands for LoadLimits<'_> {
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         let now = self.shared.clock.now();
         self.work = self.work.saturating_add(work);
-        // The time for compiling does not count.
+        // The deadline is set at the first call, so the time for compiling does not count.
         let deadline = *self.deadline.get_or_insert(now + LOAD_TIMEOUT);
         if now >= deadline || self.work > LOAD_WORK_MAX { Err(Stop::Time) } else { Ok(()) }
     }
@@ -135,8 +135,8 @@ impl ClusterHandle {
         self.change_libraries(|all| all.plan_install(&libraries, policy)).await
     }
 
-    /// Reports a function that is running on a script thread: of any node on the client port, and
-    /// of this node on the cluster port.
+    /// Reports a function that is running on a script thread. A request on the client port covers
+    /// all nodes, and one on the cluster port covers only this node.
     async fn function_stats(&self, call: &OwnedCall) -> Result<Bytes, String> {
         let mut running =
             self.shared.scripts.describe_function(call.proto, self.shared.clock.now());

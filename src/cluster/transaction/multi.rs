@@ -14,7 +14,8 @@ use super::watch::WatchedKey;
 /// A command of a transaction, as `EXEC` finds it.
 #[derive(Clone, Debug)]
 pub enum Queued {
-    /// The reply of a command that runs at the connection or the node.
+    /// The reply of a command that the server has already handled: it was refused, or it concerns
+    /// only the connection or this node.
     Done(Bytes),
     /// A command on keys.
     Command {
@@ -49,7 +50,7 @@ pub struct Transaction {
     pub port: Port,
     /// Bytes that the reply may have.
     pub reply_limit: usize,
-    /// The commands of the connection that are in flight.
+    /// The connection's record of its commands in flight, which keeps them in order.
     pub order: Arc<CommandOrder>,
 }
 
@@ -59,8 +60,9 @@ pub(in crate::cluster) const fn is_message(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Publish | Id::SPublish)
 }
 
-/// Returns whether a command may split a transaction into parts, so that all earlier commands
-/// finish before it starts.
+/// Returns whether a command splits a transaction into parts, so that all earlier commands finish
+/// before it starts. It also returns `true` for scripts, although a caller may run those within a
+/// part.
 pub(in crate::cluster) const fn splits(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
 }

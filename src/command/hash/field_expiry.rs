@@ -59,7 +59,7 @@ enum Condition {
     Nx,
     /// The field has an expiry.
     Xx,
-    /// The new expiry is later. No expiry counts as later than any time.
+    /// The new expiry is later. A field without an expiry counts as expiring later than any time.
     Gt,
     /// The new expiry is earlier.
     Lt,

@@ -77,7 +77,8 @@ pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
     reply.map(if shown.is_some() { 9 } else { 10 });
     for (name, number) in [
         ("length", length),
-        // Streams are stored in blocks here, so report those in place of radix tree nodes.
+        // Streams are stored in blocks here, not in a radix tree, so both fields are derived from
+        // the number of leaves.
         ("radix-tree-keys", leaves),
         ("radix-tree-nodes", leaves.saturating_add(1)),
     ] {
@@ -144,7 +145,7 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
             reply.map(5);
             reply.bulk("name");
             reply.bulk(name);
-            // Only the time of the last delivery is tracked, so both fields report it.
+            // A consumer has only one timestamp, `seen`, so both fields are derived from it.
             for name in ["seen-time", "active-time"] {
                 reply.bulk(name);
                 reply.integer(consumer.seen.cast_signed());
@@ -207,7 +208,7 @@ pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
         call.reply.bulk(name);
         call.reply.bulk("pending");
         call.reply.count(counts.get(&consumer.number).copied().unwrap_or(0));
-        // Only the time of the last delivery is tracked, so both fields report it.
+        // A consumer has only one timestamp, `seen`, so both fields are derived from it.
         for name in ["idle", "inactive"] {
             call.reply.bulk(name);
             call.reply.integer(idle);

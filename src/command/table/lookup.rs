@@ -109,8 +109,8 @@ pub(crate) fn row_index(row: &CommandSpec) -> Option<usize> {
     usize::from(*ROW_BY_NUMBER.get(usize::from(row.id.wire()))?).checked_sub(1)
 }
 
-/// Returns the spec for a command number from a peer. Subcommands that never travel between nodes
-/// are not found.
+/// Returns the spec for a command number from a peer. Returns `None` for a subcommand that does not
+/// run on a slot, because no node sends those.
 pub(crate) fn by_wire(wire: u16) -> Option<&'static CommandSpec> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }

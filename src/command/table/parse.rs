@@ -64,7 +64,7 @@ pub(crate) fn check_level(
     args: &[&[u8]],
     cluster: impl FnOnce() -> u16,
 ) -> Result<(), String> {
-    /// The level that introduces these options.
+    /// The cluster level that introduces the options named below.
     const NEEDED: u16 = 2;
     let may_compare = |option: &&[u8]| matches!(option, [b'i' | b'I', ..]);
     let options = match row.id {
@@ -87,7 +87,8 @@ pub(crate) fn check_level(
 
 /// Returns each key of a request with its associated arguments (for `MSET`, its value), in order.
 ///
-/// Each part of a fan-out consists of the command name and the groups of one slot.
+/// When a command fans out, the request for each slot consists of the command name and these slices
+/// for the slot's keys.
 pub(crate) fn key_groups<'s, 'a>(
     row: &CommandSpec,
     args: &'s [&'a [u8]],
@@ -222,7 +223,8 @@ pub(crate) fn accesses(
     args: &[&[u8]],
 ) -> impl Iterator<Item = &'static [&'static str]> + use<> {
     let first = match row.id {
-        // `SET` reads the key only with the `GET` option.
+        // `SET` returns the old value only with the `GET` option. A comparison such as `IFEQ` reads
+        // that value without returning it.
         Id::Set => match SetOptions::parse(args) {
             Ok(options) if !options.answers_old() && options.compares() => RW_UPDATE,
             Ok(options) if !options.answers_old() => OW_UPDATE,
@@ -257,8 +259,8 @@ pub(crate) fn offset(row: &CommandSpec, args: &[&[u8]]) -> usize {
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
 }
 
-/// Returns whether a command replaces the values of its keys regardless of their previous state,
-/// unless it is refused for lack of memory.
+/// Returns whether a command replaces the values of its keys regardless of their previous state.
+/// The result ignores that the command may be refused for lack of memory.
 pub(in crate::command) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match (row.id, args) {
         (Id::MSet, _) => true,

@@ -14,10 +14,10 @@
 //! its outcome. Other code holds a [`Members`] handle or reads the published [`MemberTable`].
 //!
 //! Invariants:
-//! - No call, queue or answer of a peer blocks the task, and each is bounded.
+//! - The task never blocks on a call to a peer, a queue or a peer's answer. All three are bounded.
 //! - The table is sorted by node id, contains this node, and is replaced as a whole.
-//! - Once a node is `formed`, it publishes the facts (cluster-wide settings) of its cluster. Until
-//!   then it publishes its own stored or configured ones.
+//! - Once a node is in a cluster (`MemberTable::formed`), it publishes the facts (cluster-wide
+//!   settings) of its cluster. Until then it publishes its own stored or configured ones.
 //!
 //! The files, in reading order:
 //!
@@ -111,7 +111,7 @@ pub(crate) struct MembersOptions {
     pub identity: Identity,
     /// This node's metadata.
     pub meta: NodeMeta,
-    /// This node's optional ports.
+    /// This node's TLS and Sentinel addresses, where it has them.
     pub ports: OptionalPorts,
     /// The set of gossip timings.
     pub profile: GossipProfile,
@@ -125,9 +125,11 @@ pub(crate) struct MembersOptions {
     pub level: u16,
     /// The cluster levels that this node supports.
     pub levels: Protocols,
-    /// The time for which all members must have supported a higher level before it is raised.
+    /// The time for which all members must have supported a higher level before the cluster level
+    /// is raised.
     pub upgrade_grace: Duration,
-    /// Peer addresses of seeds as `host:port`; the order matters for forming.
+    /// Peer addresses of seeds as `host:port`. If no cluster exists yet, the node that is listed
+    /// first has priority to form it.
     pub seeds: Vec<String>,
     /// The last known members and their peer addresses, which count as seeds.
     pub last_known: Vec<(NodeId, SocketAddr)>,
@@ -139,7 +141,7 @@ pub(crate) struct MembersOptions {
     /// persisted.
     pub on_generation: PersistFn<Generation>,
     /// Persists a new key ring. This node confirms to its peers that it has the key ring only once
-    /// the write has ended.
+    /// the attempt to write it has ended.
     pub on_keys: PersistFn<KeyRingRecord>,
 }
 
@@ -177,7 +179,7 @@ pub struct MemberInfo {
     pub meta: Option<Arc<NodeMeta>>,
     /// The newest cluster level that it supports, once known.
     pub newest_level: Option<u16>,
-    /// Its optional ports, as far as they are known.
+    /// Its TLS and Sentinel addresses, as far as they are known.
     pub ports: OptionalPorts,
 }
 
@@ -229,8 +231,9 @@ impl MemberTable {
         self.members.get(at)
     }
 
-    /// Iterates over the other members that have not left, with their peer addresses. They are
-    /// stored in the node file, and passed to `MembersOptions::last_known` at the next start.
+    /// Iterates over the other members that have not left, with their peer addresses. Members whose
+    /// address is not known yet are skipped. The results are stored in the node file, and passed to
+    /// `MembersOptions::last_known` at the next start.
     pub fn last_known(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
         self.members
             .iter()
@@ -374,7 +377,8 @@ impl Members {
         change: KeyChange,
     ) -> Result<KeyChangeOutcome, KeysError> {
         let before = self.keys().await.ok_or(KeysError::Stopping)?;
-        // Adding a key needs no confirmation, because no node encrypts with it yet.
+        // Before a change, the other members must confirm that they have the current key ring.
+        // Adding a key is exempt, because no node encrypts with the new key yet.
         if !matches!(change, KeyChange::Add(_)) {
             let late = self.ask(Command::ConfirmKeys).await.ok_or(KeysError::Stopping)?;
             if !late.is_empty() {

@@ -100,8 +100,9 @@ impl MemberClient {
         (self.codec.decode)(&bytes).ok_or(CallError::Lost)
     }
 
-    /// Asks all addresses of a seed at once, so that dead ones delay no answer by more than one
-    /// timeout.
+    /// Asks the addresses of a seed concurrently, so that dead ones delay no answer by more than
+    /// one timeout. Skips this node's address and those in `alive`, and asks at most
+    /// `SEED_ADDRESSES_MAX`.
     pub(super) async fn ask_seed(
         self,
         seed: String,

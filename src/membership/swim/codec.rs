@@ -1,9 +1,10 @@
 //! The bytes of a gossip packet, before it is encrypted.
 //!
-//! Two thirds of the packets of an idle cluster are a bare header, so the header is kept small. The
-//! receiver knows its own identity, so eight bytes identify it: the tag of its node id, and a
-//! digest of the identity that the sender knows for it. In the layouts, integers are little-endian
-//! and `v` is LEB128:
+//! Two thirds of the packets of an idle cluster consist of only a header, so the header is kept
+//! small. The receiver knows its own identity, so the header names the receiver with only eight
+//! bytes: the tag of its node id, and a digest of the identity that the sender knows for it. In the
+//! layouts, integers are little-endian and `v` is LEB128. In the flags, 8 and 16 are the values of
+//! single bits:
 //!
 //! ```text
 //! identity  flags u8 (phase 3 bits | v6 8 | zone 16), node 16 B, ip 4 or 16 B, port u16,
@@ -26,7 +27,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::membership::swim::backchannel::{Backchannel, SharedBackchannel};
 use crate::types::{Generation, Identity, NodeId, Phase, Weight};
 
-/// An error in encoding or decoding a packet. The buffer is unchanged.
+/// An error in encoding or decoding a packet. Nothing was written to the packet's buffer, or
+/// consumed from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(super) enum CodecError {
     /// The packet is full; foca sends the rest with the next one.
@@ -63,8 +65,8 @@ impl ShortName {
         Self { tag: identity.node.tag(), digest: u32::from_le_bytes([a, b, c, d]) }
     }
 
-    /// Returns `own` if this is its name. Otherwise returns a placeholder: a different identity of
-    /// the same node if the tag matches, or that of a different node.
+    /// Returns `own` if `self` is the short name of `own`. Otherwise returns a placeholder: a
+    /// different identity of the same node if the tag matches, or that of a different node.
     fn resolve(self, own: &Identity, own_name: Self) -> Identity {
         if self == own_name {
             own.clone()

@@ -3,8 +3,9 @@
 //! When a partition heals, each half considers the other dead, so adopting each other's records
 //! would mark all members as dead. The member itself therefore resolves a conflict between *dead*
 //! and *alive* in one generation: it is told to renew, that is, to take a higher generation. A
-//! record is adopted only if its member is unknown here, if it is newer than this node's, or if its
-//! state is *left*, which the member itself has announced.
+//! record is adopted only if its member is unknown here, if it is newer than this node's record of
+//! that member, or if its state is *left*, which is a deliberate departure and not the result of a
+//! failed probe.
 
 use std::cmp::Ordering;
 

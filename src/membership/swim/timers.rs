@@ -14,9 +14,11 @@ use crate::types::{Generation, Identity, Instant, NodeId};
 pub(super) enum TimerAction {
     /// One of foca's own timers.
     Foca(Timer<Identity>),
-    /// Announce to dead members while this node is alone, and forget those that are long gone.
+    /// Contact dead members if this node is alone, and forget the members that have been dead or
+    /// left for a long time.
     Housekeeping,
-    /// Declare a suspect dead, if the suspicion was learned by gossip and has not been refuted.
+    /// Declare a suspect dead, unless it has refuted the suspicion. foca does so only at the node
+    /// whose probe failed, so this timer covers the suspicions that were learned by gossip.
     DecideSuspicion(Identity, u16),
     /// Remove a dead member from the ring.
     Remove(NodeId, Generation),

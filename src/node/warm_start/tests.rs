@@ -54,7 +54,8 @@ struct Fleet {
     /// The folder of the admin sockets.
     sockets: tempfile::TempDir,
     clock: SimulatedClock,
-    /// Milliseconds that were skipped while all nodes were stopped.
+    /// The milliseconds that are added to the wall clock of a starting node, to simulate time in
+    /// which all nodes were stopped.
     skipped: i64,
     storages: Vec<MemoryStorage>,
     addresses: Vec<String>,
@@ -132,7 +133,7 @@ impl Fleet {
                     protocols: Protocols::OWN,
                 };
                 match Box::pin(Node::start_in(config.clone(), seams)).await {
-                    // The previous node has not closed its port yet.
+                    // The previous run of this node has not closed its port yet.
                     Err(Error::Transport(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
                     started => return started.unwrap(),
                 }
@@ -329,7 +330,8 @@ async fn without_a_former_member_the_snapshot_is_set_aside_and_can_be_restored()
     assert_eq!(fleet.keys().await, all_keys());
 }
 
-/// An empty slot must be reported as restored too. Otherwise the first node's older copy wins.
+/// After the flush, the snapshot of node 1 has slots with floors but no entries. Node 1 must report
+/// them as copies loaded from its snapshot too. Otherwise the older copies of node 0 win.
 #[tokio::test]
 async fn a_flush_outlives_the_snapshot_of_a_node_that_stopped_before_it() {
     let mut fleet = Fleet::new(2).await;
@@ -358,8 +360,8 @@ fn edit(storage: &MemoryStorage, change: impl FnOnce(&mut Vec<u8>)) {
     storage.write("snapshot", &bytes).unwrap();
 }
 
-/// Restarts a single node after `spoil` has changed its folder or settings. Checks that the file is
-/// kept and reported, and returns how many keys were loaded.
+/// Restarts a single node after `spoil` has changed its folder or settings. Checks that the
+/// snapshot file is kept under another name and reported, and returns how many keys were loaded.
 async fn keys_after(mut fleet: Fleet, spoil: impl FnOnce(&MemoryStorage, &mut Config)) -> usize {
     fleet.stop(&[0]).await;
     spoil(&fleet.storages[0], &mut fleet.config);

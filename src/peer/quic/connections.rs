@@ -1,5 +1,5 @@
 //! The registry of open connections, used for statistics and to close those of a dead or silent
-//! member.
+//! member. It is unrelated to the cluster's *registry* of settings and function libraries.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -69,8 +69,8 @@ impl Traffic {
         }
     }
 
-    /// Adds the increase from `before` to `now`. It saturates, because a path change resets quinn's
-    /// counters.
+    /// Adds the increase from `before` to `now`. A counter that has decreased adds nothing: quinn
+    /// resets counters when a connection's network path changes.
     fn add(&mut self, now: Self, before: Self) {
         self.lost_packets += now.lost_packets.saturating_sub(before.lost_packets);
         self.congestion_events += now.congestion_events.saturating_sub(before.congestion_events);

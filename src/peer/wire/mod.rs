@@ -3,7 +3,7 @@
 //! - `hello`, `frame`: the transport's handshake, and the framing of opaque payloads.
 //! - `message`: the requests and responses in those payloads. `raw` has their byte string types.
 //! - `bundle`: several operations in one request.
-//! - `snapshot`: the encoding of a record.
+//! - `snapshot`: the encoding of a record, for replication, sync and repair.
 //! - `replication`: the items of a replication queue and of a sync.
 //! - `transaction`: the messages and the ledger of transactions over several slots.
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
@@ -11,7 +11,7 @@
 //! - `summary`: the summary of a node's subscriptions.
 //! - `compressed`: compressed payloads.
 //! - `usage`: usage by prefix, and hot keys.
-//! - `golden`: tests that pin the released bytes.
+//! - `golden`: tests that the encodings of earlier releases do not change.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

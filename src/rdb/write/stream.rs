@@ -55,10 +55,11 @@ pub(crate) struct Delivery {
     pub count: u64,
 }
 
-/// A writer of a stream's encoding, except for the number of stream nodes at its start.
+/// A writer of a stream's encoding, except for its first field, the number of stream nodes, which
+/// the caller must write.
 ///
 /// Call [`push`](Self::push) for each entry, then [`finish`](Self::finish), which returns the
-/// number of stream nodes. The caller may empty the buffer between calls.
+/// number of stream nodes. The caller may empty the buffer `out` between calls.
 #[derive(Debug, Default)]
 pub(crate) struct StreamWriter {
     open: Option<Node>,
@@ -94,7 +95,7 @@ impl StreamWriter {
         self.length += 1;
     }
 
-    /// Appends the rest of the stream. Returns its number of nodes.
+    /// Appends the rest of the stream. Returns the number of stream nodes.
     pub(crate) fn finish(
         mut self,
         out: &mut Vec<u8>,

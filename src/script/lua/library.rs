@@ -40,7 +40,8 @@ pub(crate) enum MetaEvent {
     LessEqual,
     /// A conversion by `tostring`.
     Text,
-    /// A call of `getmetatable`, which returns this field instead of the metatable.
+    /// A call of `getmetatable`, which returns the metatable's `__metatable` field, if that is set,
+    /// instead of the metatable.
     Metatable,
 }
 

@@ -1,8 +1,9 @@
 //! An interpreter for Lua 5.1, as used by Redis scripts.
 //!
 //! Any client may send a script, so no script may crash the node, hang it or exhaust its memory.
-//! Each step is charged as work and each value as memory, and the host decides when to stop the
-//! script. There is no unsafe code, and scripts have no access to the system.
+//! Each step is charged as work and each value as memory, and the *host* (the caller's
+//! implementation of `Host`) decides when to stop the script. There is no unsafe code, and scripts
+//! have no access to the system.
 //!
 //! 1. `lexer`, `parser`, `syntax`: from source code to a syntax tree.
 //! 2. `compiler`, `code`: from the tree to register instructions.

@@ -50,7 +50,8 @@ pub(super) struct Statement {
 
 #[derive(Debug)]
 pub(super) enum StatementKind {
-    /// `local a, b = …`: the first variable, the number of variables, and the values.
+    /// `local a, b = …`: the index of the first variable in the function's `locals`, the number of
+    /// variables, and the values.
     Local(usize, usize, Vec<Expression>),
     /// `local function f`, where `f` is in scope in its own body.
     LocalFunction(usize, Box<FunctionTree>),
@@ -62,10 +63,10 @@ pub(super) enum StatementKind {
     Repeat(Block, Expression),
     /// Conditions with their blocks, and the block of `else`.
     If(Vec<(Expression, Block)>, Block),
-    /// A numeric `for`: the variable; the start, limit and step; and the body.
+    /// A numeric `for`: the variable's index in `locals`; the start, limit and step; and the body.
     NumericFor(usize, Box<[Expression; 3]>, Block),
-    /// A generic `for`: the first variable, the number of variables, the expressions after `in`,
-    /// and the body.
+    /// A generic `for`: the first variable's index in `locals`, the number of variables, the
+    /// expressions after `in`, and the body.
     GenericFor(usize, usize, Vec<Expression>, Block),
     Return(Vec<Expression>),
     Break,

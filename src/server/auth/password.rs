@@ -76,7 +76,8 @@ pub enum PasswordsError {
         "holds no password: write one on a line of its own; a line that begins with # is a comment"
     )]
     Empty,
-    /// The file has more passwords than a rotation needs.
+    /// The file has more than `PASSWORDS_MAX` passwords. That limit leaves enough room for old and
+    /// new passwords while they are being changed.
     #[error("holds more than {PASSWORDS_MAX} passwords: take the old ones out")]
     TooMany,
 }

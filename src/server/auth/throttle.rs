@@ -13,7 +13,8 @@ use crate::types::Instant;
 #[derive(Debug, Default)]
 pub(in crate::server) struct LoginThrottle {
     by_source: BTreeMap<RemoteHost, SourceFailures>,
-    /// The number of unlogged failures from sources that were evicted from `by_source`.
+    /// The number of unlogged failures from sources that were removed from `by_source` because it
+    /// was full.
     forgotten: u64,
 }
 

@@ -1,8 +1,10 @@
-//! The registry of connected clients, for the connection limit, `CLIENT LIST` and `CLIENT KILL`.
+//! The registry of connected clients, for the connection limit, `CLIENT LIST` and `CLIENT KILL`. It
+//! is unrelated to the cluster's *registry* of settings and function libraries.
 //!
 //! A client is *established* once it has run a command while logged in, which includes being the
-//! default user where no password is needed. It must log in within a timeout. Until it is
-//! established, it can be *displaced*: closed to admit a newer client at the connection limit.
+//! default user where no password is needed. A client that needs a login must log in within a
+//! timeout. Until it is established, it can be *displaced*: closed to admit a newer client at the
+//! connection limit.
 //!
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
 //! notification. `line` describes a client for `CLIENT LIST`.
@@ -58,7 +60,8 @@ pub(crate) struct Client {
     to: SocketAddr,
     entrance: ListenerKind,
     since: Instant,
-    /// The time of its last batch, in milliseconds on the node's clock.
+    /// The time at which its last batch of pipelined commands began, in milliseconds on the node's
+    /// clock.
     last_active: AtomicU64,
     /// The number of its last command in the command table; 0 before the first.
     last_command: AtomicU16,
@@ -246,7 +249,7 @@ impl Clients {
         self.connected().by_id.values().filter(|client| client.entrance.port == port).count()
     }
 
-    /// Returns the number of clients that wait in a blocking command, or for the end of a pause.
+    /// Returns the number of clients that wait in a blocking command, or for `CLIENT PAUSE` to end.
     pub(super) fn count_blocked(&self) -> usize {
         self.connected().by_id.values().filter(|client| client.is_blocked()).count()
     }
@@ -362,7 +365,7 @@ impl Client {
         self.paused.store(is_paused, Ordering::Relaxed);
     }
 
-    /// Returns whether the client waits in a blocking command, or for the end of a pause.
+    /// Returns whether the client waits in a blocking command, or for `CLIENT PAUSE` to end.
     pub(super) fn is_blocked(&self) -> bool {
         self.paused.load(Ordering::Relaxed)
             || lock(&self.unblock).as_ref().is_some_and(|unblock| !unblock.is_closed())

@@ -1,8 +1,8 @@
 //! Publishes `+sdown` and `+switch-master` when a node dies or stops.
 //!
 //! Any node may have been some client's master, so the loss of each is published. The events go
-//! only to this node's own clients, and bypass `pubsub`, because their addresses depend on the port
-//! that a client uses. The nodes are checked for losses only while a client listens.
+//! only to this node's own clients, and bypass `pubsub`, because the addresses in an event depend
+//! on the port that a client uses. The nodes are checked for losses only while a client listens.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -51,7 +51,7 @@ struct Audience {
     tracker: LossTracker,
 }
 
-/// Finds the nodes that have stopped being usable from one view to the next.
+/// Finds the nodes that have stopped being usable from one `SentinelView` to the next.
 #[derive(Debug, Default)]
 struct LossTracker {
     usable: BTreeMap<NodeId, SentinelNode>,
@@ -132,7 +132,7 @@ fn deliver(event: &SentinelEvent, client: &Client) {
 }
 
 impl SentinelEvents {
-    /// Returns the registry for the subscriptions on the sentinel port.
+    /// Returns the table of the subscriptions on the sentinel port.
     pub(in crate::server) const fn channels(&self) -> &Arc<Channels> {
         &self.channels
     }

@@ -20,7 +20,8 @@ use super::table::KeyReader;
 use super::*;
 
 impl Shard {
-    /// Stores a record with its own version. The caller has reserved the memory.
+    /// Stores a record under the version that it carries, instead of assigning a new one. The
+    /// caller has reserved the memory.
     fn put(&mut self, slot: Slot, record: RecordRef<'_>) {
         let place = self.place_of(slot, record.key);
         self.write(&place, (record.body, record.expires_at), |_, _| {}, |_, _| record.version);
@@ -352,8 +353,8 @@ proptest! {
     }
 }
 
-/// Checks the invariants again in a slot whose table is split into many parts (hash tables that
-/// each cover a range of key hashes), while entries are added and removed.
+/// Runs `check` on a slot whose table is split into many parts (hash tables that each cover a range
+/// of key hashes), while entries are added and removed.
 #[test]
 fn a_slot_of_many_keys_is_split_and_keeps_its_sums() {
     let store = store(64, 1 << 30, Policy::Evict);
@@ -546,8 +547,8 @@ fn a_shorter_tombstone_is_charged_fewer_bytes() {
     check(&store, of);
 }
 
-/// A removal without a tombstone is recorded in its slot, so that an old copy cannot bring the
-/// entry back.
+/// Evicting an entry, or removing a tombstone prematurely (`unseen`), raises the slot's eviction
+/// watermark (`forgotten`), so that an old copy cannot bring the entry back.
 #[test]
 fn evictions_and_unseen_tombstones_raise_the_eviction_watermark() {
     let store = store(1, 256 << 10, Policy::Evict);

@@ -3,7 +3,7 @@
 //!
 //! `CHICKADEE_TRACES` may name a folder of traces (`NAME.csv`): a first line that ends with
 //! `cols=key`, then one key per line. Each is replayed with capacities of a hundredth and a tenth
-//! of its keys, and the figures are printed. Files with other columns are skipped.
+//! of its distinct keys, and the hit ratios are printed. Files with other columns are skipped.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::Write as _;

@@ -36,15 +36,16 @@ pub(in crate::cluster) enum Effect {
     ReviewReports,
     /// List the copies that were in sync at the last fence, for `handle_fenced_slots`.
     ListFencedSlots,
-    /// Check this node's copies of `slots` against the other members' terms, and lift fence number
-    /// `count`.
+    /// Check this node's copies of `slots` against the other members' terms, and lift the fence.
+    /// `count` is the number of fences so far: if another has occurred since it was read, the node
+    /// stays fenced.
     LiftFence { count: u64, slots: SlotSet, terms: BTreeMap<NodeId, Terms> },
     /// Make a plan from these slot reports, for `handle_plan`.
     MakePlan(BTreeMap<NodeId, PeerReport>),
     /// Carry out the local part of a plan, for `handle_plan_started`.
     StartPlan(Box<RoundPlan>),
-    /// Record the terms of these copies and compare them with this node's copies, for
-    /// `handle_comparisons`.
+    /// Compare these copies with this node's, and record their terms in this node's slot headers,
+    /// for `handle_comparisons`.
     CompareCopies(Vec<PeerCopy>),
     /// Find the slots in which this node's digest differs from the given node's, for
     /// `handle_differing_slots`.
@@ -68,7 +69,8 @@ pub(in crate::cluster) struct SilentMember {
     pub(in crate::cluster) node: NodeId,
     /// The number of answers that it has given so far.
     pub(in crate::cluster) answers: u64,
-    /// The members through which it is pinged; `None` if it cannot be pinged.
+    /// The members through which it is pinged; `None` if it is not pinged at all, because its peer
+    /// address is unknown.
     pub(in crate::cluster) witnesses: Option<Vec<NodeId>>,
 }
 
@@ -86,7 +88,7 @@ pub(in crate::cluster) struct RoundPlan {
 pub(in crate::cluster) struct PlanStart {
     /// The replication queues that have something to send.
     pub(in crate::cluster) to_drive: ToDrive,
-    /// Whether nodes that left a replica set must still keep their copies, until queued writes or
+    /// Whether former members of a replica set must still keep their copies, until queued writes or
     /// repairs complete.
     pub(in crate::cluster) is_settling: bool,
     /// The handovers that are now registered as pending.

@@ -16,7 +16,8 @@ const TOO_LARGE: CommandError = CommandError::Refused(
     "ERR the restored value would exceed four times client.max_value_size: send it in pieces",
 );
 
-/// The bytes that are charged for each item, in addition to its strings.
+/// The bytes that each item counts towards the size limit of the restored value, in addition to its
+/// strings.
 const ITEM_OVERHEAD: usize = 8;
 
 /// A value that is being built from its items.
@@ -46,7 +47,8 @@ impl From<rdb::Error> for Refusal {
     }
 }
 
-/// Decodes a payload. The value has no expiry. It is empty if all its fields have expired.
+/// Decodes a payload. The value has no expiry. A hash whose fields have all expired is returned as
+/// an empty value.
 pub(super) fn decode(
     payload: &[u8],
     seed: u64,
@@ -92,7 +94,8 @@ impl ValueBuilder {
         self.insert(item).ok_or(MALFORMED)
     }
 
-    /// Inserts an item. Returns `None` if its name occurs twice.
+    /// Inserts an item. Returns `None` for a duplicate member, field or consumer group, and for a
+    /// consumer or pending entry that precedes every group.
     fn insert(&mut self, item: Item<'_>) -> Option<()> {
         let blocks = &mut self.blocks;
         match item {

@@ -3,7 +3,9 @@
 //! Datagrams take 0.1 to 1 ms and are lost with a given probability. The service's QUIC calls
 //! (join, push-pull, fallback ping, renew notice) have the same latency but are never lost: each
 //! lost packet adds a retransmission delay, which starts at 100 ms and doubles. Nothing crosses a
-//! partition. The exchanged member tables are merged by the production code.
+//! partition. The exchanged member tables are merged by the production code. A *fallback ping* goes
+//! to a member that has not answered a probe over UDP. A *renew notice* tells a member to take a
+//! higher generation.
 //!
 //! `goals` measures detection and healing times, and `hostile` tests forged datagrams.
 
@@ -58,7 +60,8 @@ struct Sighting {
     observer: usize,
     node: usize,
     state: MemberState,
-    /// Whether it is a false death: that same generation is running and reachable.
+    /// Whether it is a false death: the node was seen as dead, but still runs in that generation,
+    /// and the observer can reach it.
     wrong: bool,
 }
 
@@ -114,7 +117,8 @@ impl Network {
         let all: Vec<MemberRecord> = (0..nodes).map(|node| net.own_record(node)).collect();
         for node in 0..nodes {
             net.with(node, |core, now| core.apply_records(now, &all));
-            // Real nodes do not probe and gossip in step.
+            // Stagger the nodes, because real nodes do not all probe and gossip at the same
+            // instants.
             let most = 1_000_000 / u64::try_from(nodes).unwrap();
             let pause = Duration::from_micros(net.rng.random_range(0..=most));
             net.run(pause);

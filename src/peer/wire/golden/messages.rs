@@ -106,7 +106,8 @@ fn summary_entries() -> Vec<SummaryEntry> {
     vec![SummaryEntry::name(b"news"), SummaryEntry::prefix(b"user:")]
 }
 
-/// Returns an update whose filter pins the bit positions of the entries.
+/// Returns an update with a filter of the entries, so that the pinned bytes also show which bits
+/// each entry sets in a filter.
 fn summary_update() -> SummaryUpdate {
     let mut filter = SummaryFilter::with_capacity(2);
     for entry in summary_entries() {

@@ -31,8 +31,8 @@ pub(in crate::server) const CATEGORIES: [&str; 21] = [
     "scripting",
 ];
 
-/// Commands that are `@blocking` in Redis 8 and Valkey, but not in Redis 7.0. A file does not say
-/// which server wrote it, so `-@blocking` denies them and `+@blocking` does not allow them.
+/// Commands that are `@blocking` in Redis 8 and Valkey, but not in Redis 7.0. An ACL file does not
+/// say which server wrote it, so `-@blocking` denies them and `+@blocking` does not allow them.
 const BLOCKING_ON_SOME_SERVERS: [&str; 2] = ["wait", "waitaof"];
 
 /// A selector, and the rules that describe it.
@@ -41,7 +41,7 @@ pub(in crate::server) struct SelectorRules {
     permissions: Selector,
     /// Whether the command rules start from `+@all`.
     all_commands: bool,
-    /// The command rules after that, in the syntax of an ACL file.
+    /// The command rules that follow the initial `+@all` or `-@all`, in the syntax of an ACL file.
     command_rules: Vec<String>,
 }
 
@@ -187,8 +187,8 @@ impl SelectorRules {
                 done => done?,
             },
         }
-        // A rule replaces earlier rules for the same name. A rule for a command also replaces those
-        // for its subcommands.
+        // In `command_rules`, a rule replaces earlier rules for the same name. A rule for a command
+        // also replaces those for its subcommands.
         let below = format!("{name}|");
         self.command_rules.retain(|rule| {
             let earlier = rule.get(1..).unwrap_or_default();
