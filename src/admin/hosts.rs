@@ -10,7 +10,8 @@ use std::net::{IpAddr, Ipv6Addr};
 /// Domains in which no name can be registered on the Internet.
 const LOCAL_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
 
-/// The host names that are allowed in addition to IP addresses and local names.
+/// The host names that are allowed in addition to IP addresses and local names (those without a
+/// dot, or in one of `LOCAL_DOMAINS`).
 #[derive(Clone, Debug, Default)]
 pub struct AllowedHosts(Vec<String>);
 

@@ -3,7 +3,7 @@
 //! ```text
 //!   TCP ───► http ─► routes ─► trait AdminSource (the node implements it)
 //!   socket ─►  │        └────► exposition: metrics as text
-//!              └ a limited number of connections, over TCP each for a limited time
+//!              └ limits the number of connections, and the lifetime of each TCP connection
 //! ```
 //!
 //! It runs on its own thread, so its load never delays the rest of the node. It changes state only
@@ -95,8 +95,8 @@ pub trait AdminSource: Actions {
         None
     }
 
-    /// Returns the metrics of the node's recorder and shard threads as Prometheus text, without the
-    /// series that `exposition` adds.
+    /// Returns the metrics that the node records, including those of its shard threads, as
+    /// Prometheus text, without the series that `exposition` adds.
     fn metrics(&self) -> String;
 
     /// Asks all members for their usage by prefix, with up to `depth` named parts (words, as

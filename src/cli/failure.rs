@@ -6,7 +6,7 @@ pub(super) const USAGE: u8 = 2;
 /// The reason why a verb ended early or failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The operation failed, or the inspected node is unhealthy.
+    /// The verb failed, or the inspected node is unhealthy.
     Failed(String),
     /// Like `Failed`, but the output already explains it.
     Unhealthy,
@@ -14,7 +14,7 @@ pub(super) enum Failure {
     Usage(String),
     /// No node answers at the address.
     Unreachable(String),
-    /// The operation timed out.
+    /// The verb timed out.
     TimedOut(String),
     /// The reader of stdout has closed it. This is not reported as an error.
     OutputClosed,

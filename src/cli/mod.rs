@@ -15,7 +15,7 @@
 //! | `actions`, `keys`, `data`, `delete_pattern` | verbs that change a node, or use its keys |
 //! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `import/` | copies a Redis or its file into the cluster |
-//! | `copies` | notices that the cluster may have lost keys during an export or an import |
+//! | `copies` | detects that the cluster may have lost keys during an export or an import |
 //! | `file_report` | reading the files of a node without starting it |
 //! | `generate`, `cert`, `pages` | verbs that need no node |
 

@@ -23,7 +23,8 @@ pub(super) struct MemberFigures {
     by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
     /// The number of times that this node's figures changed by more than the passing of time.
     own_changes: AtomicU64,
-    /// The cached holdings of the last `Scene`, which is the input of the overview.
+    /// The part of the last `Scene` that follows from the view and the slot reports, cached for the
+    /// next one.
     holdings: Mutex<Option<Holdings>>,
 }
 

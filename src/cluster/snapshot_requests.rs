@@ -61,7 +61,8 @@ impl SnapshotRequests {
         tickets.issued > tickets.finished
     }
 
-    /// Issues a ticket if none is given. Otherwise waits up to `timeout` for its result.
+    /// Issues a new ticket if `ticket` is `None`. Otherwise waits up to `timeout` for the result of
+    /// the snapshot that covers `ticket`.
     async fn poll(&self, ticket: Option<u64>, timeout: Duration) -> SnapshotProgress {
         let Some(ticket) = ticket else {
             let mut ticket = 0;
@@ -83,8 +84,8 @@ impl SnapshotRequests {
 }
 
 impl ClusterHandle {
-    /// Asks all live members to write their snapshots. On the cluster port, only this node writes
-    /// one. The error is the text of the reply.
+    /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
+    /// only this node writes one. The error is the text of the reply.
     pub(crate) async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
         let view = self.view();
         let mut nodes = vec![view.me];

@@ -16,7 +16,7 @@ const MESSAGES: Row = Row {
     help: "Log messages of the process that passed the log filter, by level.",
 };
 
-/// Every row of this section.
+/// This module's rows of the metric catalog.
 pub(super) const ROWS: &[Row] = &[MESSAGES];
 
 /// Counters of log messages. They are global, because logging starts before any node.

@@ -32,8 +32,9 @@ enum Voter {
     Answering,
     /// It has not answered since this time.
     Silent(WallMillis),
-    /// It was dead and off the ring before this node joined. It is not counted until the other
-    /// members have reported whether they count it.
+    /// It was dead and off the ring before this node joined. It is not counted until other members
+    /// have reported their figures. It then becomes `Silent` if all of them are in a minority, and
+    /// `Discounted` otherwise.
     Inherited,
     /// It is not counted until it answers again.
     Discounted,

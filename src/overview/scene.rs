@@ -1,4 +1,4 @@
-//! The input of the overview: one node's view of its cluster at one moment.
+//! The input of the overview: what one node knows about its cluster at one moment.
 
 use std::fmt;
 use std::time::Duration;
@@ -76,7 +76,7 @@ pub struct SnapshotState {
     pub awaited_members: usize,
     /// The number of snapshot files that were set aside because they were not loaded completely.
     pub unused: usize,
-    /// Whether these files keep the node from writing a snapshot.
+    /// Whether the files counted in `unused` keep the node from writing a snapshot.
     pub is_blocked: bool,
 }
 
@@ -108,8 +108,7 @@ pub struct Member {
     pub state: MemberState,
     /// When it entered that state.
     pub since: WallMillis,
-    /// When it stopped answering. The overview's observer, which compares successive scenes, sets
-    /// this.
+    /// When it stopped answering. The overview sets this later, by comparing successive scenes.
     pub silent_since: Option<WallMillis>,
     /// Whether all the copies that it held have been replaced on other nodes since it died. Set
     /// like `silent_since`.
@@ -122,7 +121,7 @@ pub struct Member {
     pub is_fenced: bool,
     /// Whether it answered the last call.
     pub answers: bool,
-    /// The id of its placement; `None` if it has not reported one.
+    /// The id of the placement in its view; `None` if it has not reported one.
     pub placement: Option<u64>,
     /// The address of its status page, if other hosts can reach it.
     pub page: Option<String>,
@@ -174,6 +173,6 @@ pub struct Share {
     pub copies: u32,
     /// Copies that it has yet to receive.
     pub awaits: u32,
-    /// Slots that the placement assigns to it while it does not answer.
+    /// If it does not answer, the slots that the placement assigns to it; otherwise 0.
     pub missing: u32,
 }

@@ -88,7 +88,7 @@ fn id(members: &[RingMember], replicas: u8, virtual_nodes: u16) -> PlacementId {
 }
 
 /// A failure here means that this release and the previous one would disagree about the location of
-/// keys. That is a protocol change, and needs a new format number.
+/// keys. That is a protocol change, and needs a new `FORMAT` in `ring/placement.rs`.
 #[test]
 fn the_placement_is_the_one_that_was_shipped() {
     let golden = |members: &[RingMember], replicas| {

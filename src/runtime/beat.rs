@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::clock::timer_now;
 
-/// The length of a slot in the second level of tokio's timer wheel, in microseconds.
+/// The length of a *step*: one bucket in the second level of tokio's timer wheel, in microseconds.
 const WHEEL_STEP_MICROS: u128 = 64_000;
 /// The time by which a deadline is set before its step of the wheel. tokio rounds each deadline up
 /// to a whole millisecond, which then is exactly that step.
@@ -38,7 +38,7 @@ impl WheelOrigin {
         Self(now.checked_sub(LEAD).unwrap_or(now))
     }
 
-    /// Aligns the periods of the current thread, which runs that runtime.
+    /// Aligns the periods of the current thread, which must run the runtime that has this origin.
     pub(super) fn align_thread(self) {
         ORIGIN.set(Some(self.0));
     }

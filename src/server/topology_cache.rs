@@ -8,7 +8,8 @@ use crate::command::Id;
 use crate::resp::Proto;
 use crate::server::backend::Topology;
 
-/// The encoded replies for the current topology. They are large, and every client requests them.
+/// The encoded replies for the current topology (the members and their slots). They are large, and
+/// every client requests them.
 #[derive(Debug, Default)]
 pub(super) struct ReplyCache(Mutex<Option<CachedReplies>>);
 

@@ -4,8 +4,8 @@ use crate::types::{Db, Slot, ledger_key};
 
 use super::digest::{LEDGER_HASH, Seeds};
 
-/// A stored key with its slot and hash. It is computed once per command and reused for every
-/// lookup.
+/// A stored key with its slot and hash. It can be computed once and reused for all of a command's
+/// lookups of that key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPlace {
     slot: Slot,

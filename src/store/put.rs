@@ -26,7 +26,8 @@ pub(super) struct Plan {
 enum WriteMode {
     /// Overwrites an entry of the same shape.
     Overwrite(Handle),
-    /// Overwrites a longer entry, whose remainder becomes dead.
+    /// Overwrites a longer entry, whose remaining bytes become *dead*: unused, but still part of
+    /// the page.
     Shrink(Handle),
     /// Appends to a queue. The key's previous entry, if any, becomes dead.
     Append(Queue, Option<Handle>),
@@ -105,8 +106,11 @@ impl Shard {
         }
     }
 
-    /// Chooses the queue of a record. An overwritten entry keeps its queue, and a key that returns
-    /// soon after its eviction goes to the main queue.
+    /// Chooses the queue of a record. Tombstones, entries with a lasting exemption from eviction,
+    /// and entries of slots whose primary is another node each have their own queue. Any other
+    /// entry goes to one of S3-FIFO's two queues, small and main. It stays in the one that holds
+    /// the key's old entry. Otherwise it goes to the main queue if its key is in the ghost queue,
+    /// and to the small queue if not.
     #[inline]
     pub(super) fn queue_for(
         &self,

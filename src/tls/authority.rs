@@ -93,7 +93,7 @@ impl Authority {
 
     /// Loads an authority from its certificate and key in PEM form.
     pub(crate) fn load(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
-        // The text of the PEM parser's error may quote the key.
+        // Replace the text of the PEM parser's error, because it might contain the private key.
         let unquoted = |error| {
             AuthorityError::Load(match error {
                 rcgen::Error::PemError(_) => rcgen::Error::PemError("a file is damaged".to_owned()),

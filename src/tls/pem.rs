@@ -2,7 +2,7 @@
 //! file.
 //!
 //! Any of these files may hold a private key. The errors of the PEM parser quote their input, so
-//! none of them is passed on.
+//! their text never appears in the errors of this module.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,8 @@ use crate::types::text_file::{self, BYTE_ORDER_MARK};
 use super::pem_layout::{PemLayout, SkippedCertificate};
 use super::secret::FORBIDDEN_MODE;
 
-/// The reason why a file cannot be used. A node must not start with it; a running node keeps its
-/// current configuration.
+/// The reason why a file cannot be used. Such a file keeps a node from starting; a running node
+/// keeps its current configuration.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum PemError {
@@ -166,7 +166,8 @@ impl PemFile<'_> {
         Ok(chain)
     }
 
-    /// Reads the private key. Only the owner and the group may have access to the file.
+    /// Reads the private key. The file is refused if its group can write to it, or if other users
+    /// have any access.
     pub(crate) fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
         let bytes = self.read(true)?;
         let without_passphrase = || self.nothing("private key without a passphrase");

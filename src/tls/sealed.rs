@@ -39,7 +39,7 @@ impl FileSeal {
     }
 
     /// Encrypts `plain` and returns the file contents. `nonce` must be random; files are written
-    /// rarely enough that none repeats.
+    /// rarely enough that no random nonce repeats.
     pub(crate) fn seal(&self, nonce: [u8; NONCE_LEN], plain: &[u8]) -> Vec<u8> {
         let mut body = Zeroizing::new(plain.to_vec());
         let tag = self

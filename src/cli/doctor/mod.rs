@@ -106,8 +106,8 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::level,
 ];
 
-/// Runs `doctor`. Exits with 2 if a node would not start with its files, and else with 1 if a check
-/// fails.
+/// Runs `doctor`. The exit code is 2 if a problem in one of the node's files would keep it from
+/// starting. Otherwise it is 1 if a check fails.
 pub(super) async fn doctor(
     args: &DoctorArgs,
     common: &Common,

@@ -1,4 +1,4 @@
-//! Queries the node, and the other members that it lists, for their status.
+//! Queries the node that `doctor` examines, and the other members that it lists, for their status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -24,8 +24,9 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most other members that are queried.
 const MEMBERS_QUERIED_MAX: usize = 64;
 
-/// Queries the node. If a flag names a node, it is an error if that node does not answer. Otherwise
-/// the admin addresses in the settings are tried, and `None` means that no node answers there.
+/// Queries the node to examine. If a command-line flag names a node, it is an error if that node
+/// does not answer. Otherwise the admin addresses in the settings are tried, and `None` means that
+/// no node answers there.
 pub(super) async fn node(common: &Common, config: &Config) -> Result<Option<NodeFacts>, Failure> {
     if common.names_a_node() {
         return facts(&AdminClient::for_query(common)?).await.map(Some);

@@ -56,12 +56,12 @@ impl ExportFile {
         &mut self.buffer
     }
 
-    /// Returns the size of the file so far.
+    /// Returns the size of the output so far, including the buffer.
     pub(super) const fn position(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
-    /// Writes the buffer to the file if it is full.
+    /// Writes the buffer to the file once the buffer holds at least `CHUNK` bytes.
     pub(super) fn spill(&mut self) -> Result<(), Failure> {
         if self.buffer.len() < CHUNK { Ok(()) } else { self.with_file(|_| Ok(())) }
     }

@@ -15,8 +15,8 @@ use crate::runtime::clock::Clock;
 use crate::runtime::tasks::Latch;
 use crate::types::Instant;
 
-/// The number of keys that are fetched at once. It limits the time for which a transaction blocks
-/// the source.
+/// The number of keys that are fetched at once. It limits the time for which the source Redis is
+/// blocked when the keys are fetched in one `MULTI`.
 pub(super) const FETCH_KEYS: usize = 64;
 
 /// How often the lag is printed if stderr is not a terminal.
@@ -29,7 +29,7 @@ pub(super) struct Job<'a> {
     pub(super) report: &'a Report,
     pub(super) clock: &'a dyn Clock,
     /// Opens when the process receives its first signal to stop, such as Ctrl-C, or when the import
-    /// from any master has failed.
+    /// from one of the source's masters has failed.
     pub(super) stop: &'a Latch,
 }
 

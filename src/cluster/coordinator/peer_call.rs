@@ -23,7 +23,7 @@ impl ClusterHandle {
     }
 
     /// Records whether a node answered. `answers` is the number of answers that this node had
-    /// received from it when the call was made.
+    /// received from `node` when the call was made.
     pub(in crate::cluster) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
         // A node that answers other calls is alive. It may have left this call unanswered because
         // it is waiting for a dead replica's acknowledgement.
@@ -35,8 +35,8 @@ impl ClusterHandle {
     /// Returns whether a node answers a ping.
     ///
     /// A write that requests a failover may take a second and cannot be cancelled, so it is sent
-    /// only to a live node. The primary may be healthy, and silent only because it is waiting for
-    /// the very node that would be asked to take over.
+    /// only to a replica that answers this ping. That replica may be the node that has failed: the
+    /// primary may be healthy, and silent only because it is waiting for that replica.
     pub(in crate::cluster) async fn answers_ping(&self, node: NodeId) -> bool {
         let answers = self.shared.replication.answers_of(node);
         let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
@@ -44,8 +44,8 @@ impl ClusterHandle {
         answer.is_ok()
     }
 
-    /// Fetches the response to a request that is parked (queued for a lock) at another node. After
-    /// any error the request may have been executed.
+    /// Fetches the response to a request that is parked (queued for a lock) at another node. If
+    /// this returns an error, the parked request may still have been executed.
     pub(in crate::cluster) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
         let request = Request::Collect(ticket).encode();
         loop {

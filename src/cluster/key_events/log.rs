@@ -1,8 +1,9 @@
 //! The log of events on keys whose primary is this node, for interested clients on any node.
 //!
-//! While the log has readers, events are appended under the lock of their shard. Every node with
-//! interested clients reads the logs of all nodes (`reader`), each from its last position. The log
-//! is bounded: a reader that is new or too slow is told that events are missing.
+//! While the log has readers, each event is appended under the lock of its key's store shard. Every
+//! node with interested clients is a *reader* (see the module `reader`): it reads the logs of all
+//! nodes, and resumes each log where it last stopped. The log is bounded: a reader that is new or
+//! too slow is told that events are missing.
 //!
 //! Expiry produces events faster than any reader takes them, so the background removal of expired
 //! keys waits while a reader is far behind ([`EventLog::has_capacity`]). An expiry is reported at
@@ -21,14 +22,15 @@ use crate::peer::wire::message::EventCursor;
 use crate::runtime::tasks::lock;
 use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis, WriterTag};
 
-/// How long events are kept after a reader's last request.
+/// How long events are kept after the last request from any reader.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long after its last request a reader can still delay expiry. A healthy reader polls at least
 /// twice a second.
 const READER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Unread bytes at which expiry waits. The rest of the log is for the events of writes.
+/// The bytes that one reader may have left unread before the background removal of expired keys
+/// waits. The rest of the log's capacity is for the events of writes.
 const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 
 /// The overhead of an event beyond its key, in bytes.
@@ -106,7 +108,7 @@ impl LogState {
 pub(in crate::cluster) struct EventBatch {
     /// The position to resume at.
     pub(in crate::cluster) next: EventCursor,
-    /// Whether no events are missing.
+    /// Whether the batch continues from the requested position without a gap.
     pub(in crate::cluster) is_whole: bool,
     /// The events, encoded as in `peer::wire::bundle`.
     pub(in crate::cluster) events: Vec<u8>,
@@ -138,7 +140,7 @@ impl EventLog {
         self.is_wanted.load(Ordering::SeqCst)
     }
 
-    /// Records an event on a stored key. Call this under the lock of its shard.
+    /// Records an event on a stored key. Call this under the lock of the key's store shard.
     pub(in crate::cluster) fn note(&self, event: Event, key: &[u8]) {
         self.note_by(None, event, key);
     }
@@ -169,7 +171,8 @@ impl EventLog {
         self.withheld.swap(0, Ordering::Relaxed)
     }
 
-    /// Records that this node became the primary of a slot. Call this under the lock of its shard.
+    /// Records that this node became the primary of a slot. Call this under the lock of the slot's
+    /// store shard.
     pub(in crate::cluster) fn note_taken(&self, slot: Slot, now: WallMillis) {
         self.taken_at[slot.index()].store(now.0, Ordering::Relaxed);
         self.note_all();

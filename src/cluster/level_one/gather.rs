@@ -1,8 +1,8 @@
-//! Read-only commands over keys of several slots: fetches the values, and runs the command on the
-//! copies.
+//! Read-only commands over keys of several slots: fetches the values, and runs the command on them
+//! at the coordinator.
 //!
 //! This makes `SINTER` or `ZUNION` work on any keys on the client port. Each value is consistent in
-//! itself, but together they are not a snapshot.
+//! itself, but the values may have been read at different times.
 
 use std::collections::BTreeSet;
 

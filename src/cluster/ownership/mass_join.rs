@@ -18,13 +18,14 @@ const WAIT_PER_JOINER: u64 = 150;
 /// The time after its own start at which a joining node stops waiting for other joining nodes, in
 /// milliseconds.
 const WAIT_MAX: u64 = 30_000;
-/// The data in a cluster up to which syncs are so short that all joining nodes finish together.
+/// Up to this many bytes in the whole cluster, syncs are so short that all joining nodes finish
+/// together.
 const LITTLE_DATA: u64 = 16 << 20;
 
 impl ClusterState {
     /// Makes this joining node sync all slots that it would hold if it were the only joining node.
-    /// It does so only if the cluster has more than [`LITTLE_DATA`]. Returns whether that changed
-    /// the view.
+    /// It does so only if the cluster holds more than [`LITTLE_DATA`] bytes. Returns whether that
+    /// changed the view.
     ///
     /// Long syncs end at different times. The first node to become active would otherwise lack most
     /// of its slots for a long time, and their writes would reach too few copies.
@@ -54,10 +55,10 @@ pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<Nod
 
 /// Returns whether a joining node that is in sync should wait for other joining nodes.
 ///
-/// Nodes that become active together change the placement once. Otherwise each group would move
-/// slots that the next group moves again. The wait counts from the arrival of the latest joining
-/// node, so all joining nodes end it at about the same time. A node whose sync takes longer than
-/// the wait is not delayed at all.
+/// Nodes that become active together change the placement once. Otherwise the nodes that become
+/// active first would move slots that later ones move again. The wait counts from the arrival of
+/// the latest joining node, so all joining nodes end it at about the same time. A node whose sync
+/// takes longer than the wait is not delayed at all.
 pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
     let joiners = view.fellow_joiners();
     let since = |node: &NodeId| view.table.get(*node).map(|member| member.since);

@@ -59,8 +59,9 @@ impl Pacing {
         self.used_until.saturating_since(now).saturating_sub(burst)
     }
 
-    /// Returns the time until the next round, unless one is requested earlier. Idle rounds take at
-    /// most half of the rate, which leaves room for a burst.
+    /// Returns the time until the next round, unless one is requested earlier. `is_idle` means that
+    /// the last round found nothing to do. Such rounds use at most half of the allowed rate, which
+    /// leaves room for a burst.
     pub(super) fn pause(&self, is_idle: bool) -> Duration {
         if is_idle { RECONCILE_INTERVAL.max(self.sustained_interval() * 2) } else { BUSY_INTERVAL }
     }

@@ -1,11 +1,11 @@
 //! Repair: the primary of a slot finds and resolves the differences between its copy and a
 //! replica's.
 //!
-//! 1. The primary compares digests. If they are equal, the slot is done, and the watermark advances
-//!    to the clock that was read beforehand.
+//! 1. The primary compares digests. If they are equal, the slot is done, and the replica's
+//!    watermark advances to the clock of one second before the digests were requested.
 //! 2. The replica lists its key hashes and versions. Entries from the last second are skipped,
 //!    because they may still be in a replication queue. In a *dirty* slot they are compared too,
-//!    because they may have been dropped.
+//!    because their replication may have failed.
 //! 3. Entries that are missing or older on the replica are sent through the replication queue.
 //!    Entries that are older on the primary are fetched. An entry that the primary lacks is fetched
 //!    if it is newer than the replica's watermark. Otherwise the primary once had it, and the
@@ -310,8 +310,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Merges a replica's floors, which record flushes. A primary forwards new ones to all
-    /// replicas.
+    /// Merges another member's floors, which record flushes. If this node is the slot's primary, it
+    /// forwards the new floors to all replicas.
     fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
         for (db, version) in floors.iter().copied() {
             let mut shard = self.shared.store.lock(slot);
@@ -323,13 +323,14 @@ impl ClusterHandle {
         }
     }
 
-    /// Sends all replicas an operation that this primary learned from one of them.
+    /// Sends all replicas a record or a floor that this primary learned from one of them.
     fn forward_to_replicas(&self, shard: &Shard, slot: Slot, op: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
         self.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op }));
     }
 
-    /// Fetches records and merges them. A primary forwards the new ones to all replicas.
+    /// Fetches records from `node` and merges them. If this node is the slot's primary, it forwards
+    /// the new records to all replicas.
     pub(in crate::cluster) async fn fetch_from(
         &self,
         node: NodeId,
@@ -397,7 +398,8 @@ impl ClusterHandle {
                 return false;
             }
             let mut group = build(&shard, copy.term());
-            // Without memory, the slot stays dirty, and its repair is tried again in a second.
+            // If transient memory is short, the slot stays dirty, and its repair is tried again in
+            // a second.
             let Ok(permit) = shared.transient_memory.reserve_if_large(group.bytes()) else {
                 return false;
             };
@@ -462,7 +464,7 @@ pub(in crate::cluster) fn differ(
     difference
 }
 
-/// Updates the metrics after a round over all slots.
+/// Updates the metrics after a repair of all slots.
 fn record_round(clock: &SharedClock, metrics: &Metrics, divergent: Option<usize>) {
     let metrics = &metrics.cluster;
     let Some(divergent) = divergent else { return metrics.rounds_failed.increment(1) };
@@ -529,7 +531,8 @@ pub(in crate::cluster) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64
     out
 }
 
-/// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the next hash.
+/// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the hash at which
+/// to continue, if the list is incomplete.
 fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
     let mut listed = Vec::new();
     let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {

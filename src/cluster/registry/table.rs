@@ -50,7 +50,7 @@ impl RegistryTable {
         adopted
     }
 
-    /// Returns the entries that a copy with the entries `theirs` lacks.
+    /// Returns the entries that another node's table, `theirs`, lacks or has in an older version.
     pub(super) fn newer_than(&self, theirs: &[RegistryEntry]) -> Vec<RegistryEntry> {
         let theirs: BTreeMap<_, _> = theirs.iter().map(|it| (&it.subject, it.version)).collect();
         let is_newer =

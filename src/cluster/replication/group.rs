@@ -95,8 +95,9 @@ impl Group {
         self.bytes.get(HEAD_MAX..).unwrap_or_default()
     }
 
-    /// Turns a large group into a message of its own. All peers share its bytes, which hold the
-    /// memory permit until the last peer has received them.
+    /// Turns the group into a message of its own, if it is larger than `REPLICATION_BATCH_MAX` and
+    /// `permit` is given. One buffer is then sent to all peers, and keeps the permit until the last
+    /// peer has received it.
     pub(in crate::cluster) fn make_standalone(&mut self, permit: Option<MemoryPermit>) {
         if let Some(room) = permit.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut self.bytes);

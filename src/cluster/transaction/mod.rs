@@ -7,19 +7,20 @@
 //!    blocks of large ones (`attempt`).
 //! 2. **Run** the program on a local `draft` of those values. If the program touches a key or a
 //!    block that the draft lacks, the run continues, although its result will be discarded, in
-//!    order to find what else is missing. The coordinator then locks and fetches all of them in one
-//!    round, and runs the program again (`coordinator`).
+//!    order to find what else is missing. The coordinator then locks and fetches all that is
+//!    missing in one round, and runs the program again (`coordinator`).
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
 //!    *intent* in the slot's `ledger`, which is replicated like any entry.
 //! 4. **Commit** at the home, which stores its own intent and the *commit record*.
-//! 5. **Finish** all slots: each applies its intent. Then the home **forgets** the record.
+//! 5. **Finish** all slots: each applies its intent. Then the home **forgets** the commit record.
 //!
 //! A transaction that writes one slot skips the ledger: its commit applies the writes.
 //!
 //! Locks exist only in the memory of the primary. They end with the primary's term, or when the
 //! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
-//! intents, in one `queue` for each slot. If the lease of an intent has ended, its primary asks the
-//! transaction's home whether to apply or discard it (`recovery`).
+//! intents, in one `queue` for each slot. If a transaction's lease ends while its intent is still
+//! stored, the slot's primary asks the transaction's home whether to apply or discard the intent
+//! (`recovery`).
 
 // At the coordinator.
 mod attempt;
@@ -122,7 +123,7 @@ impl Transactions {
 }
 
 impl super::ClusterState {
-    /// Returns whether all members support transactions over several slots.
+    /// Returns whether the cluster level is high enough for transactions over several slots.
     pub(super) fn has_transactions(&self) -> bool {
         self.view.load().table.level.current >= LEVEL
     }

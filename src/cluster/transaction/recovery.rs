@@ -1,10 +1,11 @@
 //! Cleans up the locks, intents and commit records that a coordinator has left behind.
 //!
-//! A record in the ledger is an orphan when its transaction has no lease in the slot: the
-//! coordinator stopped renewing the lease, or this node has just become the slot's primary and has
-//! the ledger but not the leases. The primary then asks the transaction's home for the outcome, and
-//! applies or discards the intent. The home of a committed transaction makes all participants (the
-//! other written slots) apply their intents before it deletes the commit record.
+//! A *ledger record* is an intent or a commit record. It is an *orphan* when its transaction holds
+//! no lease on locks in that slot: the coordinator stopped renewing the lease, or this node has
+//! just become the slot's primary and has the ledger but not the leases. The primary then asks the
+//! transaction's home for the outcome, and applies or discards the intent. The home of a committed
+//! transaction makes all participants (the other written slots) apply their intents before it
+//! deletes the commit record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -31,7 +32,7 @@ pub(super) struct IntentRecovery(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Slots that had orphans in the last survey.
+    /// Slots that had orphans in the last *survey*, the pass over the slots with locks or ledgers.
     watched: SlotSet,
     /// The revision of this node's slot report at the last survey. If it has changed, the next
     /// survey searches all slots for ledgers.
@@ -117,10 +118,10 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Ends expired leases, waits for locks, and tickets (under which responses are kept until
-    /// another node collects them), and starts to resolve orphans. The ledgers of slots whose
-    /// primary this node has just become are always found. With `searches_all`, ledgers that
-    /// arrived through a repair are found too.
+    /// Ends expired leases, fails requests that have waited too long for a lock, and drops expired
+    /// tickets (under which responses are kept until another node collects them). Then starts to
+    /// resolve orphans. The ledgers of slots whose primary this node has just become are always
+    /// found. With `searches_all`, ledgers that arrived through a repair are found too.
     pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {
         let shared = &self.shared;
         let recovery = &shared.transactions.intent_recovery.0;

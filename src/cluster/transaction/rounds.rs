@@ -53,7 +53,8 @@ pub(super) struct RoundInFlight {
 /// Finds the primaries of slots for one transaction.
 pub(super) struct Messenger<'c> {
     cache: &'c ClusterHandle,
-    /// The nodes that a `NotPrimary` has named. Each is asked once, even if it seems unresponsive.
+    /// The nodes that a `NotPrimary` has named. Each gets the next request for its slot, even if it
+    /// seems unresponsive.
     redirects: BTreeMap<Slot, NodeId>,
 }
 
@@ -135,7 +136,7 @@ impl ClusterHandle {
         RoundInFlight { cache: self.clone(), count, calls: batches.into_iter().map(send).collect() }
     }
 
-    /// Asks for locks, and waits in the slot's queue until they are free.
+    /// Asks for locks, and waits in the slot's queue until they are granted or the wait fails.
     pub(super) async fn wait_for_lock(
         &self,
         id: TransactionId,
@@ -161,7 +162,8 @@ impl ClusterHandle {
         responses_of(&answer, 1).pop().unwrap_or(SlotResponse::Unconfirmed)
     }
 
-    /// Answers another node's request for locks, when they are free.
+    /// Answers another node's request for locks. If they are taken, the request is queued, and the
+    /// answer may be a ticket with which that node collects the response later.
     pub(in crate::cluster) fn serve_lock(
         &self,
         id: TransactionId,
@@ -275,7 +277,8 @@ impl<'c> Messenger<'c> {
         responses
     }
 
-    /// Asks the home of a transaction whether it has committed; `None` if it does not answer.
+    /// Asks the primary of the home slot whether a transaction has committed; `None` if no outcome
+    /// is received.
     pub(super) async fn resolve(&mut self, id: TransactionId, home: Slot) -> Option<bool> {
         match self.broadcast(id, &[home], &SlotRequest::Resolve).await.pop()? {
             SlotResponse::Outcome { is_committed } => Some(is_committed),

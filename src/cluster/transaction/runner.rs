@@ -2,8 +2,9 @@
 //!
 //! A run has no effect outside its result, so the caller may repeat it as often as it likes.
 //!
-//! A *miss* is an access to a key or block that the draft's source has not supplied. A run with a
-//! miss is invalid, and serves only to find out what must be loaded.
+//! A *miss* is an access to a key or block that is not available from the draft's `Source`, which
+//! supplies the stored values. A run with a miss is invalid, and serves only to find out what must
+//! be loaded.
 //!
 //! A script may commit before its end, at a `Checkpoint`. It then runs again from the start. The
 //! commands that it has already committed are its *history*, and get their recorded replies.
@@ -53,7 +54,7 @@ const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs o
 pub(in crate::cluster) enum Pace {
     /// A script on a thread that serves clients.
     Brief,
-    /// A script on the script thread.
+    /// A script on one of the threads for long scripts.
     Long(ScriptLimits),
     /// A program without scripts. It takes as long as its commands do.
     Plain,
@@ -89,7 +90,8 @@ pub(in crate::cluster) enum RunResult {
     Complete(Completion),
     /// The program needs keys or blocks that the source lacks.
     Incomplete(Missing),
-    /// The program needs more time or memory than a brief run has.
+    /// The program needs more time or memory than a brief run has, or more memory than a run on the
+    /// `scripts-spare` thread has.
     Long,
     /// The program needs more than its scope. If the scope was [`Scope::NoKeys`] and one slot may
     /// be enough, this holds the slot of the program's first key.
@@ -114,7 +116,7 @@ pub(in crate::cluster) struct Completion {
 
 /// The point at which a script commits before its end.
 pub(super) struct Checkpoint {
-    /// The commands since the previous checkpoint.
+    /// The commands since the previous checkpoint, with their replies.
     pub(super) records: Vec<Record>,
     /// The command over the whole keyspace that comes next; `None` if the script commits because
     /// the draft has reached `ATOMIC_KEYS_MAX` keys.
@@ -133,7 +135,7 @@ pub(super) struct Runner<'r> {
     options: RunOptions<'r>,
     draft: Draft<'r>,
     memory: usize,
-    /// Bytes of the messages and records.
+    /// Bytes of the published messages, and of the commands and replies recorded for the history.
     bytes: usize,
     work: usize,
     /// The work done and the number of misses, as of the most recent miss.
@@ -205,7 +207,8 @@ impl ClusterState {
         runner.end(ended, (!is_too_long).then_some(reply))
     }
 
-    /// Runs commands on one value and discards the results. That loads the blocks which they read.
+    /// Runs commands on one value and discards the results. As a side effect, the blocks that the
+    /// commands read are loaded into `base`.
     pub(super) fn trace(
         &self,
         key: &Key,
@@ -246,7 +249,7 @@ impl Runner<'_> {
         name: &[u8],
         seen: Option<WatchedState>,
     ) -> Result<bool, Stop> {
-        // A script with a history has passed this test in its first transaction.
+        // A script with a history has already passed this check, before its first checkpoint.
         if !self.options.history.is_empty() {
             return Ok(false);
         }

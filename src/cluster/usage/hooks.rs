@@ -31,8 +31,8 @@ struct KeyAccess<'a> {
     bytes: Option<usize>,
 }
 
-/// Returns whether a command only examines a key's metadata. Such commands are not sampled: tools
-/// send them for every key, which would displace the samples of real traffic.
+/// Returns whether a command is one of the few that examine a key's metadata and are not sampled:
+/// tools send them for every key, which would displace the samples of real traffic.
 const fn is_introspection(row: &CommandSpec) -> bool {
     matches!(
         row.id,

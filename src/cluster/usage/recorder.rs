@@ -1,5 +1,5 @@
-//! One node's samples of operations and evictions. Lock-free checks reject most events, so that
-//! these take none of the locks in this module.
+//! One node's samples of operations and evictions. Lock-free checks reject most operations and
+//! evictions, and a rejected one takes none of the locks in this module.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -60,7 +60,8 @@ impl SharedSampler {
 struct Records {
     operations: SampleLog,
     evictions: SampleLog,
-    /// The prefixes that have metrics, with their reads and evictions since the start.
+    /// The key prefixes that have metrics (`admin.metric_prefixes`), with their reads and evictions
+    /// since the start.
     listed: Vec<(String, PrefixCounts)>,
 }
 

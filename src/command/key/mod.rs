@@ -129,8 +129,8 @@ impl Conditions {
         Ok(found)
     }
 
-    /// Returns whether the expiry may change from `present` to `instant`. No expiry counts as later
-    /// than any time.
+    /// Returns whether the expiry may change from `present` to `instant`. A key without an expiry
+    /// is treated as expiring later than any time.
     fn allow(self, present: Option<WallMillis>, instant: i64) -> bool {
         let present = present.map(|at| i64::try_from(at.0).unwrap_or(i64::MAX));
         !(self.absent && present.is_some()

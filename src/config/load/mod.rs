@@ -55,8 +55,8 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The reason why settings were rejected. No port was bound and no file was written; correct them
-/// and start again.
+/// The reason why settings were rejected. Loading has no side effects: it binds no port and writes
+/// no file. Correct the settings and try again.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -161,7 +161,7 @@ pub struct Sources<'a> {
 pub struct Loaded {
     /// The settings.
     pub config: Config,
-    /// The source of each setting, by key. Settings at their default have no entry.
+    /// The source of each setting, by key. A setting has no entry if only its default was applied.
     pub origins: BTreeMap<&'static str, Origin>,
 }
 
@@ -181,7 +181,8 @@ pub const VARIABLE_PREFIX: &str = "CHICKADEE_";
 /// Variables with that prefix that are not settings.
 pub const OTHER_VARIABLES: &[&str] = &[PASSWORD_VARIABLE, USER_VARIABLE, SOURCE_PASSWORD_VARIABLE];
 
-/// The variable with the password for `get`, `set` and the other data verbs.
+/// The variable with the password for the *data verbs*: `get`, `set` and the other subcommands that
+/// read or write keys.
 pub const PASSWORD_VARIABLE: &str = "CHICKADEE_PASSWORD";
 
 /// The variable with the user name for the data verbs. Without it they log in as `default`.
@@ -424,7 +425,8 @@ fn origin_at(file: FileText<'_>, offset: usize) -> Origin {
 /// Returns the variables that look like settings but were set by Kubernetes.
 ///
 /// Kubernetes describes every service in the environment of each pod. For a service named
-/// `chickadee` or `chickadee-admin`, these variables have the prefix of settings. They are ignored.
+/// `chickadee` or `chickadee-admin`, these variables have the prefix of settings. Loading ignores
+/// them.
 pub fn service_variables(environment: &BTreeMap<String, String>) -> Vec<&str> {
     let ours = environment.iter().filter(|(name, _)| name.starts_with(VARIABLE_PREFIX));
     ours.filter(|(name, text)| is_service_variable(name, text)).map(|(name, _)| &**name).collect()

@@ -1,4 +1,5 @@
-//! The cluster facts: cluster-wide settings in one versioned record, on which all members converge.
+//! The cluster facts: cluster-wide settings that share one revision number, and on which all
+//! members converge.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ const REPLICAS_MAX: u8 = 8;
 /// The range of virtual nodes per unit of weight.
 const VIRTUAL_NODES: std::ops::RangeInclusive<u16> = 16..=4096;
 
-/// An error in changing the facts. Nothing changed.
+/// The reason why a change of the facts was refused. The facts are unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub(crate) enum FactsError {
@@ -76,8 +77,8 @@ impl FactsChange {
     }
 }
 
-/// Returns the facts of a newly formed cluster: the stored ones, or else the configured ones as
-/// revision 1.
+/// Returns the facts of a newly formed cluster: `facts` unchanged if an earlier run stored them
+/// (their revision is above 0), or else `facts`, which then come from the settings, as revision 1.
 pub(super) fn founding(facts: &ClusterFacts, origin: NodeId) -> ClusterFacts {
     if facts.revision > 0 {
         return facts.clone();

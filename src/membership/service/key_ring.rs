@@ -1,4 +1,5 @@
-//! The gossip key ring as a cluster-wide record: one node changes it, and all adopt it.
+//! The gossip key ring as cluster-wide state: one node changes it, and all adopt it. In this file,
+//! *ring* always means the key ring, not the hash ring.
 //!
 //! A change is sent to every member over QUIC at once. A member that misses it gets it with the
 //! next join or push-pull. A key is selected to *seal* (encrypt) packets, or is removed, only after
@@ -66,7 +67,7 @@ impl VersionedKeys {
         Self { ring, revision: 0, origin: 0 }
     }
 
-    /// Converts a record; `None` if it is not a valid ring.
+    /// Converts from the form in which a ring is sent and stored; `None` if it is not a valid ring.
     pub(crate) fn of_record(cluster: ClusterName, record: &KeyRingRecord) -> Option<Self> {
         let keys = record.keys.iter().map(|(id, key)| (*id, GossipKey::new(key.0)));
         let ring = KeyRing::of(cluster, keys, record.primary)?;
@@ -183,8 +184,8 @@ impl MembershipTask {
     }
 
     /// Sends an answer that confirms the key ring, once the attempt to write the ring to disk has
-    /// ended. It does so even if the write failed: at its next start, this node then gets the ring
-    /// from its peers.
+    /// ended. The answer is sent even if the write failed: at its next start, this node then gets
+    /// the ring from its peers.
     pub(super) fn answer_when_persisted<T: Send + 'static>(
         &self,
         to: oneshot::Sender<T>,

@@ -4,7 +4,8 @@
 //! travel with every join and push-pull. A member that sends neither supports only level 1.
 //!
 //! - The level only rises: of two levels the higher one wins. The one exception is a node that has
-//!   just formed a cluster alone and is found by an older cluster.
+//!   just formed a cluster alone and is then contacted by a running cluster of a lower level: it
+//!   *steps down* to that level.
 //! - A range is valid for one generation of a member, because the member may restart with an older
 //!   release. The range of a paused or dead member stays valid until the member starts again.
 //! - A member's optional ports (for TLS and Sentinel clients) travel with its range, because they
@@ -20,8 +21,9 @@ use crate::peer::wire::member::{JoinRefusal, LevelSupport, Levels};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts};
 
-/// The time after forming a new cluster within which a node may step down to the level of an older
-/// cluster. Members try to contact an absent seed at least every 30 seconds.
+/// The time after forming a new cluster within which a node may step down to the lower level of a
+/// running cluster. That cluster has time to find the node, because members try to contact an
+/// absent seed at least every 30 seconds.
 const STEP_DOWN_WITHIN: Duration = Duration::from_secs(75);
 
 /// The cluster level and its support among the members.
@@ -38,11 +40,12 @@ pub(super) struct LevelState {
     founding: u16,
     /// The time at which this node formed a new cluster, if it did.
     founded_at: Option<Instant>,
-    /// The level that all members support, and since when.
+    /// A level above the current one that all members support, and the time since which they do.
     candidate: Option<(u16, Instant)>,
 }
 
-/// Returns the levels of a sender that sent no range: it supports only `level`.
+/// Returns the levels of a sender that sent no range: it supports only `level`. Such a sender runs
+/// the first release.
 pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
     let levels = Protocols { oldest: level, newest: level };
     let ports = OptionalPorts::NONE;
@@ -115,7 +118,8 @@ impl LevelState {
         self.supports.insert(node, support);
     }
 
-    /// Records the range of a node. Returns whether it was new.
+    /// Records the range of a node. Returns whether it was stored: it is ignored if a range of the
+    /// same or a later generation is known, or if there is no room for another node.
     pub(super) fn note(&mut self, support: LevelSupport) -> bool {
         let has_capacity = self.supports.len() < MEMBERS_MAX;
         let known = self.supports.get(&support.node);
@@ -157,8 +161,8 @@ impl LevelState {
         }
     }
 
-    /// Adopts the lower level of a running cluster, if this node has only just formed its own and
-    /// has no other member. Returns whether it did.
+    /// Adopts the lower level of a running cluster, if this node has only just formed its own.
+    /// Returns whether it did. The caller must check that this node's cluster has no other member.
     ///
     /// A seed that restarts with an empty data folder and no seeds of its own forms a cluster at
     /// once. At a higher level it would refuse its old cluster, or prevent that cluster's rollback.
@@ -173,7 +177,7 @@ impl LevelState {
     }
 
     /// Checks that all nodes of both sides can work at the level that a join would result in.
-    /// `ours` and `theirs` name the nodes that count on each side.
+    /// `ours` and `theirs` hold each side's level, and the ranges of its nodes that have not left.
     pub(super) fn check_join(ours: &Levels, theirs: &Levels) -> Result<(), JoinRefusal> {
         let level = ours.level.max(theirs.level);
         // A side that is already at this level cannot lose a member through the join.

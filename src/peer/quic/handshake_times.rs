@@ -12,9 +12,9 @@ use crate::types::Instant;
 /// The number of latest handshakes that must all have been slow before timeouts are lengthened. A
 /// single slow one may have waited for a peer that was still starting.
 const SAMPLES: usize = 3;
-/// The time for which the samples count after the latest one.
+/// The recorded durations are ignored once no handshake has completed for this long.
 const VALID_FOR: Duration = Duration::from_secs(15);
-/// The ratio of a timeout to the duration of recent handshakes.
+/// The ratio of a lengthened timeout to the shortest of the recorded durations.
 const MARGIN: u32 = 8;
 /// The longest stretched timeout.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(12);

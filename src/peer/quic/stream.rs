@@ -1,9 +1,9 @@
 //! Reading and writing whole messages on a QUIC stream.
 //!
 //! Memory is not allocated in advance for the payload length that a peer declares: memory grows
-//! with the bytes received. A payload that is larger than a lane's frame can take long, so the
-//! call's timeout (its *budget*) does not apply to the transfer. It fails only if no byte moves for
-//! [`TRANSFER_STALL`].
+//! with the bytes received. A payload that is too large for a lane (`LANE_PAYLOAD_MAX`) has a
+//! stream of its own. Its transfer can take long, so the call's timeout (its *budget*) does not
+//! apply to the transfer. The transfer times out only if no byte moves for [`TRANSFER_STALL`].
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

@@ -59,7 +59,8 @@ impl fmt::Display for Protocols {
 /// The size of a hello's length prefix.
 pub const LENGTH_LEN: usize = 2;
 
-/// The maximum size of a hello, without its length prefix. Names are at most 63 bytes.
+/// The maximum size of a hello, without its length prefix. The cluster name in it has at most 63
+/// bytes.
 pub(crate) const HELLO_MAX: usize = 256;
 
 /// The format number of the hello.

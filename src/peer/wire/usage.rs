@@ -1,4 +1,4 @@
-//! The messages with which a node gathers the usage figures and hot keys of the cluster.
+//! The messages with which a node gathers the usage statistics and hot keys of the cluster.
 //!
 //! A node reports only on the slots of which it is the primary, so the reports can be added up.
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Db, Slot};
 
-/// A request for a node's figures.
+/// A request for a node's usage statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UsageQuery {
     /// Asks for the usage by prefix.

@@ -1,8 +1,9 @@
 //! Summaries of subscriptions, which let a publisher skip the nodes where nobody listens.
 //!
 //! A publisher trusts a peer's summary only while it holds a *lease* on it. Before the peer
-//! confirms a new subscription, it *announces* it to each holder of a lease, or waits for that
-//! lease to end. A publisher without a lease sends every message to that peer.
+//! confirms a new subscription to its client, it *announces* the subscription to each holder of a
+//! lease, or waits for that lease to end. A publisher without a lease sends every message to that
+//! peer.
 //!
 //! `own` has this node's summary and the leases on it. `peers` has the summaries that this node
 //! holds. `cluster/summaries` makes the calls.

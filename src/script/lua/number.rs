@@ -16,7 +16,8 @@ pub(super) enum Notation {
     Fixed,
     /// `%e`: one digit before the point, and an exponent.
     Scientific,
-    /// `%g`: the shorter of the two; the precision is the number of significant digits.
+    /// `%g`: like `%e` if the exponent is below -4 or at least the precision, and otherwise like
+    /// `%f`; the precision is the number of significant digits.
     General,
 }
 

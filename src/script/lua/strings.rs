@@ -11,7 +11,7 @@ use super::text::Text;
 use super::value::{Native, Value};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// Maximum values that `byte` returns.
+/// `string.byte` fails if it would return this many values or more.
 const BYTES_MAX: usize = 7_990;
 /// The characters that have a special meaning in a pattern.
 const SPECIAL_CHARACTERS: &[u8] = b"^$*+?.([%-";

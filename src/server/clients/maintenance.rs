@@ -16,7 +16,8 @@ use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::lock;
 use crate::server::clients::{Client, Clients};
 
-/// The time in seconds for which clients should stay away. redis-py reconnects afterwards.
+/// The time in `MOVING`, in seconds, for which clients should avoid this node. redis-py reconnects
+/// when that time is over.
 const SECONDS: i64 = 30;
 
 /// A client's subscription to the `MOVING` notification.

@@ -15,8 +15,8 @@ const SUBSCRIPTION_OVERHEAD: usize = 256;
 /// The subscriptions of one client. They end when this is dropped.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Subscriptions {
-    /// The registry that delivers the client's messages, and the mailbox that receives them; `None`
-    /// until the first subscription.
+    /// The node's table of subscribers, which delivers the client's messages, and the mailbox that
+    /// receives them; `None` until the first subscription.
     pub(in crate::server) delivery: Option<(Arc<Channels>, Arc<Mailbox>)>,
     pub(in crate::server) names: ByKind<BTreeSet<Bytes>>,
     /// The memory used by the subscriptions, in bytes.

@@ -1,4 +1,5 @@
-//! Commands about the node whose reply waits for the other nodes: `CONFIG SET`, `SAVE`, `BGSAVE`.
+//! Commands about the node that reply only after the other nodes have answered: `CONFIG SET`,
+//! `SAVE`, `BGSAVE`.
 
 use bytes::Bytes;
 

@@ -82,7 +82,8 @@ fn slow_log(
     Ok(())
 }
 
-/// Writes the cumulative latency histogram of each named command.
+/// Writes the cumulative latency histogram of each command in `names`, or of all commands if
+/// `names` is empty. Commands that were never called are left out.
 fn histogram(names: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let is_asked = |name: &str| {
         names.is_empty() || names.iter().any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))

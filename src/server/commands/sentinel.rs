@@ -21,9 +21,9 @@ is named by sentinel.name";
 
 /// Runs `SENTINEL`.
 ///
-/// A node that is asked for the master and knows no usable node closes the connection without a
-/// reply. Predis gives up after a negative reply, but all libraries ask the next sentinel when a
-/// connection ends.
+/// A node that is asked for the master and knows no node that serves clients closes the connection
+/// without a reply. Predis gives up after a negative reply, but all libraries ask the next sentinel
+/// when a connection ends.
 pub(in crate::server) fn run(
     row: &CommandSpec,
     args: &[&[u8]],
@@ -31,8 +31,8 @@ pub(in crate::server) fn run(
     reply: &mut Encoder<'_>,
 ) -> Result<AfterCommand, ErrorReply> {
     let entrance = context.client.entrance();
-    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and treats a server that
-    // answers as a sentinel, unless `INFO` says otherwise.
+    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and concludes from a successful
+    // reply that the server is a sentinel, unless `INFO` says otherwise.
     let is_probe = !entrance.sentinel && is_stack_exchange(&context.client.info());
     if context.port == Port::Cluster || is_probe {
         return Err(ErrorReply::Text(errors::unknown_command(args)));

@@ -41,7 +41,7 @@ pub(super) struct Readings {
     pub(super) now: WallMillis,
     /// The time at which the previous request ended and the next one starts, by the coarse clock.
     lap: Duration,
-    /// The size limit of all unsent replies together, in bytes.
+    /// The size limit of all of this connection's unsent replies together, in bytes.
     pub(super) reply_limit: usize,
 }
 
@@ -91,7 +91,7 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Returns the annotation (extra data for the primary) of a command on keys, if the command
-    /// needs one and all nodes understand it.
+    /// needs one and the cluster level allows annotations.
     #[inline]
     pub(super) fn annotation(&self, row: &CommandSpec) -> Option<Annotation> {
         let tracking = self.session.tracking.as_ref();
@@ -126,7 +126,7 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Starts a command about the node whose reply waits for the other nodes.
+    /// Starts a command about the node that replies only after the other nodes have answered.
     pub(super) fn start_cluster_wide(&mut self, row: &CommandSpec, args: &[&[u8]], wanted: bool) {
         let limit = self.readings.reply_limit;
         match cluster_wide::start(row, args, &self.command_context(limit)) {

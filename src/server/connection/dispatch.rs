@@ -165,9 +165,9 @@ impl<B: Backend> RequestContext<'_, B> {
         (route, AfterCommand::Continue)
     }
 
-    /// Tracks the keys of a caching client before the read, so that no later change is missed. If
-    /// the command is a script that reports the commands it runs (`is_traced`), returns its
-    /// declared keys.
+    /// Records the command's keys if the client uses `CLIENT TRACKING`. This happens before the
+    /// command runs, so that no later change is missed. If the command is a script that reports the
+    /// commands it runs (`is_traced`), returns its declared keys.
     #[inline]
     fn track(&self, row: &CommandSpec, args: &[&[u8]], is_traced: bool) -> Option<Box<ScriptKeys>> {
         let tracking = self.session.tracking.as_ref()?;
@@ -252,7 +252,7 @@ impl Server {
         self.slow.add(self.clock.wall(), took, args, address, name);
     }
 
-    /// Adds a connection's long lock waits to the slow log.
+    /// Adds a connection's commands that waited long for a key lock to the slow log.
     pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
         for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
             let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
@@ -266,8 +266,8 @@ impl Server {
 }
 
 /// Returns whether the connection ends its current batch of pipelined requests after this command.
-/// That applies to commands that may be slow because their reply is built from the state of the
-/// whole node.
+/// That applies to all commands about the node: they may be slow, because their reply may be built
+/// from the state of the whole node.
 pub(super) fn ends_batch(row: &CommandSpec) -> bool {
     row.runs == Runs::Node
 }

@@ -34,8 +34,8 @@ pub(super) struct Replies {
     waiting: Vec<DeferredReply>,
     /// The bundles of commands that were sent to other nodes and are not answered yet.
     bundles: Vec<PendingBundle>,
-    /// Writes whose replies are in `ready`, but are valid only once replicas have acknowledged
-    /// them.
+    /// Writes whose replies are already in `ready`. Such a reply is valid only once replicas have
+    /// acknowledged its write.
     writes: Vec<PendingWrite>,
     /// The ranges of those replies in `ready`.
     write_ranges: Vec<Range<usize>>,
@@ -210,7 +210,7 @@ impl Replies {
     }
 
     /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
-    /// `max` bytes. Reports their current size to `holds` meanwhile.
+    /// `max` bytes. Meanwhile it calls `holds` with the total size of the replies received so far.
     pub(super) async fn await_all(
         &mut self,
         max: u64,

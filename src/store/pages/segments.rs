@@ -1,4 +1,5 @@
-//! The age of the entries in a page, and how a page leaves its queue to be emptied.
+//! The age of the entries in a page, and how a page is taken out of its eviction queue (a FIFO
+//! queue of pages) to be emptied.
 //!
 //! A page is too coarse a unit of age in two cases: it holds the small in-page entries (heads) of
 //! hundreds of large values, or its shard gets few writes. So a page consists of *segments*: runs
@@ -24,7 +25,7 @@ struct Mark {
     ticket: u64,
 }
 
-/// The segments of a page that eviction has not processed yet.
+/// Those segments of one page that have not been evicted yet.
 #[derive(Debug)]
 pub(super) struct Segments {
     first: Mark,
@@ -44,7 +45,7 @@ pub(in crate::store) struct Position {
     pub(super) ticket: u64,
 }
 
-/// The oldest segment of a page that was taken out of its queue.
+/// The result of taking a page out of its queue: the page's oldest segment.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Segment {
     /// The position that the page had.
@@ -84,8 +85,9 @@ impl Log {
         self.oldest(queue).map(|page| self.pages[usize::from(page)].segments.first.ticket)
     }
 
-    /// Returns the closed page with the fewest live bytes, and those bytes. A partly evicted page
-    /// is skipped: it is the next to be freed anyway.
+    /// Returns the closed page with the fewest live bytes, and their number. A page is *closed*
+    /// once entries are no longer appended to it. A partly evicted page is skipped: it is the next
+    /// to be freed anyway.
     pub(in crate::store) fn sparsest(&self) -> Option<(u16, usize)> {
         let numbers = self.queues.iter().flatten();
         numbers

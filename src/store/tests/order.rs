@@ -1,4 +1,5 @@
-//! The shards evict as one queue, and never evict the keys of the write that needs the memory.
+//! Tests that all shards together evict in the order of a single queue, and never evict *pinned*
+//! keys: those of the write that needs the memory.
 
 use super::memory::{mixed, put_reserving};
 use super::*;

@@ -30,17 +30,17 @@ const ACTUAL: usize = 2;
 
 /// The highest number of tracked keys.
 const KEYS_MAX: usize = 8_192;
-/// At first, one of 2^N keys is tracked.
+/// At first, one in 2^`FIRST_SHIFT` keys is tracked.
 const FIRST_SHIFT: u32 = 2;
 /// The operations per second on tracked keys above which fewer keys are tracked.
 const EVENTS_PER_SECOND_MAX: u64 = 5_000;
-/// Above `EVENTS_PER_SECOND_MAX`, the share of tracked keys is always halved until one of 2^N keys
-/// is tracked. It is halved further only while many keys are tracked, because too few would not
-/// represent the cache.
+/// Above `EVENTS_PER_SECOND_MAX`, the share of tracked keys is always halved until one in
+/// 2^`AFFORDABLE_SHIFT` keys is tracked. It is halved further only while many keys are tracked,
+/// because too few would not represent the cache.
 const AFFORDABLE_SHIFT: u32 = 5;
-/// The lowest number of operations between two sweeps.
+/// The lowest number of operations between two periodic calls of `CacheModel::sweep`.
 const SWEEP_INTERVAL_MIN: usize = 64;
-/// The time after which a read counts half.
+/// The interval at which the counts of reads and misses are halved.
 const HALF_LIFE_MILLIS: u64 = 60_000;
 
 /// Returns the fingerprint of a key: the low half of its hash.

@@ -181,13 +181,13 @@ async fn a_scan_misses_nothing_while_slots_change_hands() {
     assert_eq!(found, world.names);
 }
 
-/// A call ends before a slot that nobody serves. A later call returns the keys of the slots after
-/// it.
+/// A `SCAN` call stops at the first slot that no node serves. It must not return the keys of the
+/// slots after that one, because a later call returns them.
 #[tokio::test(start_paused = true)]
 async fn a_scan_returns_no_key_twice_after_a_slot_was_not_served() {
     let world = World::new(some_names());
     // The first node can answer for all slots that any node serves, so each set of parallel
-    // requests yields one page.
+    // requests yields one page of results.
     let cache = &world.caches[0];
     let gap = Slot::all().skip(200).find(|slot| !cache.view().placement.holds(NodeId(0), *slot));
     world.network.cut(NodeId(0), NodeId(1));
@@ -232,7 +232,7 @@ async fn scanning_and_matching_yield_to_other_tasks() {
     assert!(!found && (100..=200).contains(&polls), "{polls}");
 }
 
-/// Names can be as large as values.
+/// Key names can be as large as values.
 #[tokio::test(start_paused = true)]
 async fn a_page_of_large_names_is_short() {
     let names = (0..40).map(|number| format!("{{tag}}:{number}:{}", "x".repeat(20_000)));

@@ -26,13 +26,13 @@ pub(in crate::cluster) struct PlanInput<'a> {
     pub(in crate::cluster) peers: &'a BTreeMap<NodeId, PeerReport>,
     /// Members that answered neither direct nor indirect pings. Their slots fail over.
     pub(in crate::cluster) unreachable: &'a BTreeSet<NodeId>,
-    /// Slots with a pending handover request.
+    /// Slots for which this node has requested a handover that is still pending.
     pub(in crate::cluster) asking: &'a SlotSet,
     /// Slots that are being synced already.
     pub(in crate::cluster) syncing: &'a SlotSet,
     /// Slots of which this node has entries, or a copy that it restored after a restart.
     pub(in crate::cluster) stored: &'a SlotSet,
-    /// Slots of which this node is the primary and a replica still lacks writes.
+    /// This node's primary slots in which a replica still lacks writes.
     pub(in crate::cluster) lagging: &'a SlotSet,
 }
 
@@ -165,7 +165,7 @@ impl<'a> ReportSummary<'a> {
     /// All of these must hold:
     ///
     /// - the slot has no primary, and no copy is in sync;
-    /// - no dead or paused member may still have a copy;
+    /// - there is no dead or paused member that might still have a copy;
     /// - this node has the newest of the copies restored after a restart, even if it is outside the
     ///   replica set.
     ///
@@ -217,7 +217,7 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
     // Slots of which this node is the custodian do not count towards the sync progress, so they
-    // never make this node unready. It is possible that they are never handed over to it.
+    // never make this node unready. Such slots might never be handed over to this node.
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);

@@ -160,7 +160,8 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
-    /// Tags the events of an operation with its writer, if it names one.
+    /// Tags the operation's key events with the `WriterTag` of its client, if the operation carries
+    /// such a tag.
     #[inline]
     pub(in crate::cluster) fn tag_events(&mut self, row: &CommandSpec, run: &SlotOperation<'_>) {
         if self.shared.events.are_wanted() {
@@ -283,8 +284,9 @@ impl<'a> SlotKeyspace<'a> {
         self.notify_if_expired(name);
         let place = self.place(name);
         let stamp = self.stamp();
-        // The memory reserved before the command covers this write. A command that is never refused
-        // for lack of memory (a delete, a new expiry) may briefly exceed the limit.
+        // The write proceeds even if this reservation fails. Normally the memory was reserved
+        // beforehand. A command that runs even when memory is full, such as a delete, may briefly
+        // exceed the limit.
         let make_room = |shard: &mut Shard, need| {
             let _reserved = shard.reserve(need);
         };
@@ -293,8 +295,8 @@ impl<'a> SlotKeyspace<'a> {
         self.record_write(ReplicationOp::Record(record), body.len());
     }
 
-    /// Replaces the slot's ledger; `None` removes it. It always leaves a tombstone, whose version
-    /// tells when the ledger last changed.
+    /// Replaces the slot's ledger; `None` removes it. A removal always leaves a tombstone, so that
+    /// the entry's version still tells when the ledger last changed.
     pub(in crate::cluster) fn write_ledger(&mut self, ledger: Option<&[u8]>) {
         self.db = Db::default();
         let place = KeyPlace::of_ledger(self.slot);
@@ -350,7 +352,8 @@ impl<'a> SlotKeyspace<'a> {
         if self.is_replicated && !is_change && !has_begun {
             self.reserve_transient(length)?;
         }
-        // A new expiry is refused for lack of memory only if the policy allows no eviction.
+        // Changing or removing an expiry is never refused for lack of memory. Adding one to a key
+        // that had none can be refused, but only if the policy allows no eviction.
         let is_light = edit.part.is_empty() && (had_expiry || edit.expires_at.is_none());
         let may_pass = has_begun || is_light || self.may_exceed_limit(edit.part.is_empty(), length);
         let stamp = self.stamp();
@@ -433,7 +436,8 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Returns whether a delta may be replicated instead of the value: most of the value is
     /// unchanged, and every receiver is in sync. `value` and `part` are the lengths of the whole
-    /// value and of its changed part.
+    /// value and of its changed part. The edits of a collection of at least `LARGE_COLLECTION`
+    /// bytes are sent as deltas without this check.
     fn can_send_delta(&self, value: usize, part: usize) -> bool {
         let Some(view) = self.view.filter(|_| value >= DELTA_VALUE_MIN && part <= value / 2) else {
             return false;

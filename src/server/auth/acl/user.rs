@@ -95,8 +95,9 @@ impl User {
         rights::check(self.permissions(), row, args, db)
     }
 
-    /// Returns whether the user may subscribe or publish to a channel. A pattern must equal one of
-    /// the user's own patterns.
+    /// Returns whether the user may subscribe or publish to a channel. If `name` is a pattern
+    /// (`is_pattern`), it must equal one of the channel patterns in the user's rules, unless the
+    /// user may use all channels.
     pub(in crate::server) fn may_use_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         self.permissions().any(|selector| selector.allows_channel(name, is_pattern))
     }
