@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::clock::timer_now;
+use crate::runtime::clock::timer_now;
 
 /// The length of a *step*: one bucket in the second level of tokio's timer wheel, in microseconds.
 const WHEEL_STEP_MICROS: u128 = 64_000;

@@ -228,7 +228,7 @@ impl RuntimeThread {
     /// Starts the thread.
     pub(crate) fn start(name: &str) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let origin = super::beat::WheelOrigin::now();
+        let origin = crate::runtime::beat::WheelOrigin::now();
         let executor = Executor::Thread(runtime.handle().clone());
         let (stop, stopped) = tokio::sync::oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(THREAD_STACK);
