@@ -104,10 +104,16 @@ fn a_hot_key_is_named_on_the_socket_and_ranked_by_object_freq() {
         let name = |n: u32| if n.is_multiple_of(50) { "warm" } else { "{t}hot" };
         send(&mut client, (0..5_000).map(|n| format!("GET {}", name(n))));
     };
+    let hot = wait_for("the key is listed", || {
+        load();
+        Some(hot_keys(&cluster.nodes[1])).filter(|hot| hot["keys"][0]["key"] == "{t}hot")
+    });
+    // Until the figures of its peer have arrived, a node may take itself for the hot spot.
+    let names_node = format!("makes {} much busier", hot["keys"][0]["node"].as_str().unwrap());
     let verdict = wait_for("the verdict mentions the hot spot", || {
         load();
         let verdict = cluster.nodes[1].status()?["verdict"].to_string();
-        verdict.contains("much busier").then_some(verdict)
+        verdict.contains(&names_node).then_some(verdict)
     });
     assert!(!verdict.contains("{t}hot"), "{verdict}");
     wait_for("one node is a hot spot", || {
@@ -115,11 +121,6 @@ fn a_hot_key_is_named_on_the_socket_and_ranked_by_object_freq() {
         let spots: f64 = cluster.nodes.iter().map(|it| it.metric("chickadee_hot_spot", "")).sum();
         (spots > 0.5 && spots < 1.5).then_some(())
     });
-    let hot = wait_for("the key is listed", || {
-        load();
-        Some(hot_keys(&cluster.nodes[1])).filter(|hot| hot["keys"][0]["key"] == "{t}hot")
-    });
-    assert!(verdict.contains(hot["keys"][0]["node"].as_str().unwrap()), "{verdict} {hot}");
     assert_eq!(hot["hash_tags"][0]["tag"], "t");
     assert_eq!(hot["largest"][0]["key"], "large\\u{1b}[2J");
     let table = stdout(&cluster.nodes[0], &["hotkeys"]);
