@@ -102,8 +102,8 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Name,
         fallback: "none",
         doc: "The failure domain: copies of a slot are kept in different zones where possible.",
-        more: "Name the rack or the data centre. With fewer zones than replicas some slots have two \
-               copies in one zone; `chickadee_slots_sharing_zone` counts them.",
+        more: "Name the rack or the data centre. With fewer zones than `cluster.replicas`, some \
+               slots have two copies in one zone; `chickadee_slots_sharing_zone` counts them.",
         put: |c, v| c.node.zone = v.text().and_then(|zone| zone.parse().ok()),
         get: |c| text(c.node.zone.as_ref()),
         ..BLANK
@@ -250,8 +250,9 @@ pub const SETTINGS: &[Setting] = &[
         default: "1h",
         change: Change::Forming,
         doc: "How long a deletion is remembered for a replica that is away.",
-        more: "A node that was away for longer uses its snapshot only if the cluster has not served \
-               since; otherwise it syncs all its slots. Must be longer than `cluster.ring_grace`.",
+        more: "A node that was away for longer uses its snapshot only if the whole cluster \
+               stopped at about the time of that snapshot, and does not serve all slots again \
+               yet; otherwise it syncs all its slots. Must be longer than `cluster.ring_grace`.",
         put: |c, v| c.cluster.tombstone_grace = v.span(),
         get: |c| Value::Span(c.cluster.tombstone_grace),
         ..BLANK
@@ -351,9 +352,10 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Address,
         fallback: "the listen address",
         doc: "The gossip address that this node advertises to its peers.",
-        more: "A node may listen on 0.0.0.0 without this or another `advertise` setting. It then \
-               advertises the address from which it reaches the first seed on another host. \
-               Without such a seed, it advertises the address of its default route.",
+        more: "The gossip, peer, client and cluster ports may each listen on 0.0.0.0 without an \
+               `advertise` setting. For such a port, the node advertises the address from which \
+               it reaches the first seed on another host. Without such a seed, it advertises the \
+               address of its default route.",
         put: |c, v| c.gossip.advertise = v.address(),
         get: |c| c.gossip.advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
         ..BLANK
@@ -729,7 +731,8 @@ pub const SETTINGS: &[Setting] = &[
         fallback: "off",
         doc: "The addresses at which the node is only a Redis Sentinel, usually with port 26379.",
         more: "The client port answers `SENTINEL` too, but StackExchange.Redis needs a separate \
-               port. Clients are sent to `client.listen`, whose passwords and users apply.",
+               port. Clients are sent to the client port. Both ports have the same passwords and \
+               users.",
         put: |c, v| c.sentinel.listen = v.addresses(),
         get: |c| Value::Addresses(c.sentinel.listen.clone()),
         ..BLANK
@@ -776,10 +779,10 @@ pub const SETTINGS: &[Setting] = &[
         doc: "Additional host names that admin HTTP accepts.",
         more: "The owner of any domain can point it at this node, and then read the node through \
                a visitor's browser (DNS rebinding). So the `Host` of a request must be an \
-               address, a name without a dot or below `local` or `internal`, this node, or a host \
-               of `cluster.join`. Add other names of this node, such as `cache1.example.com`, or \
-               `.example.com` for all names in that domain. `/metrics`, `/healthz` and `/readyz` \
-               accept any name.",
+               address, a name without a dot or below `local` or `internal`, `node.name`, the \
+               machine's host name, or a host of `cluster.join`. Add other names of this node, \
+               such as `cache1.example.com`, or `.example.com` for all names in that domain. \
+               `/metrics`, `/healthz` and `/readyz` accept any name.",
         put: |c, v| c.admin.hosts = v.texts(),
         get: |c| match c.admin.hosts.as_slice() {
             [] => Value::Nothing,
@@ -863,8 +866,9 @@ pub const SETTINGS: &[Setting] = &[
         default: "true",
         doc: "Whether a stopping node saves its data to a file for its next start.",
         more: "The data is compared with the other copies before it is used. A file older than \
-               `cluster.tombstone_grace` is used only if the cluster has not served since. A file \
-               that cannot be loaded completely is set aside in `node.data_dir`.",
+               `cluster.tombstone_grace` is used only if the whole cluster stopped at about the \
+               time at which it was written, and does not serve all slots again yet. A file that \
+               cannot be loaded completely is set aside in `node.data_dir`.",
         put: |c, v| c.snapshot.enabled = v.switch(),
         get: |c| Value::Switch(c.snapshot.enabled),
         ..BLANK
