@@ -115,7 +115,7 @@ pub(super) enum Verb {
         "chickadee status --wait replicated" => "until every key has its copies",
     ])]
     Status {
-        /// Wait until the node is ready, all members agree, or every slot has its copies
+        /// Wait until the node is ready, members agree on the placement, or no slot lacks a copy
         #[arg(long, value_enum)]
         wait: Option<Goal>,
         /// How long to wait
@@ -186,11 +186,11 @@ pub(super) enum Verb {
         #[command(subcommand)]
         verb: ClusterVerb,
     },
-    /// Manage the keys that seal gossip
+    /// Manage the keys that encrypt gossip
     #[command(after_help = examples![
         "chickadee keygen --out new" => "first a new secret, then",
-        "chickadee keys add new" => "every node opens packets with it, and",
-        "chickadee keys use 2" => "seals with it; then the old one can go:",
+        "chickadee keys add new" => "every node can decrypt packets with it, and",
+        "chickadee keys use 2" => "encrypts with it; then the old one can go:",
         "chickadee keys remove 1" => "",
     ])]
     Keys {
@@ -417,17 +417,17 @@ pub(super) enum ClusterVerb {
 pub(super) enum KeysVerb {
     /// Show the keys
     List,
-    /// Add a key from a secret file (`keygen`); every member then accepts packets sealed with it
+    /// Add a key from a secret file (`keygen`); all members then accept packets encrypted with it
     Add {
         /// The file; `-` reads it from stdin
         file: PathBuf,
     },
-    /// Make every member seal with a key that all members have
+    /// Make every member encrypt gossip with a key that all members have
     Use {
         /// Its id
         id: u8,
     },
-    /// Remove a key that is no longer used for sealing
+    /// Remove a key that is no longer used for encryption
     Remove {
         /// Its id
         id: u8,
@@ -490,7 +490,7 @@ pub(super) enum ConfigVerb {
     Check {
         /// The settings file; by default the one that `serve` would use
         file: Option<PathBuf>,
-        /// Read no other file, such as on a host that has no secrets
+        /// Do not read the files that the settings name; useful on a host that has no secrets
         #[arg(long)]
         settings_only: bool,
     },

@@ -216,7 +216,8 @@ pub const SETTINGS: &[Setting] = &[
         doc: "The policy of a node that sees no more than half of its cluster.",
         more: "With `serve`, a node that is cut off answers from its own copies, which may be \
                stale. With `refuse` it is not ready, and answers CLUSTERDOWN to `PING` and to all \
-               commands on data. Use `refuse` with three nodes or more: one of two is no majority.",
+               commands on data. Use `refuse` only with three nodes or more: if one of two nodes \
+               crashes, the other has no majority.",
         put: |c, v| c.cluster.minority = chosen(&MINORITY, v),
         get: |c| word(&MINORITY, c.cluster.minority),
         ..BLANK
@@ -250,9 +251,10 @@ pub const SETTINGS: &[Setting] = &[
         default: "1h",
         change: Change::Forming,
         doc: "How long a deletion is remembered for a replica that is away.",
-        more: "A node that was away for longer uses its snapshot only if the whole cluster \
-               stopped at about the time of that snapshot, and does not serve all slots again \
-               yet; otherwise it syncs all its slots. Must be longer than `cluster.ring_grace`.",
+        more: "A node that was away for longer uses its snapshot only if the whole cluster stopped \
+               at about the time of that snapshot, and some slots still have no primary after the \
+               restart; otherwise the node syncs all its slots. Must be longer than \
+               `cluster.ring_grace`.",
         put: |c, v| c.cluster.tombstone_grace = v.span(),
         get: |c| Value::Span(c.cluster.tombstone_grace),
         ..BLANK
@@ -263,7 +265,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "1m",
         doc: "How often a primary compares all its slots with their replicas.",
         more: "Slots of which a replica is known to have missed a write are repaired at once, \
-               whatever this interval. The maximum is the shortest `cluster.tombstone_grace`.",
+               whatever this interval. The maximum equals the lowest value allowed for \
+               `cluster.tombstone_grace`.",
         put: |c, v| c.cluster.repair_interval = v.span(),
         get: |c| Value::Span(c.cluster.repair_interval),
         ..BLANK
@@ -295,7 +298,7 @@ pub const SETTINGS: &[Setting] = &[
         flag: Some("secret-file"),
         credential: Some("secret"),
         doc: "The file with the cluster's secret; `chickadee keygen` generates one.",
-        more: "It must be the same on every node. The keys that seal gossip and authenticate \
+        more: "It must be the same on every node. The keys that encrypt gossip and authenticate \
                peers are derived from it, even if peers use your own certificates. If this is not \
                set, the file `secret` in `$CREDENTIALS_DIRECTORY` is used if it exists.",
         put: |c, v| c.security.secret_file = v.text().map(PathBuf::from),
@@ -408,7 +411,8 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "250ms",
         doc: "The timeout of a proxied operation at one peer.",
-        more: "A read then tries the next replica. Must be shorter than `client.op_timeout`.",
+        more: "After this timeout, a read tries the next replica. Must be shorter than \
+               `client.op_timeout`.",
         put: |c, v| c.peer.call_timeout = v.span(),
         get: |c| Value::Span(c.peer.call_timeout),
         ..BLANK
@@ -543,7 +547,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Path,
         fallback: "none",
         change: Change::Reload,
-        doc: "The private key of that certificate (PEM); no other user may read it.",
+        doc: "The private key (PEM) of `client.tls_cert_file`; only the node's user may read it.",
         put: |c, v| c.client.tls_key_file = v.text().map(PathBuf::from),
         get: |c| path(c.client.tls_key_file.as_ref()),
         ..BLANK
@@ -795,9 +799,10 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Prefixes,
         fallback: "none",
         doc: "Prefixes of keys that have their own metrics, at most 32.",
-        more: "The metrics with the label `prefix` estimate keys, bytes, reads and evictions for each \
-               prefix, over all databases. A prefix is not a pattern. A key counts for every \
-               prefix that it has. Give all nodes the same list. `chickadee usage` needs no list.",
+        more: "The metrics with the label `prefix` estimate keys, bytes, reads and evictions for \
+               each prefix, over all databases. A prefix is not a pattern. A key is counted under \
+               every listed prefix that it starts with. Give all nodes the same list. `chickadee \
+               usage` needs no list.",
         put: |c, v| c.metric_prefixes = v.texts(),
         get: |c| match c.metric_prefixes.as_slice() {
             [] => Value::Nothing,
@@ -851,11 +856,10 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "5s",
         doc: "How long a script may run before it is stopped.",
-        more: "The writes of a stopped script are discarded, with two exceptions. A script \
-               commits its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a \
-               flush. At cluster level 1, a script over several slots keeps the writes that it \
-               has made. Long scripts run on two separate threads, so other clients \
-               are served meanwhile.",
+        more: "The writes of a stopped script are discarded, with two exceptions. A script commits \
+               its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a flush. At \
+               cluster level 1, a script over several slots keeps the writes that it has made. \
+               Long scripts run on two separate threads, so they do not block the shard threads.",
         put: |c, v| c.script.time_limit = v.span(),
         get: |c| Value::Span(c.script.time_limit),
         ..BLANK
@@ -867,8 +871,9 @@ pub const SETTINGS: &[Setting] = &[
         doc: "Whether a stopping node saves its data to a file for its next start.",
         more: "The data is compared with the other copies before it is used. A file older than \
                `cluster.tombstone_grace` is used only if the whole cluster stopped at about the \
-               time at which it was written, and does not serve all slots again yet. A file that \
-               cannot be loaded completely is set aside in `node.data_dir`.",
+               time at which the file was written, and some slots still have no primary after the \
+               restart. A file that cannot be loaded completely is renamed and kept in \
+               `node.data_dir`.",
         put: |c, v| c.snapshot.enabled = v.switch(),
         get: |c| Value::Switch(c.snapshot.enabled),
         ..BLANK
@@ -889,8 +894,8 @@ pub const SETTINGS: &[Setting] = &[
         change: Change::Reload,
         doc: "The log filter, such as `info` or `info,chickadee::peer=debug`.",
         more: "The levels of Redis are accepted too: `nothing` is `off`, `warning` is `warn`, \
-               `notice` is `info`, and `verbose` is `debug`. Without a level of its own, a target \
-               has the general level, or `info` if there is none.",
+               `notice` is `info`, and `verbose` is `debug`. A target that the filter does not \
+               name uses the level given without a target, or `info` if there is none.",
         put: |c, v| c.log.level = v.text().unwrap_or_default(),
         get: |c| text(Some(&c.log.level)),
         ..BLANK

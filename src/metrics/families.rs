@@ -89,10 +89,10 @@ family! {
         }
         Counter "chickadee_gossip_packets_rejected_total" {
             "Gossip datagrams that were rejected, by reason."
-            rejected_sealed [reason = "aead"] "No key opened them.";
+            rejected_sealed [reason = "aead"] "No key could decrypt them.";
             rejected_replay [reason = "replay"] "They were received before.";
             rejected_version [reason = "version"] "Their version is unknown.";
-            rejected_malformed [reason = "malformed"] "They were opened, but could not be decoded.";
+            rejected_malformed [reason = "malformed"] "Decrypted, but could not be decoded.";
             rejected_oversize [reason = "oversize"] "They were larger than any that a node sends.";
         }
         Counter "chickadee_push_pulls_total" {
@@ -228,13 +228,14 @@ family! {
             "Memory of the store in bytes, by kind."
             memory_entries [kind = "entries"] "Keys and values, with their headers.";
             memory_tombstones [kind = "tombstones"] "Tombstones.";
-            memory_holes [kind = "holes"] "Space in pages that is dead or not written yet.";
+            memory_holes [kind = "holes"]
+                "Space in pages that is no longer used or not written yet.";
             memory_tables [kind = "tables"] "Lookup tables.";
             memory_ghost [kind = "ghost"] "Fingerprints of evicted keys.";
             memory_garbage [kind = "garbage"] "Flushed data that is not freed yet.";
         }
         Gauge "chickadee_largest_value_bytes" {
-            "Size of the largest value; 0 while all values are small."
+            "Size of the largest value; 0 while all values are small enough to be stored in pages."
             largest_value;
         }
         Counter "chickadee_eviction_moved_bytes_total" {
@@ -262,7 +263,8 @@ family! {
             reaped;
         }
         Gauge "chickadee_expiry_lag_seconds" {
-            "The longest delay in removing expired values."
+            "How long the removal of expired values is overdue, in the shard that is furthest \
+             behind."
             expiry_lag;
         }
         Gauge "chickadee_memory_limit_bytes" {
@@ -300,7 +302,7 @@ family! {
             refused;
         }
         Counter "chickadee_writes_superseded_total" {
-            "Merged records that were older than the stored version."
+            "Records from peers that were not applied because the stored version was newer."
             superseded;
         }
         Gauge "chickadee_clock_drift_seconds" {
@@ -315,8 +317,8 @@ family! {
     ServerMetrics {
         Gauge "chickadee_clients" {
             "Open client connections, by kind."
-            clients_plain [kind = "plain"] "Plain clients.";
-            clients_cluster [kind = "cluster"] "Cluster clients.";
+            clients_plain [kind = "plain"] "Ordinary Redis clients, without TLS.";
+            clients_cluster [kind = "cluster"] "Clients of the cluster port, without TLS.";
             clients_tls [kind = "tls"] "Clients of both kinds over TLS.";
         }
         Gauge "chickadee_clients_limit" {
@@ -375,7 +377,7 @@ family! {
             "Operations proxied to other nodes, by result."
             proxied_ok [result = "ok"] "Answered.";
             proxied_retried [result = "retried"] "Retried at another node.";
-            proxied_failed [result = "failed"] "Failed permanently.";
+            proxied_failed [result = "failed"] "Failed, and not retried again.";
         }
         Counter "chickadee_replication_ops_total" {
             "Replicated records and changes, by result."
@@ -466,7 +468,8 @@ family! {
             node_file_failing;
         }
         Gauge "chickadee_disk_shortfall_bytes" {
-            "Bytes that the disk lacks for the snapshot and the node file of a restart."
+            "Additional free disk space needed to write the snapshot and the node file for a \
+             restart."
             disk_shortfall;
         }
         Gauge "chickadee_snapshot_files_unused" {
@@ -482,7 +485,7 @@ family! {
             failovers;
         }
         Counter "chickadee_slots_promoted_total" {
-            "Slots whose last or only copy was declared in sync."
+            "Slots whose copy at this node was declared in sync because no other copy was in sync."
             promoted;
         }
         Gauge "chickadee_sync_progress_ratio" {
@@ -519,7 +522,7 @@ family! {
         Counter "chickadee_antientropy_rounds_total" {
             "Repair rounds, in which this node compares the slots whose primary it is with every live peer, by result."
             rounds [result = "ok"] "Completed with every peer.";
-            rounds_failed [result = "failed"] "A peer did not answer to the end.";
+            rounds_failed [result = "failed"] "Not completed with some peer.";
         }
         Gauge "chickadee_antientropy_last_full_pass_timestamp_seconds" {
             "When the last repair round succeeded, in seconds since 1970; 0 before the first."
@@ -534,7 +537,8 @@ family! {
             files_waiting;
         }
         Gauge "chickadee_system_clock_lead_seconds" {
-            "How far the system clock is ahead of the node's own clock, which ignores steps."
+            "How far the system clock is ahead of the node's own clock, which ignores jumps of the \
+             system clock."
             clock_lead;
         }
         Gauge "chickadee_tokio_poll_delay_seconds" {
@@ -563,7 +567,8 @@ family! {
             retries;
         }
         Counter "chickadee_transaction_reruns_total" {
-            "Runs that were repeated because they needed further keys or blocks."
+            "Times that a transaction ran again because it needed more keys or blocks of a \
+             collection."
             reruns;
         }
         Counter "chickadee_transaction_splits_total" {
@@ -622,7 +627,7 @@ family! {
             lost_packets;
         }
         Counter "chickadee_quic_congestion_events_total" {
-            "Times that QUIC slowed down because packets were lost or marked."
+            "Times that QUIC slowed down because packets were lost or had a congestion mark (ECN)."
             congestion_events;
         }
         Counter "chickadee_quic_bytes_total" {
@@ -631,7 +636,7 @@ family! {
             bytes_received [direction = "received"] "Received by this node.";
         }
         Counter "chickadee_lane_busy_total" {
-            "Calls answered busy because a lane was full."
+            "Calls refused as busy because a lane was full."
             busy;
         }
         Counter "chickadee_lane_stale_total" {

@@ -18,7 +18,7 @@ const END: &str = "<!-- END generated -->\n";
 /// The differences from Redis: command names, separated by spaces, and the note for them.
 const DIFFERENCES: &[(&str, &str)] = &[
     ("mset del unlink touch", "Atomic only within each slot, unless it is in a `MULTI`."),
-    ("set", "`IFEQ` and its relatives exclude `NX` and `XX`, as in Valkey."),
+    ("set", "`IFEQ`, `IFNE`, `IFDEQ` and `IFDNE` cannot be used with `NX` or `XX`, as in Valkey."),
     ("hsetex", "Has no `NX` and `XX`, which only Valkey knows."),
     (
         "client|info client|list",
@@ -26,8 +26,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "xadd xtrim",
-        "With `~`, trims exactly as long as `LIMIT` allows: entries are not stored in the nodes of \
-         Redis.",
+        "With `~`, still trims to the exact threshold, unless `LIMIT` stops it earlier: entries \
+         are not stored in radix tree nodes as in Redis.",
     ),
     ("lcs", "Refused if the product of the two lengths exceeds about four million."),
     ("bitfield bitfield_ro", "At most 64 fields if they span more than 64 KiB."),
@@ -56,7 +56,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("object|refcount", "Always 1."),
     ("wait", "Never blocks. Returns the number of replicas that a write currently waits for."),
     ("waitaof", "Never blocks. No copy has an append-only file, so both counts are 0."),
-    ("lolwut", "Shows another picture."),
+    ("lolwut", "Shows a different picture than Redis."),
     (
         "cluster|countkeysinslot cluster|getkeysinslot",
         "Answers for any slot on both ports, in the selected database.",
@@ -67,7 +67,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Scans all fields once any field has an expiry. A negative count is limited to 200,000.",
     ),
     ("srandmember zrandmember", "A negative count is limited to 200,000."),
-    ("spop", "Chooses by a hash of the key, the time and the size of the set."),
+    ("spop", "Selects members by a hash of the key, the time and the size of the set."),
     (
         "blpop brpop blmpop bzpopmin bzpopmax bzmpop xread",
         "On the client port, keys of several slots are checked one after the other.",
@@ -106,22 +106,22 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "client|pause",
-        "`WRITE` also holds a script that declares `no-writes`, unless its command ends in `_RO`: \
-         its flags are read where it runs.",
+        "`WRITE` also pauses a script that declares `no-writes`, unless its command ends in `_RO`: \
+         a script's flags are read only at the node that runs it.",
     ),
     ("info", "Describes this node. On the client port, the key counts cover the cluster."),
     ("config|set", "Changes only [some parameters](#parameters)."),
     (
         "config|get",
-        "Knows only some of the parameters of Redis. The limits of encodings are constants for \
-         `OBJECT ENCODING`.",
+        "Knows only some of the parameters of Redis. The size limits of encodings are constants, \
+         which only `OBJECT ENCODING` uses.",
     ),
     ("monitor slowlog|get slowlog|len latency|histogram", "Covers only this node."),
     ("latency|latest latency|history module|list", "Always empty."),
     ("role", "Always `master`, without replicas, except on the sentinel port."),
     (
         "sentinel|get-master-addr-by-name sentinel|master sentinel|masters",
-        "Each node names itself. See [Sentinel](clients.md#sentinel).",
+        "Each node reports itself as the master. See [Sentinel](clients.md#sentinel).",
     ),
     ("sentinel|replicas sentinel|slaves", "Always empty."),
     ("cluster|shards", "One shard for each node, without replicas."),
