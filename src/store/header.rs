@@ -81,7 +81,8 @@ impl SlotHeader {
         self.forgotten = self.forgotten.max(clock);
     }
 
-    /// Returns the XOR of the hashes of all values, including expired ones not yet removed.
+    /// Returns the XOR of one hash for each value, over its key, version, expiry, kind and length.
+    /// Expired values count until they are removed.
     pub fn digest(&self) -> u64 {
         self.sums.iter().fold(0, |digest, (_, sums)| digest ^ sums.digest)
     }
@@ -106,8 +107,8 @@ impl SlotHeader {
         self.sums.iter().map(|(_, sums)| sums.tombstones).sum()
     }
 
-    /// Returns the bytes of all values with their keys and entry headers, excluding tombstones and
-    /// hash tables.
+    /// Returns the bytes of all values with their keys and entry headers. Tombstones and the hash
+    /// tables that index the slot's keys are not counted.
     pub fn bytes(&self) -> usize {
         let bytes: u64 = self.sums.iter().map(|(_, sums)| sums.bytes).sum();
         usize::try_from(bytes).unwrap_or(usize::MAX)

@@ -173,7 +173,7 @@ impl MemberClient {
                 report.failure = Some(match error {
                     // A common mistake is to give the client port or the gossip port.
                     CallError::Unreachable(why) if address.port() != own => {
-                        format!("{why}; a seed is named by its peer port, which is {own} here")
+                        format!("{why}; a seed is named by its peer port (this node's is {own})")
                     }
                     error => error.to_string(),
                 });

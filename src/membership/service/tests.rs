@@ -345,7 +345,7 @@ async fn a_node_alone_among_three_seeds_waits_and_reports_the_reason() {
     world.until(10, "it says so", || waits().contains("1 of 3 seeds reached")).await;
     assert!(waits().contains("127.0.0.1:7403 ("), "{}", waits());
     assert!(
-        waits().contains("a seed is named by its peer port, which is 7401 here"),
+        waits().contains("a seed is named by its peer port (this node's is 7401)"),
         "{}",
         waits()
     );
