@@ -23,7 +23,7 @@ use harness::load::{GET, KEYS, Request, SET, fill, value};
 use harness::options::{self, Options};
 use harness::table::Table;
 use harness::{alternate, median, peers};
-use support::{PATIENCE, now};
+use support::{WAIT_TIMEOUT, now};
 
 const DEFAULT_RATE: u32 = 5_000;
 /// The highest rate. The commands of a round are encoded in advance.
@@ -161,7 +161,7 @@ fn run_round(servers: &Deployment, commands: &[Command]) -> Samples {
     let start = now();
     while samples.reads.len() + samples.writes.len() < commands.len() {
         let elapsed = now().duration_since(start);
-        assert!(elapsed < PATIENCE, "{} does not keep up with this rate", servers.name);
+        assert!(elapsed < WAIT_TIMEOUT, "{} does not keep up with this rate", servers.name);
         while let Some(command) = commands.get(sent).filter(|command| command.due <= elapsed) {
             samples.lags.push(now().duration_since(start).saturating_sub(command.due));
             connections[sent % CONNECTIONS].send(command);

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::release::{add_key, ask, cluster_of, doctor, run};
 use crate::stored::flatten;
-use crate::support::{Cluster, Node, PATIENCE, program_at, wait_for};
+use crate::support::{Cluster, Node, WAIT_TIMEOUT, program_at, wait_for};
 
 /// The routes that return JSON. HTTP cannot list routes, so each is tried to see whether a release
 /// has it.
@@ -275,7 +275,7 @@ pub(crate) fn wait_for_overview(node: &Node, wanted: impl Fn(&Value) -> bool) ->
 /// Sends a request with the given `Host` to the admin address, and returns the status code.
 fn status_code(admin: SocketAddr, request: &str, host: &str) -> u16 {
     let mut stream = TcpStream::connect(admin).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let head = format!("{request} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n");
     stream.write_all(head.as_bytes()).unwrap();
     let mut line = String::new();

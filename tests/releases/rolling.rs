@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::release::{LONG_TIMEOUTS, released_program, run};
 use crate::support::resp::Client;
-use crate::support::{Cluster, PATIENCE, PROGRAM, free_port, wait_for};
+use crate::support::{Cluster, PROGRAM, WAIT_TIMEOUT, free_port, wait_for};
 use crate::workload::Writer;
 
 const NODES: usize = 3;
@@ -18,7 +18,7 @@ const NODES: usize = 3;
 const ROUNDS: usize = 24;
 
 fn connect(address: SocketAddr) -> Client {
-    Client::try_connect_within(address, PATIENCE, PATIENCE).unwrap()
+    Client::try_connect_within(address, WAIT_TIMEOUT, WAIT_TIMEOUT).unwrap()
 }
 
 /// Restarts one node with `program`, while a writer uses each of the other nodes.

@@ -36,7 +36,7 @@ use serde_json::Value;
 use resp::Client;
 
 /// The timeout for conditions that a cluster normally reaches within a second or two.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns the real time, which the processes under test also use.
 #[expect(clippy::disallowed_methods, reason = "real processes live in real time")]
@@ -52,7 +52,7 @@ pub(crate) fn pause() {
 
 /// Polls `condition` until it returns a value. Panics with `description` after the default timeout.
 pub(crate) fn wait_for<T>(description: &str, condition: impl FnMut() -> Option<T>) -> T {
-    wait_within(PATIENCE, description, condition)
+    wait_within(WAIT_TIMEOUT, description, condition)
 }
 
 /// Polls `condition` until it returns a value. Panics with `description` after `timeout`.

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::PATIENCE;
+use super::WAIT_TIMEOUT;
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Client {
 
     /// Like [`Self::connect`], but returns an error instead of panicking.
     pub(crate) fn try_connect(address: SocketAddr) -> std::io::Result<Self> {
-        Self::try_connect_within(address, PATIENCE, PATIENCE)
+        Self::try_connect_within(address, WAIT_TIMEOUT, WAIT_TIMEOUT)
     }
 
     /// Connects within `connect_timeout`. Each read may take up to `reply`.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::server::Prometheus;
 use super::{Certificates, SHORT_REPAIR_INTERVAL};
 use crate::support::resp::Client;
-use crate::support::{Cluster, PATIENCE, free_port, now, pause, wait_for};
+use crate::support::{Cluster, WAIT_TIMEOUT, free_port, now, pause, wait_for};
 
 /// The connection limit of a node.
 const CLIENTS: usize = 40;
@@ -77,9 +77,9 @@ impl MonitoredCluster {
     /// Repeats `cause` until each of the alerts has been seen firing.
     pub(super) fn fire(&self, alerts: &[&str], mut cause: impl FnMut(&Cluster)) {
         let mut left = alerts.to_vec();
-        let deadline = now() + PATIENCE;
+        let deadline = now() + WAIT_TIMEOUT;
         while !left.is_empty() {
-            assert!(now() < deadline, "{left:?} did not fire within {PATIENCE:?}");
+            assert!(now() < deadline, "{left:?} did not fire within {WAIT_TIMEOUT:?}");
             cause(&self.cluster);
             left.retain(|alert| !self.is_firing(alert));
             pause();
@@ -89,13 +89,13 @@ impl MonitoredCluster {
     /// Waits until none of the alerts fires. The empty name matches all alerts.
     pub(super) fn clear(&self, alerts: &[&str]) {
         for alert in alerts {
-            let deadline = now() + PATIENCE;
+            let deadline = now() + WAIT_TIMEOUT;
             loop {
                 let firing = self.firing(alert);
                 if firing.as_ref().is_some_and(Vec::is_empty) {
                     break;
                 }
-                assert!(now() < deadline, "not clear within {PATIENCE:?}: {firing:?}");
+                assert!(now() < deadline, "not clear within {WAIT_TIMEOUT:?}: {firing:?}");
                 pause();
             }
         }
