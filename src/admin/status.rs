@@ -533,7 +533,7 @@ pub struct Peer {
     pub last_seen: Option<Stamp>,
     /// The amount by which its wall clock is ahead of this node's, if known.
     pub clock_offset_seconds: Option<f64>,
-    /// Meant for the error of the last failed call to it. Nodes currently always report `None`.
+    /// The reason why the latest attempt to connect to it failed; `None` if it succeeded.
     pub last_error: Option<String>,
 }
 

@@ -228,7 +228,9 @@ impl AdminSource for NodeSource {
                     dirty_slots: count(self.0.shared.dirty_slots(node)),
                     last_seen: self.0.shared.last_told(node).map(Stamp),
                     clock_offset_seconds: self.0.shared.clock_offset(node),
-                    last_error: None,
+                    last_error: stats
+                        .and_then(|stats| stats.dial_error.as_ref())
+                        .map(ToString::to_string),
                 }
             })
             .collect();

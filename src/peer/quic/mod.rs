@@ -37,7 +37,7 @@ use tokio::sync::Notify;
 
 use crate::metrics::TransportMetrics;
 use crate::peer::wire::hello::Protocols;
-use crate::peer::{Caller, Directory, Peers};
+use crate::peer::{CallError, Caller, Directory, Peers};
 use crate::runtime::beat;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::net::Net;
@@ -138,7 +138,7 @@ pub enum TransportError {
 }
 
 /// The statistics of the connections with one peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerStats {
     /// The peer.
     pub node: NodeId,
@@ -154,6 +154,8 @@ pub(crate) struct PeerStats {
     pub in_flight: usize,
     /// The bytes queued for the peer.
     pub queued_bytes: usize,
+    /// The error of a lane whose latest dial failed.
+    pub dial_error: Option<CallError>,
 }
 
 /// The state that all parts of a transport share.
@@ -358,6 +360,9 @@ impl Transport {
                 entry.in_flight += load.in_flight;
                 entry.queued_bytes += load.queued_bytes;
             }
+            for (node, error) in pool.dial_errors() {
+                stats.entry(node).and_modify(|entry| entry.dial_error = Some(error));
+            }
         }
         stats.into_values().collect()
     }
@@ -412,6 +417,7 @@ impl PeerStats {
             lost_packets: summary.lost_packets,
             in_flight: 0,
             queued_bytes: 0,
+            dial_error: None,
         }
     }
 }

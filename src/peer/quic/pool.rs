@@ -53,6 +53,11 @@ impl Pool {
         self.lock().iter().map(|(node, lane)| (*node, lane.load())).collect()
     }
 
+    /// Returns the error of each lane whose latest dial failed, by peer.
+    pub(super) fn dial_errors(&self) -> BTreeMap<NodeId, CallError> {
+        self.lock().iter().filter_map(|(node, lane)| Some((*node, lane.dial_error()?))).collect()
+    }
+
     /// Closes every connection of this pool.
     pub(super) fn close(&self) {
         self.dialer.close();

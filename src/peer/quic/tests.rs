@@ -489,6 +489,26 @@ async fn another_node_at_the_address_is_refused() {
 }
 
 #[tokio::test]
+async fn stats_show_the_error_of_a_dial_until_one_succeeds() {
+    let mut flock = QuicFlock::new();
+    flock.start(Arc::new(ScriptedServer::default()));
+    let peer_address = flock.address();
+    let stranger = options(STRANGER, 1, &flock.directory);
+    let (running, address) = run_on_thread(stranger, Arc::new(ScriptedServer::default()));
+    let echo = || flock.caller().call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET);
+
+    flock.directory.set(PEER, address);
+    let error = echo().await.unwrap_err();
+    assert_eq!(flock.caller.peer_stats()[0].dial_error, Some(error));
+
+    flock.directory.set(PEER, peer_address);
+    echo().await.unwrap();
+    assert_eq!(flock.caller.peer_stats()[0].dial_error, None);
+    running.stop.send(()).unwrap();
+    running.thread.join().unwrap();
+}
+
+#[tokio::test]
 async fn a_dead_peer_is_disconnected_at_once_and_stats_show_it() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(ScriptedServer::default()));

@@ -97,6 +97,8 @@ struct State {
     last_call: Instant,
     /// The number of consecutive failed dials.
     failures: u32,
+    /// The error of the latest dial, if it failed.
+    dial_error: Option<CallError>,
 }
 
 enum Phase {
@@ -137,6 +139,7 @@ impl Lane {
             armed: None,
             last_call: context.clock.now(),
             failures: 0,
+            dial_error: None,
         };
         let state = Mutex::new(state);
         Self { node, context, dialer, state, work: Notify::new(), earlier_deadline: Notify::new() }
@@ -213,6 +216,11 @@ impl Lane {
         Load { in_flight: state.pending(), queued_bytes: state.waiting_bytes }
     }
 
+    /// Returns the error of the latest dial, if it failed.
+    pub(super) fn dial_error(&self) -> Option<CallError> {
+        self.lock().dial_error.clone()
+    }
+
     /// Returns whether the lane has no task, so that it can be dropped.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.lock().phase, Phase::Idle)
@@ -277,6 +285,7 @@ impl Lane {
         let mut state = self.lock();
         state.phase = Phase::Up;
         state.failures = 0;
+        state.dial_error = None;
         tracing::debug!(node = %self.node, "lane came up");
     }
 
@@ -292,6 +301,7 @@ impl Lane {
             let jitter = self.context.rng.below(u64::try_from(half.as_micros()).unwrap_or(0));
             let until = now + half + Duration::from_micros(jitter);
             state.phase = Phase::Backoff { until, error: error.clone() };
+            state.dial_error = Some(error.clone());
             (state.take_waiting(), until)
         };
         tracing::debug!(node = %self.node, %error, "lane could not be dialled");
