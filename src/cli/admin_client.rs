@@ -158,18 +158,11 @@ impl AdminClient {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Returns the reasons why the node is not ready, or an empty list if `/readyz` answers with
-    /// any status other than 503.
+    /// Returns the reasons why the node is not ready. The list is empty if it is ready.
     pub(super) async fn reasons(&self) -> Result<Vec<String>, Failure> {
         let (code, body) = self.send_within(Method::GET, "/readyz", Bytes::new(), TIMEOUT).await?;
-        if code != StatusCode::SERVICE_UNAVAILABLE {
-            return Ok(Vec::new());
-        }
-        Ok(body
-            .split(|byte| *byte == b'\n')
-            .filter(|line| !line.is_empty())
-            .map(printable)
-            .collect())
+        unready_reasons(code, &body)
+            .ok_or_else(|| Failure::Failed(format!("{self} answered {code} to /readyz")))
     }
 
     async fn answer<T: DeserializeOwned>(
@@ -288,6 +281,17 @@ fn lacks_route(code: StatusCode, body: &[u8]) -> bool {
     code == StatusCode::NOT_FOUND && serde_json::from_slice::<Refusal>(body).is_ok()
 }
 
+/// Returns the reasons in a response to `/readyz`, or `None` if its status means neither ready nor
+/// not ready.
+fn unready_reasons(code: StatusCode, body: &[u8]) -> Option<Vec<String>> {
+    let lines = body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+    match code {
+        StatusCode::OK => Some(Vec::new()),
+        StatusCode::SERVICE_UNAVAILABLE => Some(lines.map(printable).collect()),
+        _ => None,
+    }
+}
+
 /// Percent-encodes text for a query parameter.
 pub(super) fn query_escaped(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
@@ -303,6 +307,14 @@ mod tests {
     #[test]
     fn keys_are_escaped_byte_by_byte() {
         assert_eq!(query_escaped("a b&ä"), "a%20b%26%C3%A4");
+    }
+
+    #[test]
+    fn only_status_200_means_ready() {
+        assert_eq!(unready_reasons(StatusCode::OK, b"ready\n"), Some(Vec::new()));
+        let reasons = unready_reasons(StatusCode::SERVICE_UNAVAILABLE, b"joining\nsyncing\n");
+        assert_eq!(reasons.unwrap(), ["joining", "syncing"]);
+        assert_eq!(unready_reasons(StatusCode::BAD_GATEWAY, b""), None);
     }
 
     #[test]
