@@ -89,7 +89,10 @@ fn verdict(error: &Error, loaded: &Loaded) -> FileVerdict {
         }
         Error::Users(UsersError::Read { setting, source, .. })
         | Error::Pem(PemError::Read { setting, source, .. }) => (source, is_credential(setting)),
-        Error::NodeFile(NodeFileError::Storage(StorageError::Io { source, .. })) => (source, true),
+        Error::Storage(StorageError::Io { source, .. })
+        | Error::NodeFile(NodeFileError::Storage(StorageError::Io { source, .. })) => {
+            (source, true)
+        }
         _ => return FileVerdict::Bad(text),
     };
     match source.kind() {

@@ -1,19 +1,19 @@
 //! Reads the files that a node needs for its start, without starting it or writing anything.
 //!
-//! Each check calls the function that the start calls, so it finds the same errors and logs the
-//! same warnings.
+//! The checks share their code with the start, so they find the same errors. For the files that the
+//! settings name, they also log the same warnings.
 
 use std::sync::Arc;
 
 use crate::config::Config;
 use crate::peer::wire::hello::Protocols;
-use crate::persist::NodeFile;
+use crate::persist::{NodeFile, read_in};
 use crate::runtime::clock::{SharedClock, SystemClock};
 use crate::server::Users;
 
-use super::Error;
 use super::bootstrap::secret;
 use super::certificates::{client_tls, peer_credentials};
+use super::{Error, key_file, library_file};
 
 /// Files that a node reads and checks together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,12 +28,21 @@ pub(crate) enum FileGroup {
     PeerTls,
     /// The file in the data folder that keeps the node's identity across restarts.
     NodeFile,
+    /// The gossip key ring and the function libraries in the data folder. A node starts without
+    /// them if they are damaged, but not if reading them fails.
+    SharedState,
 }
 
 impl FileGroup {
     /// All groups.
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Secret, Self::Users, Self::ClientTls, Self::PeerTls, Self::NodeFile];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Secret,
+        Self::Users,
+        Self::ClientTls,
+        Self::PeerTls,
+        Self::NodeFile,
+        Self::SharedState,
+    ];
 
     /// Returns the error with which these files would end the start of a node.
     pub(crate) fn check(self, config: &Config) -> Result<(), Error> {
@@ -44,6 +53,12 @@ impl FileGroup {
             Self::ClientTls => client_tls(config, &clock).map(drop),
             Self::PeerTls => peer_credentials(config, clock.wall()).map(drop),
             Self::NodeFile => Ok(NodeFile::check_in(&config.node.data_dir, Protocols::OWN)?),
+            Self::SharedState => {
+                for name in [key_file::NAME, library_file::NAME] {
+                    read_in(&config.node.data_dir, name)?;
+                }
+                Ok(())
+            }
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::tls::{FileSeal, Secret};
 use crate::types::ClusterName;
 
 /// The file's name in the node's storage.
-const NAME: &str = "keys";
+pub(super) const NAME: &str = "keys";
 
 /// The first bytes of the file. The last of them is the version of the format.
 const MARKER: &[u8] = b"CHKKEYS1";

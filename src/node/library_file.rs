@@ -20,7 +20,7 @@ use crate::types::ClusterName;
 use super::NodeState;
 
 /// The file's name in the node's storage.
-const NAME: &str = "functions";
+pub(super) const NAME: &str = "functions";
 /// The first bytes of the file. The last of them is the version of the format.
 const MARKER: &[u8] = b"CHKFUNC1";
 /// The pause before a failed write is repeated.

@@ -18,5 +18,5 @@ pub mod storage;
 pub(crate) use files::Files;
 pub use node_file::{NodeFile, NodeFileError, Seed};
 pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
-pub(crate) use storage::available_in;
 pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError};
+pub(crate) use storage::{available_in, read_in};

@@ -177,7 +177,7 @@ pub(crate) fn available_in(folder: &Path) -> io::Result<Option<u64>> {
 }
 
 /// Reads a file of `folder`, which another process may own; `None` if it does not exist.
-pub(super) fn read_in(folder: &Path, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
+pub(crate) fn read_in(folder: &Path, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
     let path = folder.join(name);
     match fs::read(&path) {
         Ok(contents) => Ok(Some(contents)),

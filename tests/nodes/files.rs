@@ -134,6 +134,18 @@ fn every_verb_names_a_bad_file_and_exits_with_2() {
 }
 
 #[test]
+fn the_checks_name_a_file_of_the_data_folder_that_cannot_be_read() {
+    for name in ["data/node", "data/keys", "data/functions"] {
+        let setup = Setup::new();
+        fs::create_dir(setup.path(name)).unwrap();
+        for verb in ["config check settings", "doctor --json --config settings"] {
+            let Exit { code, output } = setup.run(verb);
+            assert!(code == 2 && output.contains(name), "{verb}: {code}, no {name} in {output}");
+        }
+    }
+}
+
+#[test]
 fn files_in_utf16_are_read_and_a_secret_keeps_its_bytes() {
     let setup = Setup::new();
     for name in "settings password users peer.pem peer.key ca.pem ca.key clients.pem".split(' ') {

@@ -21,7 +21,7 @@ pub(super) fn files(facts: &Facts) -> Vec<Finding> {
         let is_reported = match group {
             FileGroup::Secret | FileGroup::Users => true,
             FileGroup::ClientTls | FileGroup::PeerTls => !are_certificates_read,
-            FileGroup::NodeFile => false,
+            FileGroup::NodeFile | FileGroup::SharedState => false,
         };
         match verdict {
             _ if is_reported => {}

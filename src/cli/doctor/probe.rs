@@ -113,6 +113,8 @@ fn chosen(text: &str) -> Option<String> {
 
 fn folder(path: &Path) -> Folder {
     let write = Access::WRITE_OK | Access::EXEC_OK;
+    // The ancestors of a relative path would otherwise lack the working folder.
+    let path = &std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let existing = path.ancestors().find(|ancestor| ancestor.exists());
     let Some(existing) = existing else {
         return Folder::Refused(format!("no part of {} exists", path.display()));
@@ -241,6 +243,13 @@ mod tests {
     use std::os::unix::fs::OpenOptionsExt;
 
     use super::*;
+
+    #[test]
+    fn a_relative_folder_is_created_in_the_working_folder() {
+        let inside = std::env::current_dir().unwrap().join("absent");
+        let is_creatable = |path: &Path| matches!(folder(path), Folder::Creatable(_));
+        assert_eq!(is_creatable(Path::new("absent")), is_creatable(&inside));
+    }
 
     fn file(folder: &Path, name: &str, mode: u32, text: &str) -> PathBuf {
         let path = folder.join(name);
