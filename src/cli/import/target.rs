@@ -30,9 +30,9 @@ const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 /// The error of a node that sees only a minority of its cluster.
 const CUT_OFF: &str = "CLUSTERDOWN";
 /// The errors after which a command has certainly not run, and may succeed later.
-const NOT_RUN: [&str; 4] = ["TRYAGAIN", "LOADING", "BUSY ", CUT_OFF];
-/// The errors after which the import assumes that a command may have run.
-const MAY_HAVE_RUN: [&str; 2] = ["ERR outcome unknown", "NOREPLICAS"];
+const NOT_RUN: [&str; 5] = ["TRYAGAIN", "LOADING", "NOREPLICAS", "BUSY ", CUT_OFF];
+/// The error after which a command may have run.
+const MAY_HAVE_RUN: &str = "ERR outcome unknown";
 
 /// The result of a write.
 #[derive(Debug)]
@@ -49,7 +49,6 @@ impl Outcome {
     /// Determines the outcome of a write from its replies. `lost` is the reason why some of them
     /// did not arrive.
     fn of(replies: SmallVec<[Reply; 1]>, lost: Option<&str>) -> Self {
-        let is_one_of = |error: &str, known: &[&str]| known.iter().any(|it| error.starts_with(it));
         // Later errors may be effects of the first.
         let Some(error) = replies.iter().find_map(error_text) else {
             return match lost {
@@ -57,9 +56,9 @@ impl Outcome {
                 None => Self::Done(replies),
             };
         };
-        if is_one_of(&error, &NOT_RUN) {
+        if NOT_RUN.iter().any(|code| error.starts_with(code)) {
             Self::Interrupted { why: error, may_have_run: replies.len() > 1 || lost.is_some() }
-        } else if is_one_of(&error, &MAY_HAVE_RUN) {
+        } else if error.starts_with(MAY_HAVE_RUN) {
             Self::Interrupted { why: error, may_have_run: true }
         } else {
             Self::Refused(error)
@@ -344,7 +343,7 @@ const fn is_idempotent(kind: ValueKind) -> bool {
 mod tests {
     use super::*;
     use crate::cli::import::batch::database;
-    use crate::resp::errors::{NODE_STALLED, OOM};
+    use crate::resp::errors::{NODE_STALLED, NOREPLICAS, OOM};
 
     fn outcomes_of_two(replies: Vec<Reply>) -> Vec<Outcome> {
         let mut batch = Batch::default();
@@ -361,6 +360,13 @@ mod tests {
     fn a_stall_interrupts_writes_and_does_not_refuse_them() {
         let outcomes = outcomes_of_two(vec![Reply::error(NODE_STALLED)]);
         assert!(matches!(outcomes[..], [Outcome::Interrupted { .. }, Outcome::Interrupted { .. }]));
+    }
+
+    /// So the import can repeat a write that is not idempotent, such as a piece of a list.
+    #[test]
+    fn a_write_that_lacked_replicas_has_not_run() {
+        let outcomes = outcomes_of_two(vec![Reply::error(NOREPLICAS)]);
+        assert!(matches!(outcomes[0], Outcome::Interrupted { may_have_run: false, .. }));
     }
 
     #[test]
