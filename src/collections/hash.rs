@@ -72,6 +72,11 @@ impl<'a> HashRef<'a> {
         if self.is_timed() { self.iter().count() } else { self.items.len() }
     }
 
+    /// Returns the number of stored fields, including expired ones, without visiting them.
+    pub fn stored_len(self) -> usize {
+        self.items.len()
+    }
+
     /// Returns whether there is no live field.
     pub fn is_empty(self) -> bool {
         self.iter().next().is_none()

@@ -25,8 +25,8 @@ const FIELDS_PER_ROUND: usize = 200_000;
 const HASHES_PER_STEP: usize = 16;
 /// The number of fields, or of entries in the background scan, visited per acquisition of a lock.
 const STEP: usize = 500;
-/// The minimum delay, in milliseconds, with which a check of a hash schedules the next one. A write
-/// or the background scan may schedule an earlier check.
+/// The minimum delay, in milliseconds, with which the sweep schedules a check of a hash. A write
+/// may schedule an earlier check.
 const PAUSE: u64 = 1_000;
 /// `PAUSE` is lengthened by one millisecond for every `FIELDS_PER_MILLI` fields of the hash.
 const FIELDS_PER_MILLI: u64 = 10;
@@ -82,8 +82,7 @@ impl ClusterHandle {
                 tokio::task::yield_now().await;
             }
             if let Some(next) = next {
-                let pause = PAUSE.saturating_add(count as u64 / FIELDS_PER_MILLI);
-                shared.ends.schedule(&key, next.max(WallMillis(now.0.saturating_add(pause))));
+                shared.ends.schedule(&key, next.max(after_pause(now, count)));
             }
             fields += count;
             if fields >= FIELDS_PER_ROUND {
@@ -131,22 +130,28 @@ impl FieldExpiryIndex {
             let shard = store.lock(at);
             let mut visit = |_, entry: EntryRef<'_>| {
                 entries = entries.saturating_sub(1);
-                if let BodyRef::Collection(Kind::Hash, blocks) = entry.body()
-                    && HashRef::new(blocks, 0, now).is_timed()
-                {
-                    found.push(entry.key().to_vec());
+                let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return };
+                let hash = HashRef::new(blocks, 0, now);
+                if hash.is_timed() {
+                    found.push((entry.key().to_vec(), hash.stored_len()));
                 }
             };
             let is_primary = shard.header(at).copy.is_primary();
             let next = if is_primary { shard.scan(at, from, STEP, &mut visit) } else { None };
             drop(shard);
-            for key in found {
-                self.schedule(&key, now);
+            for (key, fields) in found {
+                self.schedule(&key, after_pause(now, fields));
             }
             (slot, from) = next.map_or(((slot + 1) % SLOTS, 0), |next| (slot, next));
         }
         (slot, from)
     }
+}
+
+/// Returns the earliest time for the next check of a hash. A check visits all of its `fields`, so
+/// large hashes are checked less often.
+fn after_pause(now: WallMillis, fields: usize) -> WallMillis {
+    WallMillis(now.0.saturating_add(PAUSE + fields as u64 / FIELDS_PER_MILLI))
 }
 
 /// Scans some fields. Returns `None` if there is no such hash, or this node is not its primary.
@@ -166,4 +171,37 @@ fn scan_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Optio
         expired: ended.collect(),
         next: times().map(|(_, at)| at).filter(|at| *at > now).min(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{node, table};
+    use crate::collections::HashMut;
+    use crate::store::SlotCopy;
+    use crate::types::{BlocksRef, OwnBlocks, Phase, RecordRef, Version};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_background_scan_keeps_the_pause_of_a_large_hash() {
+        let shared = node(table(&[(0, Phase::Active)]));
+        let now = shared.clock.wall();
+        let mut blocks = OwnBlocks::default();
+        let mut hash = HashMut::new(&mut blocks, shared.store.hash_seed(), now);
+        for field in 0..5_000_u32 {
+            hash.put(&field.to_be_bytes(), b"");
+        }
+        hash.set_end(&[0; 4], Some(WallMillis(now.0 + 3_600_000)));
+        let body = BodyRef::Collection(Kind::Hash, BlocksRef::Kept(&blocks));
+        let version = Version { term: 1, clock: 1, origin: 1 };
+        let slot = slot_of(b"h");
+        let mut shard = shared.store.lock(slot);
+        shard.header_mut(slot).copy = SlotCopy::PRIMARY;
+        shard.merge(slot, RecordRef { key: b"\0h", version, expires_at: None, body });
+        drop(shard);
+
+        shared.ends.find_timed_hashes(&shared.store, &shared.clock, slot.get(), 0);
+
+        assert_eq!(shared.ends.pop_due(WallMillis(now.0 + 1_499)), None);
+        assert_eq!(shared.ends.pop_due(WallMillis(now.0 + 1_500)).as_deref(), Some(&b"\0h"[..]));
+    }
 }
