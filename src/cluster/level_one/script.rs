@@ -277,11 +277,6 @@ impl ClusterHandle {
         room: usize,
     ) -> Bytes {
         let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
-        // A blocking command returns at once only inside an `EXEC` at its slot. Here it would
-        // block.
-        if step.row.flags.has(Flags::BLOCKING.with(Flags::NOSCRIPT)) {
-            return error_reply(step.proto, "ERR This Redis command is not allowed from script");
-        }
         let mut out = Vec::new();
         if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
             let mut reply = Encoder::new(&mut out, step.proto);
@@ -300,6 +295,10 @@ impl ClusterHandle {
             ..alone
         };
         let started = start(self, &call, &mut out);
+        if step.row.flags.has(Flags::BLOCKING) {
+            // A script never waits for data: the command makes one attempt, and then times out.
+            script.order.unblock();
+        }
         self.finish(started, out, step.proto).await
     }
 }
@@ -426,5 +425,44 @@ impl Commands for Replayer<'_> {
         self.db = selected(row, args).unwrap_or(self.db);
         reply.encoded(&received);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::command::table::parse::resolve;
+    use crate::peer::memory::MemoryNetwork;
+    use crate::store::SlotCopy;
+    use crate::types::Phase;
+
+    /// Runs a script that writes keys of two slots and then calls `command`.
+    async fn reply_after_writes(command: &str) -> Option<Bytes> {
+        let cache = cache_beside(node(table(&[(0, Phase::Active)])), &MemoryNetwork::new());
+        for slot in Slot::all() {
+            cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        }
+        let writes = "redis.call('set', 'a', 1) redis.call('rpush', 'full', 'x')";
+        let text = format!("{writes} return redis.call({command})");
+        let args = [b"eval", text.as_bytes(), b"0"];
+        let order = Arc::default();
+        let now = cache.shared.clock.wall();
+        let call = CommandCall::standalone(resolve(&args).unwrap(), &args, &order, now);
+        let script = cache.run_by_command(OwnedCall::of(&call), ClusterHandle::start);
+        within(Duration::from_mins(1), script).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn blocking_commands_return_at_once() {
+        for command in [
+            "'blmpop', 0, 1, 'empty', 'left'",
+            "'blpop', 'empty', 'absent', 0",
+            "'xread', 'block', 0, 'streams', 'empty', '$'",
+        ] {
+            assert_eq!(reply_after_writes(command).await.unwrap(), "$-1\r\n", "{command}");
+        }
+        let popped = reply_after_writes("'blpop', 'empty', 'full', 0").await;
+        assert_eq!(popped.unwrap(), "*2\r\n$4\r\nfull\r\n$1\r\nx\r\n");
     }
 }
