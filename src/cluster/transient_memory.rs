@@ -99,6 +99,11 @@ impl TransientMemory {
         })
     }
 
+    /// Adds `bytes` to a command's reservation, under the rules of [`TransientMemory::charge`].
+    pub(super) fn charge_more(self: &Arc<Self>, permit: &mut Option<MemoryPermit>, bytes: usize) {
+        *permit = permit.take().into_iter().chain(self.charge(bytes)).reduce(MemoryPermit::join);
+    }
+
     /// Returns the budget of all commands together, in bytes. `charge` and `fits` describe when it
     /// can be exceeded.
     pub(super) const fn limit(&self) -> usize {
@@ -326,6 +331,18 @@ mod tests {
         drop(rest);
         assert!(transient_memory.try_reserve(10 * TRANSIENT_MEMORY_MIN).is_some());
         assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn every_growth_of_a_command_that_must_complete_is_counted() {
+        let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
+        let mut permit = None;
+        for _ in 0..3 {
+            transient_memory.charge_more(&mut permit, TRANSIENT_MEMORY_MIN);
+        }
+        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 3 * TRANSIENT_MEMORY_MIN);
+        drop(permit);
+        assert!(transient_memory.is_empty());
     }
 
     #[test]

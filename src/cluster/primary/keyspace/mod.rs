@@ -414,7 +414,7 @@ impl<'a> SlotKeyspace<'a> {
         };
         if !has_room && (self.wrote || self.is_committed) {
             // The operation has begun to write, so it must complete.
-            self.permit = self.permit.take().or_else(|| transient_memory.charge(bytes));
+            transient_memory.charge_more(&mut self.permit, bytes);
         } else if !has_room {
             self.shortage = Some(MemoryShortage::Transient);
             return Err(CommandError::OutOfMemory);
