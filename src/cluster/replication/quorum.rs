@@ -122,7 +122,9 @@ pub(in crate::cluster) struct UnappliedGroup {
 /// resent.
 pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
     let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
-    [ApplyOutcome::MissingBase, ApplyOutcome::Partial]
+    // An item that lost to another node's version keeps the whole group from counting.
+    let overruled = ApplyOutcome::Superseded { same_origin: false };
+    [ApplyOutcome::MissingBase, ApplyOutcome::Partial, overruled]
         .into_iter()
         .find(|it| items.contains(it))
         .unwrap_or(*last)
@@ -261,6 +263,14 @@ mod tests {
         let silent = [PendingWrite::new(AckCounter::new(1, 1), Duration::from_secs(2))];
         acknowledgements(&silent).await;
         assert_eq!(silent[0].verdict(), None);
+    }
+
+    #[test]
+    fn a_group_does_not_count_if_any_item_lost_to_the_version_of_another_node() {
+        let newer = ApplyOutcome::Superseded { same_origin: false };
+        for items in [[newer, ApplyOutcome::InSync], [ApplyOutcome::InSync, newer]] {
+            assert_eq!(verdict(1, 1, &[Some(outcome(Some(&items)))]), Some(Verdict::Short));
+        }
     }
 
     #[test]
