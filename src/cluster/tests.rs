@@ -14,13 +14,14 @@ use crate::config::{Acks, AcksShortfall};
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::metrics::Metrics;
 use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::{Request, Response, SlotHandover, SlotReport};
 use crate::peer::wire::raw::Raw;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Proto;
 use crate::runtime::clock::{SimulatedClock, SteadyClock};
 use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::Executor;
+use crate::runtime::tasks::{BoxFuture, Executor};
 use crate::store::{Policy, SlotCopy, Store, StoreOptions};
 use crate::types::{
     BlocksRef, BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, Kind, MemberState,
@@ -68,6 +69,19 @@ pub(crate) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     let waiting_for = String::new();
     let level = crate::types::LevelReport { current: 1, ..Default::default() };
     MemberTable { me, members, facts, level, refutations, formed, waiting_for }
+}
+
+/// A membership service in which nothing happens.
+pub(super) struct FixedMembers;
+
+impl MemberPort for FixedMembers {
+    fn announce(&self, _phase: Phase) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    fn serve(&self, _from: Caller, _request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// A mock peer that accepts writes and serves records, except those of the slot `damaged`.

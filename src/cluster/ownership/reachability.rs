@@ -66,13 +66,21 @@ impl Replication {
         if !witnesses.is_empty() {
             let first = rng.below(witnesses.len() as u64);
             witnesses.rotate_left(usize::try_from(first).unwrap_or_default());
-            // Cache the sort keys: other threads change whether a member is answering, and a sort
-            // may panic if a sort key differs between two reads.
-            witnesses.sort_by_cached_key(|other| !self.is_answering(view, *other));
-            witnesses.truncate(PING_WITNESSES);
         }
-        witnesses
+        preferred_witnesses(witnesses, |other| self.is_answering(view, other))
     }
+}
+
+/// Returns at most `PING_WITNESSES` candidates: first those that answer, then the others.
+fn preferred_witnesses(
+    mut candidates: Vec<NodeId>,
+    mut is_answering: impl FnMut(NodeId) -> bool,
+) -> Vec<NodeId> {
+    // Cache the sort keys: other threads change whether a member is answering, and a sort may panic
+    // if a sort key differs between two reads.
+    candidates.sort_by_cached_key(|candidate| !is_answering(*candidate));
+    candidates.truncate(PING_WITNESSES);
+    candidates
 }
 
 impl ClusterHandle {
@@ -84,5 +92,23 @@ impl ClusterHandle {
             let answered = call.await.is_ok();
             Response::Present(answered).encode()
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_health_of_each_candidate_for_a_witness_is_read_once() {
+        let mut read = BTreeSet::new();
+        let witnesses = preferred_witnesses((0..100).map(NodeId).collect(), |node| {
+            assert!(read.insert(node), "a second read may give another result");
+            node == NodeId(50)
+        });
+        let others = (0..).map(NodeId).take(PING_WITNESSES - 1);
+        assert_eq!(witnesses, std::iter::once(NodeId(50)).chain(others).collect::<Vec<_>>());
     }
 }

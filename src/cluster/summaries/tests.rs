@@ -4,11 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::time::sleep;
 
-use crate::cluster::tests::{clock, node_by, table_of};
-use crate::cluster::{CommandCall, MemberPort, PeerService};
+use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, table_of};
+use crate::cluster::{CommandCall, PeerService};
 use crate::command::table::parse::resolve;
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::pubsub::Mailbox;
 use crate::resp::Proto;
@@ -36,18 +35,6 @@ impl Serve for CountingService {
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
-}
-
-struct NoMembers;
-
-impl MemberPort for NoMembers {
-    fn announce(&self, _phase: Phase) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
-    }
-
-    fn serve(&self, _from: Caller, _request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
-        Box::pin(std::future::pending())
-    }
 }
 
 struct Cluster {
@@ -87,7 +74,7 @@ impl Cluster {
         let requests = Arc::clone(&self.requests);
         let counting = Arc::new(CountingService { service: Mutex::default(), requests });
         let cache = ClusterHandle::new(shared, self.network.join(node, Arc::clone(&counting) as _));
-        *lock(&counting.service) = Some(PeerService::new(cache.clone(), Arc::new(NoMembers)));
+        *lock(&counting.service) = Some(PeerService::new(cache.clone(), Arc::new(FixedMembers)));
         self.tasks.spawn("announcer", cache.clone().run_announcer(self.tasks.stop_signal()));
         cache
     }
@@ -176,7 +163,7 @@ async fn an_announcement_is_repeated_after_a_short_cut() {
     let publisher = cluster.nodes[PUBLISHER].clone();
     let rejoin = async {
         sleep(2 * RETRY_PAUSE).await;
-        let service = PeerService::new(publisher.clone(), Arc::new(NoMembers));
+        let service = PeerService::new(publisher.clone(), Arc::new(FixedMembers));
         cluster.network.join(NodeId(0), Arc::new(service))
     };
     let (waited, peers) = tokio::join!(cluster.subscribe(ChannelKind::Plain, "news"), rejoin);
@@ -195,4 +182,29 @@ async fn a_restarted_node_outwaits_the_leases_that_it_has_forgotten() {
         assert_eq!(cluster.publish("news").await, ":1\r\n");
         sleep(RETRY_PAUSE).await;
     }
+}
+
+/// Returns how long the first subscription waits on a node that has just joined `others` members.
+async fn first_subscription_among(others: usize) -> Duration {
+    let clock = clock();
+    let mut unformed = table_of(NodeId(0), &[(0, Phase::Joining)]);
+    unformed.formed = false;
+    let shared = node_by(Arc::clone(&clock), Arc::new(unformed));
+    let node = cache_beside(shared, &MemoryNetwork::new());
+    sleep(SUMMARY_LEASE_GRANTED).await;
+
+    let active = (1..=others as u128).map(|node| (node, Phase::Active));
+    let members: Vec<_> = std::iter::once((0, Phase::Joining)).chain(active).collect();
+    node.shared.publish(Arc::new(table_of(NodeId(0), &members)));
+    let joined = clock.now();
+    if let Some(publishers) = node.await_publishers() {
+        publishers.await;
+    }
+    clock.now().saturating_since(joined)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_of_a_large_cluster_waits_until_the_publishers_know_it() {
+    assert_eq!(first_subscription_among(SMALL_CLUSTER - 1).await, Duration::ZERO);
+    assert!(first_subscription_among(SMALL_CLUSTER).await >= JOIN_WINDOW_MAX);
 }

@@ -11,21 +11,18 @@ use bytes::Bytes;
 
 use crate::cluster::coordinator::call::operation_of;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::tests::{clock, node_by, table_of};
-use crate::cluster::{
-    ClusterHandle, CommandCall, MemberPort, PeerService, Port, Queued, Transaction,
-};
+use crate::cluster::tests::{FixedMembers, clock, node_by, table_of};
+use crate::cluster::{ClusterHandle, CommandCall, PeerService, Port, Queued, Transaction};
 use crate::command::Id;
 use crate::command::table::parse::resolve;
 use crate::config::AcksShortfall;
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::{Request, SlotReport};
 use crate::peer::wire::transaction::SlotRequest;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Proto;
 use crate::ring::slot_of;
-use crate::runtime::tasks::{self, BoxFuture, lock};
+use crate::runtime::tasks::{self, lock};
 use crate::store::SlotCopy;
 use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term, Version};
 
@@ -80,18 +77,6 @@ impl Serve for Wire {
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
 }
 
-struct NoMembers;
-
-impl MemberPort for NoMembers {
-    fn announce(&self, _phase: Phase) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
-    }
-
-    fn serve(&self, _from: Caller, _request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
-        Box::pin(std::future::pending())
-    }
-}
-
 struct Cluster {
     nodes: Vec<ClusterHandle>,
     filter: Arc<Mutex<Filter>>,
@@ -133,7 +118,7 @@ impl Cluster {
             let cache =
                 ClusterHandle::new(shared, network.join(NodeId(*node), Arc::clone(&wire) as _));
             *lock(&wire.service) =
-                Some(PeerService::new(cache.clone(), Arc::new(NoMembers)).into());
+                Some(PeerService::new(cache.clone(), Arc::new(FixedMembers)).into());
             let maintained = cache.clone();
             tasks::spawn("upkeep", async move {
                 loop {

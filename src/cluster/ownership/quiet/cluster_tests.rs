@@ -9,27 +9,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::cluster::ownership::fence::FenceReason;
-use crate::cluster::tests::{cache_beside, clock, node_by, table_of};
+use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, table_of};
 use crate::cluster::{ClusterHandle, ClusterState, MemberPort, PeerService};
 use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::runtime::tasks::{BoxFuture, TaskGroup};
+use crate::runtime::tasks::TaskGroup;
 use crate::store::SlotCopy;
 use crate::types::{FigureId, Figures, NodeId, Phase};
-
-/// A membership service in which nothing happens.
-struct FixedMembers;
-
-impl MemberPort for FixedMembers {
-    fn announce(&self, _phase: Phase) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
-    }
-
-    fn serve(&self, _from: Caller, _request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
-        Box::pin(std::future::pending())
-    }
-}
 
 /// Serves a node's peers, and counts their calls.
 struct CountingService {
