@@ -13,7 +13,6 @@ use crate::command::number::parse_integer;
 use crate::command::sorted_set::score::lenient_score;
 use crate::command::table::Id;
 use crate::limits::SLOT_REPLY_MAX;
-use crate::resp::errors;
 use crate::types::{BlocksMut, Kind, OwnBlocks};
 
 const NOT_A_NUMBER: CommandError =
@@ -225,7 +224,7 @@ pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> CommandResult {
         // Patterns can name the same long value for every element, so bound the total size.
         bytes = bytes.saturating_add(value.len()).saturating_add(1);
         if !options.columns.is_empty() && bytes > SLOT_REPLY_MAX {
-            return Err(CommandError::Refused(errors::TRANSACTION_TOO_LARGE));
+            return Err(CommandError::Refused("ERR the result of SORT is too large to store"));
         }
         list.push_back(&value);
     }
