@@ -116,10 +116,7 @@ fn frexp(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn ldexp(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let number = vm.number(arguments, 0)?;
     let exponent = vm.integer(arguments, 1)?;
-    // Scales in two steps, because the power alone may overflow or underflow.
-    let exponent = i32::try_from(exponent.clamp(-2_200, 2_200)).unwrap_or(0);
-    let half = exponent / 2;
-    vm.push_result(number * 2_f64.powi(half) * 2_f64.powi(exponent - half));
+    vm.push_result(super::number::scaled(number, exponent));
     Ok(())
 }
 

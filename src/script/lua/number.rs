@@ -104,7 +104,16 @@ fn parse_hex(text: &str) -> Option<f64> {
         place /= 16.0;
         number += f64::from(digit.to_digit(16)?) * place;
     }
-    Some(number * 2_f64.powi(exponent))
+    Some(scaled(number, exponent.into()))
+}
+
+/// Returns `number` times two to the power of `exponent`.
+pub(super) fn scaled(number: f64, exponent: i64) -> f64 {
+    // Scales in three steps, so that no power of two overflows or underflows by itself.
+    let exponent = i32::try_from(exponent.clamp(-2_200, 2_200)).unwrap_or(0);
+    let third = exponent / 3;
+    let step = 2_f64.powi(third);
+    number * step * step * 2_f64.powi(exponent - 2 * third)
 }
 
 fn is_negative_zero(number: f64) -> bool {

@@ -158,6 +158,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
             if let Some(found) = self.match_from(at, end + 1)? {
                 return Ok(Some(found));
             }
+            self.vm.charge((end - part) / 8)?;
             if !self.matches_single(at, part, end) {
                 return Ok(None);
             }
@@ -241,6 +242,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
             return self.fail("missing '[' after '%f' in pattern");
         }
         let end = self.end_of_class(part)?;
+        self.vm.charge((end - part) / 8)?;
         let before = at.checked_sub(1).and_then(|before| self.byte(before)).unwrap_or(0);
         let here = self.byte(at).unwrap_or(0);
         let is_here = !self.is_in_set(before, part, end - 1) && self.is_in_set(here, part, end - 1);

@@ -130,6 +130,9 @@ fn insert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
             }
             let place = usize::try_from(at.saturating_sub(1)).ok().filter(|_| at < end);
             vm.charge(usize::try_from(end.saturating_sub(at)).unwrap_or(0) / 16 + 1)?;
+            if at < 1 {
+                return insert_before_first(vm, &table, at, value);
+            }
             match place {
                 Some(place) if table.splice(place, Some(value.clone())).is_some() => Ok(()),
                 _ => set(vm, &table, at, value),
@@ -137,6 +140,16 @@ fn insert(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         _ => Err(vm.error("wrong number of arguments to 'insert'")),
     }
+}
+
+/// Inserts at an index below 1. As in Lua 5.1, every element from that index on moves up by one.
+fn insert_before_first(vm: &mut Vm<'_>, table: &Table, at: i64, value: Value) -> Outcome {
+    let last = i64::try_from(table.len()).unwrap_or(i64::MAX);
+    for index in (at..=last).rev() {
+        vm.charge(1)?;
+        set(vm, table, index.saturating_add(1), super::base::value_at(table, index))?;
+    }
+    set(vm, table, at, value)
 }
 
 fn remove(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {

@@ -56,6 +56,14 @@ fn run(source: &str) -> String {
 }
 
 #[test]
+fn a_long_set_in_a_pattern_counts_as_work() {
+    for pattern in ["'[' .. set .. 'a]-c'", "'%f[' .. set .. ']'"] {
+        let script = format!("local set = ('b'):rep(1e5) return (('a'):rep(1000)):find({pattern})");
+        assert_eq!(run(&script), "Time", "{pattern}");
+    }
+}
+
+#[test]
 fn a_script_computes() {
     for (source, result) in [
         ("return 1 + 2 * 3 ^ 2 % 5", "4"),
@@ -71,6 +79,23 @@ fn a_script_computes() {
         ("local t = {} for k, v in pairs({a = 1}) do t[v] = k end return t[1]", "a"),
         ("return select('#', (function(...) return ... end)(1, nil, nil))", "3"),
         ("local n = 0 for _ in pairs({1, [2] = 5, 3}) do n = n + 1 end return n", "2"),
+        (
+            "local t = {[0] = 'z', 'a'} table.insert(t, 0, 'x') return table.concat(t, '', 0, 2)",
+            "xza",
+        ),
+        (
+            "local t = {'a'} table.insert(t, -1, 'x') return t[-1] .. tostring(t[1]) .. t[2]",
+            "xnila",
+        ),
+        ("return tonumber('0x0p2000')", "0"),
+        ("return math.ldexp(0, 3000) .. ' ' .. math.ldexp(3, 4)", "0 48"),
+        ("return math.ldexp(math.ldexp(1, -1074), 2090) == 2 ^ 1016", "true"),
+        (
+            "local function f(...) local n = arg.n \
+             return n .. (function(...) return arg.n end)(1, 2, 3) end return f(1)",
+            "13",
+        ),
+        ("local function f(...) return (function() return arg[2] end)() end return f(7, 8)", "8"),
         ("local t = {} t[-0] = 'zero' return t[0]", "zero"),
     ] {
         assert_eq!(run(source), result, "{source}");

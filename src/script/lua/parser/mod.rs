@@ -146,27 +146,13 @@ impl Parser<'_> {
     /// Resolves a name to a local variable, an upvalue or a global.
     fn resolve(&mut self, name: Text) -> Result<Expression> {
         let depth = self.functions.len();
-        let found = self.functions.iter().enumerate().rev().find_map(|(at, function)| {
+        let found = self.functions.iter_mut().enumerate().rev().find_map(|(at, function)| {
             let local = function.visible.iter().rfind(|(it, _)| *it == name);
             let local = local.map(|(_, number)| *number);
-            let number = match local {
-                None if *name == *b"arg" => function.tree.arg,
-                local => local,
-            };
+            let number = local.or_else(|| implicit_arg(&mut function.tree, &name));
             number.map(|number| (at, number))
         });
-        let Some((at, number)) = found else {
-            let Some(function) = self.function() else { return Ok(Expression::Global(name)) };
-            let tree = &mut function.tree;
-            if tree.is_variadic && tree.line != 0 && *name == *b"arg" {
-                // The implicit `arg` table of Lua 5.0, which 5.1 still supports.
-                tree.locals.push(Local { name: name.clone(), is_captured: false });
-                let number = tree.locals.len() - 1;
-                tree.arg = Some(number);
-                return Ok(Expression::Local(number));
-            }
-            return Ok(Expression::Global(name));
-        };
+        let Some((at, number)) = found else { return Ok(Expression::Global(name)) };
         if at + 1 == depth {
             return Ok(Expression::Local(number));
         }
@@ -457,4 +443,17 @@ impl Parser<'_> {
         let tree = self.functions.pop().unwrap_or_default().tree;
         Ok(FunctionTree { body, end_line, ..tree })
     }
+}
+
+/// Returns the number of the local `arg`, if that is `name` and the function has one. Lua 5.1 gives
+/// each variadic function, except the main one, this table of its arguments. The local is declared
+/// at its first use, so that other functions do not build the table.
+fn implicit_arg(tree: &mut FunctionTree, name: &Text) -> Option<usize> {
+    if **name != *b"arg" || !tree.is_variadic || tree.line == 0 {
+        return None;
+    }
+    Some(*tree.arg.get_or_insert_with(|| {
+        tree.locals.push(Local { name: name.clone(), is_captured: false });
+        tree.locals.len() - 1
+    }))
 }
