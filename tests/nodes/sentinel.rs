@@ -237,6 +237,7 @@ fn the_client_port_is_standalone_for_libraries_that_detect_a_cluster() {
         ("CLIENT SETINFO LIB-NAME rueidis", true),
         ("CLIENT SETINFO LIB-NAME valkey", true),
         ("CLIENT SETINFO lib-name SE.Redis-Aspire", true),
+        ("CLIENT SETINFO LIB-NAME NRedisStack(.NET_v8.0.1)", true),
         ("CLIENT SETNAME web1(SE.Redis-v2.6.70)", true),
         ("CLIENT SETINFO LIB-NAME valkey-py", false),
         ("CLIENT SETINFO LIB-NAME go-redis(,go1.23)", false),

@@ -28,7 +28,8 @@ const DISABLED: &str = "ERR This instance has cluster support disabled";
 pub(super) fn is_stack_exchange(client: &ClientInfo) -> bool {
     /// A part of the library's default client name. Its older releases send no library name.
     const IN_NAME: &[u8] = b"(SE.Redis-v";
-    client.library.starts_with(b"SE.Redis")
+    // NRedisStack extends the library, and replaces the library's name with its own.
+    [&b"SE.Redis"[..], b"NRedisStack"].iter().any(|name| client.library.starts_with(name))
         || client.name.windows(IN_NAME.len()).any(|part| part == IN_NAME)
 }
 
