@@ -99,15 +99,36 @@ fn admin_clients_that_do_not_read_do_not_block_health_checks() {
     drop(deaf);
 }
 
+/// Starts a node whose password is `secret`.
+fn node_with_password(folder: &std::path::Path) -> Cluster {
+    let file = folder.join("passwords");
+    fs::write(&file, "secret\n").expect("the folder is writable");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("the file exists");
+    Cluster::started(1, &[&format!("client.password_file={}", file.display())])
+}
+
+#[test]
+fn a_transaction_allows_no_more_guesses_than_a_connection() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = node_with_password(folder.path());
+    let mut client = cluster.client(0);
+    assert_eq!(client.run(&["AUTH", "secret"]), ok());
+    assert_eq!(client.run(&["MULTI"]), ok());
+    for password in std::iter::repeat_n("wrong", 100).chain(["secret"]) {
+        assert!(!client.run(&["AUTH", password]).is_error());
+    }
+    let Reply::Array(Some(replies)) = client.run(&["EXEC"]) else {
+        panic!("EXEC returns an array")
+    };
+    assert_eq!(replies.iter().filter(|reply| reply.is_error()).count(), 101);
+    assert!(client.receive().is_err(), "the connection is closed");
+}
+
 /// Refused logins are logged in summary, and the summary must count all of them.
 #[test]
 fn every_wrong_password_is_counted_in_the_log() {
     let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("passwords");
-    fs::write(&file, "secret\n").unwrap();
-    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
-    let setting = format!("client.password_file={}", file.display());
-    let cluster = Cluster::started(1, &[&setting]);
+    let cluster = node_with_password(folder.path());
     let mut client = cluster.client(0);
     for _guess in 0..8 {
         assert!(client.run(&["AUTH", "wrong"]).is_error());

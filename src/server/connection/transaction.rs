@@ -6,12 +6,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::join;
 use tokio::sync::oneshot;
 
 use crate::command::annotation::Annotation;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
-use crate::runtime::tasks::lock;
+use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::auth::denial_log::Denial;
 use crate::server::auth::permission::Rejection;
 use crate::server::commands::context::AfterCommand;
@@ -21,6 +23,7 @@ use crate::server::lookups::Read;
 use crate::server::session::queue::TransactionQueue;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
+use crate::types::Db;
 
 impl<B: Backend> RequestContext<'_, B> {
     /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
@@ -109,6 +112,12 @@ impl<B: Backend> RequestContext<'_, B> {
             let is_local = matches!(row.runs, Runs::Connection | Runs::Node);
             commands.push(match refused {
                 Some(refused) => Queued::Done(self.refusal(&refused, &borrowed)),
+                // The connection closes after a guessed password, so it gets no further attempt.
+                None if after == AfterCommand::CloseSlowly
+                    && matches!(row.id, Id::Auth | Id::Hello) =>
+                {
+                    Queued::Done(format!("-{}\r\n", errors::WRONGPASS).into())
+                }
                 None if is_local => {
                     Queued::Done(self.run_now(row, &borrowed, reply_limit, &mut after))
                 }
@@ -131,22 +140,37 @@ impl<B: Backend> RequestContext<'_, B> {
         let turns = Arc::clone(self.order);
         let transaction = Transaction { commands, watched, proto, port, reply_limit, order: turns };
         let mut reply = self.backend.transact(transaction);
+        if after == AfterCommand::CloseSlowly {
+            let delay = self.server.delay_reply(self.client, Vec::new());
+            reply = Box::pin(join(reply, delay).map(|(reply, _)| reply));
+            after = AfterCommand::Close;
+        }
         if self.session.db != db {
-            let (take_back, former) = oneshot::channel();
-            self.session.former_db = Some(former);
-            reply = Box::pin(async move {
-                let reply = reply.await;
-                if is_null(&reply) || reply.starts_with(b"-") {
-                    let _connection_may_be_gone = take_back.send(db);
-                }
-                reply
-            });
+            reply = self.restore_db_on_abort(reply, db);
         }
         self.replies.push_pending(reply, wanted);
         if !reads.is_empty() {
             self.replies.review_last(Review::Transaction(reads.into()));
         }
         (Route::Proxied, after)
+    }
+
+    /// Makes the connection return to `db` if the transaction with this reply is aborted. Its queued
+    /// `SELECT` has already taken effect.
+    fn restore_db_on_abort(
+        &mut self,
+        reply: BoxFuture<'static, Bytes>,
+        db: Db,
+    ) -> BoxFuture<'static, Bytes> {
+        let (take_back, former) = oneshot::channel();
+        self.session.former_db = Some(former);
+        Box::pin(async move {
+            let reply = reply.await;
+            if is_null(&reply) || reply.starts_with(b"-") {
+                let _connection_may_be_gone = take_back.send(db);
+            }
+            reply
+        })
     }
 
     /// Logs a queued command that is refused at `EXEC`, and returns its reply.
@@ -184,9 +208,9 @@ impl<B: Backend> RequestContext<'_, B> {
                 out.clear();
                 Encoder::new(&mut out, self.session.proto).ok();
             }
-            AfterCommand::Close | AfterCommand::CloseSlowly | AfterCommand::HangUp => {
-                *after = AfterCommand::Close;
-            }
+            _ if *after == AfterCommand::CloseSlowly => {}
+            AfterCommand::CloseSlowly => *after = followed,
+            AfterCommand::Close | AfterCommand::HangUp => *after = AfterCommand::Close,
         }
         out.into()
     }
