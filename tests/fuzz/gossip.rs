@@ -41,7 +41,9 @@ fn steps(input: &[u8]) {
     );
     let mut rest = input;
     while let [step, length, behind @ ..] = rest {
-        let (body, next) = behind.split_at(usize::from(*length).min(behind.len()));
+        // A `TIME` step has no body: its second byte is the time that passes.
+        let body_len = if step % STEPS == TIME { 0 } else { usize::from(*length) };
+        let (body, next) = behind.split_at(body_len.min(behind.len()));
         rest = next;
         let generation = node.identity().generation;
         match step % STEPS {
