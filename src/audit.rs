@@ -1,8 +1,8 @@
 //! The audit log: rate-limited lines about admitted and refused connections, under one log target.
 //!
 //! Unauthenticated clients can trigger these lines at will. So each kind of line is written at most
-//! once per interval, with the number of suppressed lines. That number is also written if no
-//! further event occurs.
+//! once per interval, with the number of suppressed lines. If no later line of that kind reports
+//! the number, a periodic check logs it after the interval has ended.
 
 use std::time::Duration;
 
@@ -34,8 +34,9 @@ impl LogThrottle {
         Some(std::mem::take(&mut self.suppressed))
     }
 
-    /// Takes the number of suppressed lines if it is due to be logged at `now`, because no later
-    /// line has reported it. Call this periodically.
+    /// Takes the number of suppressed lines that no line has reported yet, if there are any and the
+    /// interval has ended at `now`. The caller logs that number, so a new interval starts. Call
+    /// this periodically.
     pub(crate) fn take_suppressed(&mut self, now: Instant) -> Option<u64> {
         let is_due = self.suppressed > 0 && self.next.is_some_and(|next| now >= next);
         is_due.then(|| self.try_log(now)).flatten()

@@ -47,8 +47,9 @@ impl Hlc {
         self.last
     }
 
-    /// Records a peer's stamp, so that later readings are above it. The clock advances at most 500
-    /// ms (`DRAG_MAX_MILLIS`) past the wall clock. Returns whether the stamp exceeded that limit.
+    /// Advances the clock to a peer's stamp, but at most to 500 ms (`DRAG_MAX_MILLIS`) past the
+    /// wall clock. Later readings are therefore above every stamp within that limit. Returns
+    /// whether the stamp exceeded the limit.
     pub fn observe(&mut self, wall: WallMillis, remote: u64) -> bool {
         let ceiling = reading_at(wall.saturating_add(DRAG_MAX_MILLIS));
         self.last = self.last.max(remote.min(ceiling));

@@ -12,7 +12,7 @@ use std::time::Duration;
 pub const LANE_PAYLOAD_MAX: usize = 32 * 1024;
 
 /// Maximum calls in flight on one lane: enough for a few thousand pipelining clients. Further calls
-/// fail as *busy*.
+/// are not sent, and fail as *busy* (`CallError::Busy`).
 pub(crate) const LANE_IN_FLIGHT_MAX: usize = 32 * 1024;
 
 /// Maximum unwritten bytes queued on one lane. Further calls fail as *busy*.
@@ -34,7 +34,8 @@ pub(crate) const REQUEST_STALE: Duration = Duration::from_secs(10);
 /// content. Several messages queue up when the receiver is slow.
 pub(crate) const BULK_STALE: Duration = Duration::from_secs(30);
 
-/// Maximum scripts waiting for other scripts or for the script thread. Further ones fail as *busy*.
+/// Maximum scripts that wait for other scripts to finish, or for a free script thread. Further ones
+/// fail as *busy*.
 pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 
 /// How often a node checks whether a member's copy of the registry (the values of `CONFIG SET` and
@@ -102,8 +103,9 @@ pub(crate) const WALK_STEP: usize = 256;
 /// versions of a slot.
 pub(crate) const LIST_MAX: usize = 2048;
 
-/// The number of members above which joins are batched into one placement change, and joining nodes
-/// avoid calling each other.
+/// The number of members above which a cluster counts as large. In a large cluster, joins are
+/// batched into one placement change, and joining nodes avoid calling each other, because those
+/// calls would slow down the nodes that serve their syncs.
 pub(crate) const SMALL_CLUSTER: usize = 8;
 
 /// The longest time for which a node collects joins before it applies them as one placement change.
@@ -148,7 +150,7 @@ const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 pub(crate) const TRANSIENT_MEMORY_DIVISOR: u64 = 8;
 
 /// The minimum of the memory that large values in transit may use, in bytes: a few megabytes for
-/// each of a dozen clients, or one value of the largest size.
+/// each of a dozen clients, or one value of the default `client.max_value_size`.
 pub(crate) const TRANSIENT_MEMORY_MIN: usize = 64 * 1024 * 1024;
 
 // --- commands over many slots -------------------------------------------------------------------
@@ -170,8 +172,8 @@ pub(crate) const CONSISTENT_READ_ATTEMPTS_MAX: usize = 4;
 /// transaction, so that a bulk load holds few locks at a time. A script does the same after its
 /// first `SCAN` or `KEYS`.
 pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
-/// Maximum sum of the keys that a script touches and the changes that it makes. The changes of a
-/// slot are applied under one lock.
+/// Maximum number of keys that a script touches plus changes that it makes. All changes to a slot
+/// are applied under one lock, so this bounds the time for which that lock is held.
 pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;
 /// Maximum messages that a script may publish. Each is sent to all members when the script ends.
 pub(crate) const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
@@ -181,7 +183,8 @@ pub(crate) const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
 const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
 /// Maximum multi-slot transactions that one node coordinates at a time. Further ones wait.
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
-/// Maximum requests from other nodes waiting for locks at one node. Each may occupy a call.
+/// Maximum requests from other nodes waiting for locks at one node. For each of them, the
+/// requesting node may have a call in flight that waits for the response.
 pub(crate) const TICKETS_MAX: usize = 3 * 1024;
 const _: () = assert!(TICKETS_MAX < DEFERRED_REQUESTS_MAX);
 
@@ -221,7 +224,8 @@ pub(crate) const SUBSCRIPTIONS_MAX: usize = 100_000;
 /// renewals, but delays `SUBSCRIBE` for longer when a publisher has died.
 pub(crate) const SUMMARY_LEASE: Duration = Duration::from_secs(1);
 
-/// How long the granting node honours that lease. The margin covers clocks of different speeds.
+/// How long the node that sent the summary assumes that the publisher still trusts it. The margin
+/// covers clocks of different speeds.
 pub(crate) const SUMMARY_LEASE_GRANTED: Duration = Duration::from_millis(1_050);
 
 /// Minimum bytes of a summary's filter.
@@ -231,8 +235,8 @@ pub(crate) const SUMMARY_BYTES_MIN: usize = 256;
 /// of the channels that have no subscriber.
 pub(crate) const SUMMARY_BYTES_MAX: usize = 128 * 1024;
 
-/// The number of new channels that a node with few subscriptions announces one by one before it
-/// rebuilds its summary.
+/// The number of new channels that a node with few subscriptions announces to publishers one by
+/// one, as additions to its summary, before it rebuilds the summary.
 pub(crate) const SUMMARY_ADDITIONS_MIN: usize = 64;
 
 /// The same for a node with very many subscriptions, which builds its summary less often.
@@ -270,8 +274,8 @@ pub(crate) const REQUEST_BULK_MAX_BEFORE_AUTH: usize = 16 * 1024;
 /// can therefore always be acknowledged.
 pub(crate) const REPLY_LIMIT_MIN: usize = 8 * 1024;
 
-/// Maximum bytes of one slot's reply to a command, unless the largest value needs more. Other
-/// commands on the slot's shard wait while the reply is built.
+/// Maximum bytes of one slot's reply to a command, unless a value of `client.max_value_size` needs
+/// more. Other commands on the slot's shard wait while the reply is built.
 pub(crate) const SLOT_REPLY_MAX: usize = 64 * 1024 * 1024;
 
 /// The factor by which a restored collection may exceed `client.max_value_size`. A compressed
@@ -304,7 +308,8 @@ pub(crate) const GOSSIP_SENDERS_MAX: usize = 4096;
 /// Maximum nodes whose removal from the ring is remembered.
 pub(crate) const REMOVED_NOTICES_MAX: usize = 4096;
 
-/// The number of dead members to which a lone node announces itself at a time.
+/// The number of dead members to which a node announces itself at a time. It does so when it knows
+/// no other live member, and after it has taken a new generation.
 pub(crate) const ANNOUNCE_FANOUT: usize = 8;
 
 /// Maximum members whose records and metadata a node keeps. Further members are not admitted.
@@ -361,7 +366,7 @@ pub(crate) const ADMIN_BODY_MAX: usize = 64 * 1024;
 pub(crate) const UNIX_PATH_MAX: usize = 107;
 
 /// Free disk space in bytes that a node needs to start. The node file and the key ring are written
-/// next to their previous versions.
+/// next to their previous versions, so replacing them needs free space.
 pub(crate) const DISK_RESERVE: u64 = 256 * 1024;
 
 // --- store --------------------------------------------------------------------------------------
@@ -375,7 +380,8 @@ pub(crate) const STORE_SHARDS_MAX: usize = 64;
 pub(crate) const STORE_PART_MAX: usize = 896;
 
 /// The size in bytes of the slabs from which *pages*, the fixed-size buffers that hold entries, are
-/// allocated. From 32 MiB on, glibc maps every allocation separately, regardless of earlier frees.
+/// allocated. A slab must be mapped separately, so that freeing it returns its memory to the
+/// system. From 32 MiB on, glibc maps every allocation separately, regardless of earlier frees.
 /// musl does so from a far smaller size.
 pub(crate) const STORE_SLAB: usize = 33 * 1024 * 1024;
 
@@ -403,8 +409,9 @@ pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 /// of a cluster to boot. The node serves nothing meanwhile.
 pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// The number of snapshot files that were not loaded completely, at which a node writes no further
-/// snapshot. Each can be as large as the memory limit, and the node never removes one.
+/// A node keeps each snapshot file that it did not load completely. Once it has this many, it
+/// writes no further snapshot: each file can be as large as the memory limit, and the node never
+/// removes one.
 pub(crate) const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
 /// Tombstones that are older than a minute and kept for absent replicas may use at most the budget
@@ -534,8 +541,9 @@ pub(crate) const READ_AHEAD_MAX: usize = 16;
 /// those replies.
 pub(crate) const BATCH_REPLY_BYTES: usize = 256 * 1024;
 
-/// Maximum bytes of replies that are held back until the other connections of the thread have run.
-/// Larger output is sent at once, because all connections would hold theirs at the same time.
+/// Maximum bytes of replies that a connection holds back until the other connections of the thread
+/// have run, so that their replies are written back to back. Larger output is sent at once.
+/// Otherwise the large outputs of all connections would be in memory at the same time.
 pub(crate) const REPLIES_HELD_MAX: usize = 16 * 1024;
 
 /// Maximum bytes of complete requests that are read ahead while the client is not reading earlier
@@ -557,8 +565,8 @@ pub(crate) const BUFFER_KEPT_MAX: usize = 64 * 1024;
 /// How long the node tries to send the reason to a refused connection.
 pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How long a client may keep sending after it was refused. It reads the reason only after it has
-/// sent its whole request.
+/// How long a client may keep sending after it was refused. The node keeps the connection open
+/// meanwhile, because a client reads the error reply only after it has sent its whole request.
 pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 
 /// How long a client may pause while its connection *lingers*: while the node discards the rest of
@@ -575,7 +583,7 @@ pub(crate) const CLIENT_LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 pub(crate) const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum client TLS handshakes in progress. Each costs about a millisecond of a shard thread, so
-/// with more of them all would take too long.
+/// with more in progress, each would take too long to complete.
 pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 
 /// The minimum age at which a handshake may be closed to make room for a new one: a few
@@ -620,7 +628,8 @@ pub(crate) const AUTH_FAILURE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum sources of wrong passwords that are remembered, about 100 bytes each.
 pub(crate) const AUTH_FAILURE_SOURCES_MAX: usize = 1024;
 
-/// Maximum sources of wrong passwords that are logged at a time.
+/// Maximum sources that one report of wrong passwords names in the log. The wrong passwords of all
+/// other sources are reported as one total.
 pub(crate) const AUTH_FAILURE_LINES_MAX: usize = 8;
 
 /// Maximum ACL selectors of one user. A request may be checked against each, and all are sent along

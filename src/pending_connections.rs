@@ -1,10 +1,10 @@
 //! Decides which connection is displaced when connections that are not yet trusted reach a limit.
 //!
-//! Anyone can open connections and stay silent, so a new connection does not wait for them to
-//! close. At the limit, it displaces the oldest connection of the *busiest source*: the remote host
-//! with the most pending connections. A new connection from that source, or from one that is almost
-//! as busy, does so only if the oldest one has outlasted a grace period. A flood from one source
-//! therefore does not affect clients from others.
+//! Such connections are *pending*. Anyone can open them and stay silent, so a new connection does
+//! not wait for them to close. At the limit, it displaces the oldest connection of the *busiest
+//! source*: the remote host with the most pending connections. A new connection from that source,
+//! or from one that is almost as busy, does so only if the oldest one has outlasted a grace period.
+//! A flood from one source therefore does not affect clients from others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(places.displace(crowd, at(2), grace), None);
         assert_eq!(places.displace(other, at(2), grace), Some("a"), "another source need not wait");
         places.insert(other, at(2), "x");
-        assert_eq!(places.displace(other, at(2), grace), None, "both sources would have as many");
+        assert_eq!(places.displace(other, at(2), grace), None, "the sources would be equally busy");
         assert_eq!(places.displace(crowd, at(3), grace), Some("b"));
     }
 

@@ -1,5 +1,5 @@
-//! The module paths under which earlier releases exported types that have since moved. The types
-//! are reachable from the crate root, so these paths must keep working.
+//! The module paths under which earlier releases exported types that have since moved. The crate
+//! root re-exports these modules, so that programs that use the old paths still compile.
 
 pub use crate::runtime::clock;
 pub use crate::runtime::net;

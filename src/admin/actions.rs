@@ -13,7 +13,8 @@ pub(crate) type ActionFuture<'a, T> = BoxFuture<'a, Result<T, String>>;
 /// Actions of the node.
 pub trait Actions: Send + Sync + 'static {
     /// Leaves the cluster permanently, within `timeout` or the configured timeout; the process then
-    /// exits. If its data is not handed over in time, the node stays unless `force` is set.
+    /// exits. If the node's data is not handed over in time, the node stays in the cluster unless
+    /// `force` is set.
     fn leave(&self, timeout: Option<Duration>, force: bool) -> ActionFuture<'_, Left>;
 
     /// Forms a new cluster now, instead of waiting for a member of an existing one to answer.
@@ -35,13 +36,13 @@ pub trait Actions: Send + Sync + 'static {
     /// small that the store packs them into shared pages, instead of allocating them separately.
     fn largest(&self) -> ActionFuture<'_, Option<LargestValue>>;
 
-    /// Adds a key derived from the contents of a secret file. Every member then accepts packets
-    /// encrypted with that key.
+    /// Derives a key from the contents of a secret file, and adds it to the gossip key ring. Every
+    /// member then accepts packets encrypted with that key.
     fn add_key(&self, contents: Bytes) -> ActionFuture<'_, KeyChanged>;
 
-    /// Makes every member encrypt its gossip packets with this key.
+    /// Makes every member encrypt its gossip packets with the key `id` of the key ring.
     fn use_key(&self, id: u8) -> ActionFuture<'_, KeyChanged>;
 
-    /// Removes a key that no member uses for encryption.
+    /// Removes the key `id` from the key ring. It must be a key that no member uses for encryption.
     fn remove_key(&self, id: u8) -> ActionFuture<'_, KeyChanged>;
 }

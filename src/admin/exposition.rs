@@ -11,8 +11,8 @@ use crate::admin::usage::PrefixMetrics;
 use crate::metrics::{Kind, ProcessMetrics, Row, rendered};
 use crate::types::MemberState;
 
-/// The label value for a node without a zone. Prometheus treats an empty label as absent, and would
-/// keep the label of the scrape target.
+/// The label value for a node without a zone. Prometheus treats an empty label as absent, so the
+/// series would get the `zone` label of the scrape target, if that has one.
 const NO_ZONE: &str = "none";
 
 /// Returns the body of `GET /metrics`.
@@ -34,7 +34,8 @@ pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> 
 
 /// Keeps one peer of each name, because the name is the label of its series. Names can repeat: a
 /// host that replaces another one under the same name is a new member, and the old member is
-/// remembered for a day.
+/// remembered for a day. The peer that is kept is the first in the order alive, suspect, dead,
+/// left, and among equals the one seen last. A gone peer with this node's own name is dropped.
 fn one_per_name(mut peers: Vec<Peer>, own_name: &str) -> Vec<Peer> {
     let is_gone = |peer: &Peer| matches!(peer.state, MemberState::Dead | MemberState::Left);
     peers.retain(|peer| peer.name != own_name || !is_gone(peer));

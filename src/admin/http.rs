@@ -138,8 +138,9 @@ impl AdminListeners {
     }
 }
 
-/// Binds to a temporary path and then renames the socket. This replaces a socket left by a dead
-/// process, and the socket at `path` is never accessible to anyone but its owner.
+/// Binds to a temporary path, restricts the socket to its owner, and then renames it to `path`. So
+/// the socket at `path` is never accessible to other users. The rename also replaces a socket left
+/// by a dead process.
 fn bind_socket(path: &Path) -> Result<StdUnixListener, AdminError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
@@ -177,7 +178,8 @@ trait Listener: Send + Sync {
     /// time.
     const LIFETIME: Option<Duration>;
 
-    /// Accepts the next connection, and returns it with its remote address.
+    /// Accepts the next connection, and returns it with its remote address. For the Unix socket,
+    /// that is the placeholder `127.0.0.1:0`.
     fn next(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }
 

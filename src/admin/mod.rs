@@ -58,7 +58,8 @@ pub trait AdminSource: Actions {
     /// Returns this node's overview of the whole cluster, which is updated every second.
     fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>>;
 
-    /// Returns every member that this node still remembers, including this node, sorted by name.
+    /// Returns every member in this node's member table, sorted by name. That includes this node,
+    /// and members that are dead or have left.
     fn members(&self) -> Vec<Member>;
 
     /// Returns every other member, sorted by name.
@@ -73,8 +74,8 @@ pub trait AdminSource: Actions {
     /// Asks each member of a key's replica set, including the primary, for its copy of the key.
     fn explain(&self, db: Db, key: Bytes) -> BoxFuture<'_, Explained>;
 
-    /// Asks all members whether the cluster has converged. The default implementation is for a
-    /// single node.
+    /// Asks all members whether the cluster has converged: every member that is not gone is ready
+    /// and has the same placement. The default implementation is for a single node.
     fn converged(&self) -> BoxFuture<'_, Convergence> {
         Box::pin(async {
             let missing = self.ready().err().unwrap_or_default();
@@ -99,9 +100,9 @@ pub trait AdminSource: Actions {
     /// Prometheus text, without the series that `exposition` adds.
     fn metrics(&self) -> String;
 
-    /// Asks all members for their usage by prefix, with up to `depth` named parts (words, as
-    /// opposed to ids) in a prefix. Prefixes that could reveal the name of a key are shown only if
-    /// `shows_rare` is set.
+    /// Asks all members for their usage by key prefix. Separators such as `:` divide a key's name
+    /// into parts, and a prefix has up to `depth` parts that are not just ids. A prefix that very
+    /// few keys have could reveal a key's name, so it is shown only if `shows_rare` is set.
     fn usage(&self, _depth: u8, _shows_rare: bool) -> BoxFuture<'_, Usage> {
         Box::pin(async { Usage::default() })
     }

@@ -52,7 +52,7 @@ impl OverviewSnapshot {
 }
 
 fn json(part: &impl Serialize) -> String {
-    serde_json::to_string(part).expect("an overview has names and numbers only")
+    serde_json::to_string(part).expect("an overview is always serializable as JSON")
 }
 
 /// The start of the history, the number of events, and the text of the newest event. The text is

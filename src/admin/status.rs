@@ -80,7 +80,8 @@ pub struct Status {
     pub uptime_seconds: f64,
     /// Its addresses.
     pub addresses: Addresses,
-    /// The oldest transaction that this node has been unable to resolve for a while.
+    /// The oldest transaction that this node has been unable to resolve, if it is at least ten
+    /// seconds old.
     #[serde(default)]
     pub stalled_intent: Option<StalledIntent>,
 }
@@ -115,7 +116,8 @@ pub struct ClusterLevel {
     pub pending: bool,
     /// The names of the members that block the pending upgrade.
     pub waiting_for: Vec<String>,
-    /// The time at which the node raises the level, once all members support a higher one.
+    /// The time at which the node will raise the level; `None` until all members support a higher
+    /// one.
     pub raise_at: Option<Stamp>,
 }
 
@@ -178,8 +180,8 @@ pub struct LargestValue {
 pub struct KeyChanged {
     /// The id of the affected key.
     pub id: u8,
-    /// The names of the live members that have not confirmed the change. They receive it within a
-    /// minute.
+    /// The names of the live members that have not confirmed the change. They receive the change
+    /// within a minute.
     pub late: Vec<String>,
 }
 
@@ -428,11 +430,11 @@ pub struct Explained {
 /// One member's description of its copy of a key. The member may be the primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
-    /// The replica's name.
+    /// The member's name.
     pub name: String,
     /// Whether it has a live value.
     pub present: bool,
-    /// The version of the record or tombstone. Versions of different replicas can be compared as
+    /// The version of the record or tombstone. The versions of different members can be compared as
     /// text.
     pub version: Option<String>,
     /// The time of the write, by the clock of the node that wrote it.
@@ -442,7 +444,7 @@ pub struct Copy {
     pub expires_at: Option<Stamp>,
     /// The size of the value in bytes.
     pub bytes: Option<u64>,
-    /// The reason why the replica did not answer.
+    /// The reason why the member did not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -482,7 +484,8 @@ pub struct SlotRow {
     /// The digest of its records, without tombstones, as 16 hex digits.
     pub digest: String,
     /// The time up to which the node is known to have every record, by the clock of the slot's
-    /// primary. `None` before the two copies have been compared, and at the primary itself.
+    /// primary. `None` until the node's copy has been compared with the primary's, and at the
+    /// primary itself.
     pub as_of: Option<Stamp>,
     /// Deprecated alias of `in_sync`.
     #[deprecated(note = "use `in_sync`")]
@@ -548,8 +551,9 @@ pub struct SdTarget {
 
 /// Returns the targets of the members that have not left and serve admin HTTP.
 ///
-/// A dead member stays a target, so that an alert fires, until another member has its admin address
-/// or its name.
+/// A suspect or dead member stays a target, so that an alert fires, until another member replaces
+/// it. The replacement has the same admin address or name, has not left, and ranks first: members
+/// that are not dead rank before dead ones, and then higher generations before lower ones.
 pub fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
     let rank = |member: &Member| (member.state == MemberState::Dead, Reverse(member.generation));
     let replaces = |new: &Member, old: &Member| {

@@ -20,8 +20,8 @@ pub struct Coverage {
     pub window_seconds: f64,
     /// The names of the nodes whose figures are included.
     pub nodes: Vec<String>,
-    /// The names of the live members that did not answer, or that cannot be asked at cluster
-    /// level 1.
+    /// The names of the live members that did not answer. At cluster level 1, nodes do not ask each
+    /// other, so all other live members are listed here.
     pub missing_nodes: Vec<String>,
 }
 

@@ -31,7 +31,8 @@ pub(super) async fn leave(
     output: Output,
 ) -> Result<(), Failure> {
     let default = find(keys::LEAVE_TIMEOUT).and_then(|row| parse_span(row.default).ok());
-    // The node's own timeout is unknown here, and may be longer than the default.
+    // Without `timeout`, the node uses its configured timeout. That is unknown here and may be
+    // longer than the default, so allow four times the default.
     let request_timeout = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
     let path = match timeout {
         Some(span) => format!("/v1/leave?force={force}&timeout={}", format_span(span)),

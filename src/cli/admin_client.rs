@@ -27,7 +27,8 @@ use crate::runtime::clock::within;
 use crate::runtime::tasks;
 use crate::types::text::escaped;
 
-/// The timeout of a query. Actions have their own timeouts.
+/// The timeout of a query (a `GET` request). For an action (a `POST` request, such as that of
+/// `leave`), the caller passes the timeout.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest response that is read.

@@ -577,7 +577,8 @@ fn flag_of(row: &Setting) -> String {
     row.flag.map_or_else(|| row.long_flag(), str::to_owned)
 }
 
-/// Suggests the setting whose flag ends in an unknown flag: `--client-listen` for `--listen`.
+/// Adds a suggestion to the error for an unknown flag, if the flag of a setting ends with that
+/// name: `--client-listen` for `--listen`. Among several matches, a `client` setting wins.
 pub(super) fn suggest_setting(error: &mut clap::Error) {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else { return };
     let ending = format!("-{}", unknown.trim_start_matches('-'));

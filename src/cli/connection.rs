@@ -25,8 +25,8 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_mins(1);
 /// The least number of bytes that one read asks for.
 pub(super) const READ_BYTES: usize = 256 * 1024;
 
-/// The maximum size of the unconsumed input. It is enough for the largest possible strings of a few
-/// keys.
+/// The maximum size of the unconsumed input. It is enough for a few string values of Redis's
+/// maximum size, 512 MiB.
 const BUFFER_MAX: usize = 2 << 30;
 
 /// The longest line of a reply.
@@ -203,7 +203,8 @@ impl Connection {
         let mut args = vec![b"AUTH".as_slice()];
         args.extend(endpoint.user.iter().chain([password]).map(|text| text.as_encoded_bytes()));
         let Some(error) = error_text(&self.call(&args).await?) else { return Ok(()) };
-        // A server without `AUTH` quotes the arguments of the unknown command.
+        // A server without `AUTH` quotes the arguments of the unknown command in its error. Cut
+        // them off, because they include the password.
         let error = error.split(", with args").next().unwrap_or_default();
         Err(io::Error::new(io::ErrorKind::PermissionDenied, error))
     }

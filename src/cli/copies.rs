@@ -96,7 +96,8 @@ impl RingMembers {
     }
 
     /// Returns the names of the nodes on the ring that neither ran without interruption nor left
-    /// gracefully, and of the nodes that may have stopped according to `convergence`.
+    /// gracefully, and of the nodes that may have stopped according to `convergence`. `now` and
+    /// `convergence` are the current responses of `/v1/members` and `/v1/converged`.
     fn interrupted(&self, now: &Value, convergence: &Value) -> Vec<String> {
         let is_in_doubt = |name: &str| {
             let missing = Field(convergence).at("missing").items();

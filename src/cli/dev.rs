@@ -1,7 +1,8 @@
 //! `chickadee dev`: a throwaway cluster on loopback, one process per node.
 //!
 //! The first node forms the cluster, and the others join it. The nodes never outlive this process:
-//! it kills them, or they exit when their stdin closes. Their folder is removed too.
+//! it kills them before it exits. If it dies instead, their stdin pipes close, which makes them
+//! exit. Their folder is removed too.
 
 use std::future::poll_fn;
 use std::io;

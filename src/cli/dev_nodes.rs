@@ -87,7 +87,8 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Returns the ports of node `index`, counted from 0. Fails if a port would exceed 65535.
+    /// Returns the ports of node `index`, counted from 0. `base` is the first node's client port,
+    /// or 0 to make all ports 0. Fails if a port would exceed 65535.
     pub(super) fn of(base: u16, index: u16) -> Result<Self, Failure> {
         if base == 0 {
             return Ok(Self { client: 0, cluster: 0, gossip: 0, peer: 0, admin: 0 });
@@ -201,8 +202,9 @@ impl Plan<'_> {
         Ok(DevNode { name, admin_client, child, _stdin: stdin, logs, last_lines })
     }
 
-    /// Returns the ports of a node. Default ports that are in use are replaced. Client ports that
-    /// the user chose are never replaced, because the user relies on them.
+    /// Returns the ports of a node. Default ports that are in use are replaced. If the user chose a
+    /// base port, a client port or cluster port that is in use is an error instead, because the
+    /// user relies on those ports.
     fn ports(&self, index: u16) -> Result<Ports, Failure> {
         let usual = Ports::of(self.base_port.unwrap_or(DEFAULT_PORT), index)?;
         let mut missing = None;

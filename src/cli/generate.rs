@@ -74,8 +74,8 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Runs `config check`. Reports the errors of all checks of the files that a node reads at its
-/// start, not only the first error.
+/// Runs `config check`. Checks the settings and then, unless `settings_only` is set, the files that
+/// a node reads at its start. Reports the errors of all file checks, not only the first error.
 fn check(file: Option<&Path>, settings_only: bool) -> Result<(), Failure> {
     let loaded = sources::service_settings(file, &[])?;
     if let Some(variables) = sources::ignored_variables() {

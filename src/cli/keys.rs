@@ -17,7 +17,7 @@ use crate::cli::output::{self, Output, Page};
 use crate::tls::Secret;
 
 /// The timeout of a request that changes the key ring. The node answers only after it has waited
-/// for the members to confirm the ring, for which each has a second.
+/// for the members to confirm the ring. It waits up to a second for each confirmation.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The longest secret that is read from stdin.

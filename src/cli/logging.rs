@@ -1,9 +1,10 @@
 //! Sets up logging in the configured format, and counts the events by level.
 //!
-//! If stderr is connected to systemd's journal, each line starts with its priority (`<4>`), so that
-//! `journalctl -p warning` finds it. The line has no timestamp, because the journal adds one. The
-//! fields stay in the line, because `journalctl` shows only the message of a structured event.
-//! Structured events are therefore sent only if `log.format` is `journald`.
+//! If `log.format` is `auto` and stderr is connected to systemd's journal, each line starts with
+//! its priority (`<4>`), so that `journalctl -p warning` finds it. The line has no timestamp,
+//! because the journal adds one. An event's fields are written as text in the line. They could be
+//! sent as separate journal fields (a structured event), but by default `journalctl` would then
+//! show only the message. Structured events are therefore sent only if `log.format` is `journald`.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};

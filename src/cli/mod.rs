@@ -12,7 +12,7 @@
 //! | `connection` | RESP over TCP or TLS, to a node or to another server |
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
 //! | `inspect`, `report`, `wait`, `top`, `usage`, `doctor` | verbs that inspect |
-//! | `actions`, `keys`, `data`, `delete_pattern` | verbs that change a node, or use its keys |
+//! | `actions`, `keys`, `data`, `delete_pattern` | verbs that change a node, or use cached data |
 //! | `export/` | writes the keys of the cluster to an RDB file |
 //! | `import/` | copies a Redis or its file into the cluster |
 //! | `copies` | detects that the cluster may have lost keys during an export or an import |

@@ -71,6 +71,7 @@ impl Reload {
                 "these settings take effect at the next start"
             );
         }
+        // A credential is a file that a service manager, such as systemd, provides to the process.
         if let Origin::Credential(name) = loaded.origin(keys::PASSWORD_FILE) {
             warn!(%name, "a credential is read only when the service starts: the password stays as it was");
         }

@@ -20,8 +20,8 @@ pub(super) enum NodeFailure {
 }
 
 impl NodeFailure {
-    /// Classifies an error that occurred while the node started. `secret_file` is the path for the
-    /// error message.
+    /// Classifies an error that occurred while the node started. If the secret is too short or too
+    /// long, the message names its file, `secret_file`.
     fn of(error: &Error, secret_file: Option<&Path>) -> Self {
         let text = file_report::describe(error, secret_file);
         match error {

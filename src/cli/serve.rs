@@ -91,9 +91,13 @@ impl Signals {
     /// `ONE_SIGNAL`, waits for another one, and returns its signal number.
     pub(super) async fn twice(&mut self, stop: &Latch) -> u8 {
         let number = self.next().await;
-        info!(signal = number, "signal received, pausing; another one after a second ends at once");
+        info!(
+            signal = number,
+            "signal received, pausing; another signal, a second or more from now, forces an exit"
+        );
         stop.open();
-        // When a whole process group is terminated, its leader may get the signal twice.
+        // When a whole process group is terminated, its leader may get the signal twice. That
+        // duplicate must not cut the orderly stop short.
         let _only_the_first_counts = timeout(ONE_SIGNAL, async {
             loop {
                 self.next().await;

@@ -35,7 +35,8 @@ pub(super) struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// Reports the node's state until `life` completes. A stop may take `stop_timeout`.
+    /// Reports the node's state until `life` completes. `stop_timeout` is the time allowed for a
+    /// stop, and determines for how long a stopping node requests timeout extensions.
     pub(super) async fn report_until<T>(
         &self,
         node: &Node,
@@ -65,7 +66,7 @@ impl ServiceManager {
     }
 
     /// Reports that a reload has begun. Does nothing while the node starts or stops, because the
-    /// manager is then waiting for another notification.
+    /// manager is then waiting for the start or the stop to complete.
     pub(super) fn reloading(&self, node: &Node) {
         if !self.is_served_by(node) {
             return;
@@ -93,8 +94,8 @@ struct Notifier<'a> {
     /// For how many ticks a stop may request extensions.
     stop_ticks: u32,
     /// Ticks since the stop began. A change of the status text counts as progress: if this count
-    /// has passed the stop timeout, it is set back to that timeout, so the node gets another
-    /// `STOP_EXTRA_TICKS`.
+    /// exceeds the number of ticks in the stop timeout, it is set back to that number, so the node
+    /// gets another `STOP_EXTRA_TICKS`.
     ticks: u32,
     has_waited: bool,
     is_stuck: bool,

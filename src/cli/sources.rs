@@ -71,7 +71,8 @@ fn load_on(
     };
     let mut environment = environment();
     // Release 0.1.0 takes `~/data` as a relative path, and creates the folder `~`. If that folder
-    // exists, a node must keep finding its files there.
+    // exists, let `~` expand to it rather than to the home folder, so that an upgraded node still
+    // finds its files.
     if Path::new("~").is_dir() {
         environment.insert(HOME_VARIABLE.to_owned(), "./~".to_owned());
     }
@@ -90,7 +91,7 @@ fn environment() -> BTreeMap<String, String> {
     std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }
 
-/// Returns the names of the environment variables that have the prefix of settings, but are ignored
+/// Returns the names of the environment variables that start with `CHICKADEE_`, but are ignored
 /// because Kubernetes set them to describe a service. Returns `None` if there are none.
 pub(super) fn ignored_variables() -> Option<String> {
     let environment = environment();

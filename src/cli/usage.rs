@@ -68,7 +68,8 @@ pub(super) async fn usage(client: &AdminClient, depth: u8, output: Output) -> Re
     Ok(())
 }
 
-/// Runs `hotkeys`. In the plain format, each line begins with the JSON field of its list.
+/// Runs `hotkeys`. In the plain format, each line begins with the name that its list has in the
+/// JSON, such as `hash_tags`.
 pub(super) async fn hot_keys(
     client: &AdminClient,
     count: u8,

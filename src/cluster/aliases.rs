@@ -1,4 +1,5 @@
-//! Deprecated names of the items in `facts`. Programs reach them through `Node::cluster`.
+//! Deprecated names of the items in the module `cluster::facts`. Programs reach them through
+//! `Node::cluster`.
 
 #![expect(deprecated, reason = "the aliases are defined here")]
 
@@ -22,7 +23,8 @@ pub struct SlotReport {
     pub keys: u64,
     /// Digest of the live keys.
     pub digest: u64,
-    /// Clock up to which the last sync brought the copy.
+    /// The value of the hybrid logical clock up to which the last sync, or a snapshot loaded at a
+    /// restart, gave this copy every write; 0 if unknown.
     pub as_of: u64,
     /// The term that this node follows, or has as the primary.
     pub term: Term,

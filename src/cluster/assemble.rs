@@ -55,7 +55,7 @@ pub struct ClusterParts {
 }
 
 impl ClusterState {
-    /// Creates the shared state of a node whose members are `parts.table`.
+    /// Creates the shared state of a node. Its first view is built from `parts.table`.
     pub fn new(options: ClusterOptions, parts: ClusterParts) -> Arc<Self> {
         let view = View::build(parts.table, &BTreeMap::new(), None);
         let placed = Arc::clone(&view.placement);

@@ -6,15 +6,15 @@
 //! *serving* if it is active, is not fenced, and has no unconfirmed copies. After a round, the node
 //! adjusts its own clock:
 //!
-//! - A node that is not serving yet, or does not know yet whether its copies are in sync, adopts
-//!   the time of the serving nodes.
+//! - A node that is not serving adopts the time of the serving nodes.
 //! - A serving node follows its system clock. It follows a step of a second or more only after the
 //!   step has persisted for [`STEP_DELAY`], and only if the median of all members' system clocks
 //!   shows it too.
 //!
 //! With an even number of clocks, any time between the two middle ones counts as the median. A
 //! member that does not answer counts as one whose clock has not stepped. So in a cluster of two,
-//! neither node follows a step that the other has not made. A single node follows every step.
+//! neither node follows a step that the other has not made. The only node of a cluster follows
+//! every step that persists.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,8 +33,8 @@ use super::view::View;
 
 /// The smallest difference that counts as a step rather than a correction, in milliseconds.
 const STEP_MILLIS: u64 = 1_000;
-/// The largest difference between clocks that needs no comparison with all members, in
-/// milliseconds.
+/// The difference between clocks below which they count as agreeing, in milliseconds. A larger one
+/// prevents quiet rounds, so that the node compares its clock with those of all members.
 const AGREEMENT_MILLIS: u64 = STEP_MILLIS / 4;
 /// How long a step must persist before it is followed. This gives an operator time to notice a
 /// wrongly set clock.
@@ -142,7 +142,8 @@ impl Clocks {
             }
             median_offset(own)
         };
-        // Prefer the local system clock, which is measured more precisely than those of peers.
+        // If the local system clock is within `STEP_MILLIS` of the median, follow it instead,
+        // because it is measured more precisely than the clocks of peers.
         if lead.abs_diff(middle) < STEP_MILLIS { lead } else { middle }
     }
 
@@ -267,8 +268,8 @@ impl ClusterState {
 impl Clocks {
     /// Returns whether all members that are not gone or paused have answered in this round, and no
     /// member from before the restart is still awaited. Also returns `true` once the wait for those
-    /// earlier members has timed out. After a full shutdown a cluster starts node by node, and the
-    /// first node may be the one with the wrong clock.
+    /// earlier members has timed out. They are awaited because a cluster starts node by node after
+    /// a full shutdown. The first node may have a wrong clock, and cannot detect that alone.
     fn has_all_samples(&self, recovery: &Recovery, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
         let samples = lock(&self.samples);
@@ -360,7 +361,7 @@ mod tests {
         let mut scene = Fixture::new(&others[..1]);
         assert_eq!(scene.correction_after(0, false), -HOUR);
         scene.others.clear();
-        assert_eq!(scene.correction_after(0, false), 0, "neither of two serves: nobody can tell");
+        assert_eq!(scene.correction_after(0, false), 0, "no node serves: keep the local time");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,8 +1,9 @@
 //! Compresses the replication batches, sync messages and fetched records that this node sends to
 //! its peers, as `peer.compression` says.
 //!
-//! The sender alone decides, and marks each compressed message. So the nodes of a cluster need not
-//! have the same setting.
+//! The sender alone decides whether to compress, and the message says whether it is compressed. A
+//! receiver accepts both forms whatever its own setting, so the nodes of a cluster need not have
+//! the same setting.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -28,7 +29,7 @@ enum CompressedLinks {
     All,
 }
 
-/// This node's choice of compressed links. Initially there are none.
+/// This node's choice of compressed links. Until `set` is called, no link is compressed.
 #[derive(Debug, Default)]
 pub(super) struct CompressionPolicy(AtomicU8);
 
@@ -42,8 +43,8 @@ impl CompressionPolicy {
         self.0.store(links as u8, Ordering::Relaxed);
     }
 
-    /// Returns whether data for a peer is compressed. A node without a zone could be in the same
-    /// zone as the other, so its links do not count as crossing zones.
+    /// Returns whether data for a peer is compressed. If this node or the peer has no zone, the two
+    /// could be in the same zone, so their link does not count as crossing zones.
     fn applies_to(&self, view: &View, peer: NodeId) -> bool {
         let zone = |node| view.table.get(node).map(|it| it.identity.zone).filter(|zone| *zone != 0);
         let crosses_zones = || zone(view.me).zip(zone(peer)).is_some_and(|(own, its)| own != its);

@@ -1,4 +1,5 @@
-//! Read-only information about slots and copies, for status, `explain` and `ring locate`.
+//! Read-only information about slots and copies, for status reports and for the commands `chickadee
+//! explain` and `chickadee ring locate`.
 
 use crate::peer::CallError;
 use crate::peer::wire::message::{CopyOfKey, Request, Response};
@@ -45,7 +46,8 @@ pub struct SlotCounts {
     pub replica: usize,
     /// Slots of which this node is the primary.
     pub primary: usize,
-    /// Slots that are assigned to this node and are not in sync on it.
+    /// Slots that are assigned to this node, other than as their custodian, and are not in sync on
+    /// it.
     pub out_of_sync: usize,
     /// Deprecated alias of `preferred`.
     #[deprecated(note = "use `preferred`")]
@@ -74,7 +76,8 @@ pub struct SlotFacts {
     pub keys: u64,
     /// The digest of those keys' records.
     pub digest: u64,
-    /// The clock up to which the last sync brought the copy.
+    /// The clock up to which the copy had every write when it was last synced, or restored after a
+    /// restart; 0 if no such clock is known.
     pub as_of: u64,
     /// The term of the slot's primary, as this node's copy records it. The primary may be this
     /// node.
@@ -226,7 +229,7 @@ impl ClusterState {
         Progress { complete: progress.in_sync, ..progress }
     }
 
-    /// Returns the bytes queued for a peer.
+    /// Returns the bytes of replication data that are queued for a peer or in flight to it.
     pub fn queued_bytes(&self, node: NodeId) -> usize {
         self.replication.link(node).map_or(0, |link| link.queued_bytes())
     }

@@ -62,7 +62,8 @@ pub enum Rule {
     StillHeld,
     /// A transaction's home slot never commits a transaction that it has reported as aborted.
     ResolveDropsLock,
-    /// The outcome of a transaction is reported only after the replicas have it.
+    /// When asked for a transaction's outcome, its home slot answers only after the replicas have
+    /// the ledger on which the answer is based.
     ResolveIsAcknowledged,
     /// An intent counts as applied only after the replicas have its writes.
     FinishIsAcknowledged,

@@ -27,7 +27,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 const SWEEP_REPLICATION_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum number of entries that one sweep examines in one shard.
 const SWEEP_STEP: usize = 512;
-/// The number of entries that a sweep examines between two checks of the event log's capacity.
+/// The number of entries that a sweep examines between two checks of whether the log of keyspace
+/// events is full.
 const SWEEP_STEP_WITH_EVENTS: usize = 32;
 /// The number of sweeps between two runs of the less frequent tasks.
 const SLOW_TASKS_EVERY: u32 = 10;
@@ -159,7 +160,8 @@ impl ClusterState {
     /// - Otherwise it is removed after `tombstone_grace`, or after a minute while tombstones exceed
     ///   their share of the memory limit. A replica that was unreachable may then still have the
     ///   deleted entry. A later repair makes that replica drop the entry, because this node's copy
-    ///   lacks it.
+    ///   lacks it and the removal of the tombstone has raised the slot's eviction watermark to
+    ///   cover it.
     async fn reap_tombstones(&self) {
         let wall = self.clock.wall();
         let is_incomplete = !self.is_fully_replicated();

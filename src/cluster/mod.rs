@@ -6,7 +6,7 @@
 //!          ▼                                            ▼
 //!     coordinator ── this node is the primary ──►    primary
 //!          │                                            │ under the shard lock:
-//!          └── another node is ──► that peer            ▼ check role, stamp, apply, queue
+//!          └── another node is ──► that peer            ▼ check role, set version, apply, queue
 //!                                                  replication ──► replicas
 //! ```
 //!
@@ -53,8 +53,8 @@
 //! - `clocks`: keeps the node's wall clock in agreement with the cluster.
 //! - `timer_lag`: measures how late timers fire.
 //! - `usage/`: samples operations for the usage by prefix and the hot keys.
-//! - `facts`, `overview_input`: data for the admin interface (not the *cluster facts*). `aliases`
-//!   has deprecated names.
+//! - `facts`, `overview_input`: data for the admin interface. `facts` describes slots and copies,
+//!   and is unrelated to the *cluster facts*. `aliases` has deprecated names for its items.
 //!
 //! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
 //! replicated bytes.

@@ -21,7 +21,8 @@ use super::view::{Liveness, View};
 #[derive(Debug, Default)]
 pub(super) struct MemberFigures {
     by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
-    /// The number of times that this node's figures changed by more than the passing of time.
+    /// The number of times that this node's figures changed. Changes that occur even on an idle
+    /// node, such as the growing uptime, do not count.
     own_changes: AtomicU64,
     /// The part of the last `Scene` that follows from the view and the slot reports, cached for the
     /// next one.
@@ -50,8 +51,8 @@ impl MemberFigures {
         by_node.insert(me, ReportedFigures { figures, at: now });
     }
 
-    /// Returns a counter that grows whenever this node's figures change by more than the passing of
-    /// time, so that its peers need them again.
+    /// Returns a counter that grows whenever this node's figures change in a way that requires
+    /// sending them to its peers again. The growing uptime, for example, does not count.
     pub(super) fn own_changes(&self) -> u64 {
         self.own_changes.load(Ordering::Relaxed)
     }

@@ -1,8 +1,8 @@
 //! Snapshots on request, for `SAVE` and `BGSAVE`.
 //!
 //! A request gets a ticket. The node writes one snapshot for all tickets that were issued before
-//! the snapshot began, and records the result with `SnapshotRequests::finish`. A coordinator polls
-//! each node with its ticket.
+//! the snapshot began, and records the result with `SnapshotRequests::finish`. For `SAVE`, the
+//! coordinator polls each node with the ticket that it got from that node.
 
 use std::time::Duration;
 
@@ -128,7 +128,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Answers a peer's request for a snapshot, before the peer times out.
+    /// Answers a peer's request for a snapshot. `budget` is the time for which the peer waits.
+    /// After half of it, the answer is `Pending`, so that the call does not time out.
     pub(super) fn serve_snapshot(&self, ticket: Option<u64>, budget: Duration) -> ServerAnswer {
         let shared = std::sync::Arc::clone(&self.shared);
         ServerAnswer::Later(Box::pin(async move {

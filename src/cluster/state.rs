@@ -190,7 +190,7 @@ impl ClusterState {
         self.clock.wall()
     }
 
-    /// Returns the newest write timestamp that this node has issued or observed.
+    /// Returns the highest hybrid logical clock value that this node has issued or observed.
     pub fn newest_stamp(&self) -> u64 {
         let newest = |index| self.store.lock_shard(index).clock_mut().newest();
         (0..self.store.shards()).map(newest).max().unwrap_or(0)

@@ -179,7 +179,7 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     let grown = table(&[(0, Active), (1, Active), (2, Active)]);
     let target = View::build(Arc::clone(&grown), &BTreeMap::new(), None).placement;
     let slot = Slot::all().find(|slot| target.holds(ME, *slot) && target.holds(joiner, *slot));
-    let slot = slot.expect("three nodes share some slot by two");
+    let slot = slot.expect("the two nodes share a slot");
     let term = Term { counter: 3, node: 9 };
     {
         let mut shard = shared.store.lock(slot);
@@ -195,12 +195,12 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     let link = shared.replication.link(joiner).expect("it is known now");
     assert!(link.dirty_slots().all().contains(slot), "it is repaired");
     let link = shared.replication.link(other).expect("it was known before");
-    assert!(!link.dirty_slots().all().contains(slot), "a node that was heard all the time is not");
+    assert!(!link.dirty_slots().all().contains(slot), "a known follower needs no repair");
 }
 
-/// `has_arrived` checks whether a queue was delivered up to a checkpoint. If it kept an old
-/// checkpoint, a former replica could drop its copy while the repair of the new replica is still
-/// queued.
+/// `has_arrived` checks whether a queue was delivered up to a *checkpoint*: the queue's end at an
+/// earlier call. If it kept that checkpoint after a change of placement, a drop or a repair, a
+/// former replica could drop its copy while the repair of the new replica is still queued.
 #[test]
 fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let link = Link::new(NodeId(1), 1);
@@ -208,18 +208,18 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let arrives = |placements| [link.has_arrived(0, placements), link.has_arrived(0, placements)];
     assert_eq!(arrives(1), [false, true], "nothing was queued");
     assert_eq!(arrives(2), [false, true], "the placement changed");
-    assert_eq!(arrives(1), [false, true], "and back: what was between counts");
+    assert_eq!(arrives(1), [false, true], "a change back restarts the check too");
     link.set_dirty(slot);
-    assert_eq!(arrives(1), [false, true], "something was missed");
+    assert_eq!(arrives(1), [false, true], "the peer missed a write");
     let begun = link.dirty_slots().begin_repair(&[slot]);
     link.dirty_slots().end_repair(&begun, &SlotSet::new());
-    assert_eq!(arrives(1), [false, true], "and repaired");
+    assert_eq!(arrives(1), [false, true], "the slot was repaired");
 
     let op = crate::peer::wire::replication::ReplicationOp::Primary;
     let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op };
     let group = group::Group::of(&item);
-    assert!(link.push(0, link::OutgoingGroup::unawaited(slot, &group)), "it is to be driven");
-    assert!(link.has_arrived(0, 1), "it was queued after the question");
+    assert!(link.push(0, link::OutgoingGroup::unawaited(slot, &group)), "sending must start");
+    assert!(link.has_arrived(0, 1), "the group was queued after the checkpoint");
     assert_eq!(arrives(2), [false, false], "it has not arrived");
     link.set_liveness(Liveness::Gone);
     assert!(!link.has_arrived(0, 2), "it was dropped");
@@ -238,7 +238,7 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     let grown = table(&[(0, Active), (1, Active), (2, Active)]);
     let next = View::build(Arc::clone(&grown), &BTreeMap::new(), None).placement;
     let slot = Slot::all().find(|slot| next.holds(ME, *slot) && next.holds(newcomer, *slot));
-    let slot = slot.expect("three nodes share some slot by two");
+    let slot = slot.expect("the two nodes share a slot");
     let write = || {
         let term = Term { counter: 3, node: 9 };
         let op = crate::peer::wire::replication::ReplicationOp::Primary;
@@ -253,7 +253,7 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
-    assert!(matches!(write(), [(1..), 0]), "the former replica is of the set still");
+    assert!(matches!(write(), [(1..), 0]), "the former replica is still in the set");
     shared.publish(grown);
     assert!(shared.queued_bytes(former) < write()[0], "it misses no write");
     forget_follower(&shared.store, former, slot);
@@ -316,12 +316,12 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     assert_eq!(round(), (true, false));
     let begun = link.dirty_slots().begin_repair(&[slot]);
     link.dirty_slots().end_repair(&begun, &SlotSet::new());
-    assert_eq!(round(), (true, false), "the missing write may be in flight");
+    assert_eq!(round(), (true, false), "the repair's writes may be in flight");
     hear(former, &slots, placement + 1);
     assert_eq!(round(), (false, false), "it has another placement");
     hear(former, &slots, placement);
     shared.replication.link(member).expect("it is known").set_dirty(slot);
-    assert_eq!(round(), (true, false), "the set misses something");
+    assert_eq!(round(), (true, false), "a member of the set has missed a write");
     shared.replication.link(member).expect("it is known").dirty_slots().clear(slot);
     assert_eq!([round(), round()][1], (false, true));
 
@@ -383,7 +383,8 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
 }
 
 /// The repair records may be queued behind the writes that the handover waits for. The node under
-/// repair refuses those records once it knows the next term.
+/// repair refuses the repair records once it knows the next term, so the handover must not report
+/// that node as up to date.
 #[tokio::test(start_paused = true)]
 async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     use Phase::Active;
@@ -432,7 +433,7 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     shared.publish(table(&[(0, Active), (1, Active)]));
     let view = shared.view();
     let is_askers = |slot: &Slot| view.replica_set(*slot).next().unwrap().node == requester;
-    let slot = Slot::all().find(is_askers).expect("it is preferred for some");
+    let slot = Slot::all().find(is_askers).expect("the requester is a preferred primary");
     {
         let mut shard = shared.store.lock(slot);
         let header = shard.header_mut(slot);
@@ -448,7 +449,7 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
         "this node is the primary again"
     );
     let link = shared.replication.link(requester).expect("it is known");
-    assert!(link.dirty_slots().contains(slot), "and the asker is repaired");
+    assert!(link.dirty_slots().contains(slot), "the requester is repaired");
 }
 
 /// The old primary's placement does not have the new node in the replica set, so the node misses
@@ -467,7 +468,7 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
         Slot::all().filter(|slot| placement.holds(ME, *slot) && placement.holds(newcomer, *slot));
     let term = Term { counter: 3, node: 9 };
     for follows in [true, false] {
-        let slot = slots.next().expect("three nodes share some slots by two");
+        let slot = slots.next().expect("the two nodes share several slots");
         {
             let mut shard = shared.store.lock(slot);
             let header = shard.header_mut(slot);
@@ -546,12 +547,12 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     let outgoing = link::OutgoingGroup { slot, group: &group, acks: Some(&acks) };
     let link = shared.replication.link(NodeId(1)).expect("it is known");
     assert!(link.push(shared.store.shard_index(slot), outgoing));
-    assert_eq!(awaited.verdict(), None, "it is waited for");
+    assert_eq!(awaited.verdict(), None, "the write waits for the replica");
     shared.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(shared.store.lock(slot).header(slot).copy.is_doubtful());
     acks.record_answer(crate::peer::wire::message::ApplyOutcome::InSync);
-    assert!(link.queued_bytes() > 0, "it is sent all the same");
+    assert!(link.queued_bytes() > 0, "the write is still sent");
 }
 
 /// If the flush succeeded before every slot had been flushed by a primary, slots without a primary

@@ -3,8 +3,10 @@
 //!
 //! All of these share one budget, and reserve their bytes before they allocate them. Payloads that
 //! fit a lane (at most `LANE_PAYLOAD_MAX` bytes) are not counted, because lanes and replication
-//! queues have their own bounds. A command that gets no reservation is not executed. It waits for
-//! memory if waiting is possible, and fails with `TRYAGAIN` if none becomes free in time.
+//! queues have their own bounds. A command that gets no reservation is not executed. A client's
+//! connection waits for memory before it starts a command, and the coordinator retries a command
+//! for which the primary has no memory. If none becomes free in time, the command fails with
+//! `TRYAGAIN`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -90,8 +92,9 @@ impl TransientMemory {
     }
 
     /// Reserves bytes without checking the limit, for a command that was already allowed to start.
-    /// Two commands that start at the same time may together exceed the limit. Reserves nothing for
-    /// a payload that fits a lane.
+    /// The check at the start (`has_capacity`) reserves nothing, so two commands that start at the
+    /// same time may both pass it, and together exceed the limit. Reserves nothing for a payload
+    /// that fits a lane.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         (bytes > LANE_PAYLOAD_MAX).then(|| {
             self.gauge.set(level(self.reserved.fetch_add(bytes, Ordering::Relaxed) + bytes));
@@ -255,18 +258,18 @@ mod tests {
             shared.read_or_write(operation, reply, &mut ToDrive::new())
         };
         assert!(matches!(execute(&[b"SET", b"k", &[b'v'; 100]]), ExecutionResult::Waiting(_)));
-        assert!(shared.transient_memory.is_empty(), "small ones are not counted");
+        assert!(shared.transient_memory.is_empty(), "small writes are not counted");
 
         let others = shared
             .transient_memory
             .try_reserve(TRANSIENT_MEMORY_MIN)
-            .expect("nobody else is there");
+            .expect("no permit exists yet");
         assert!(matches!(
             execute(&[b"SETRANGE", b"k", b"100000", b"x"]),
             ExecutionResult::MemoryBusy
         ));
         assert!(matches!(execute(&[b"STRLEN", b"k"]), ExecutionResult::Done));
-        assert_eq!(shared.store.totals(shared.clock.wall()).memory.entries / 1_000, 0, "not done");
+        assert_eq!(shared.store.totals(shared.clock.wall()).memory.entries / 1_000, 0, "not run");
         drop(others);
 
         assert!(matches!(
@@ -276,7 +279,7 @@ mod tests {
         let taken = shared.transient_memory.reserved.load(Ordering::Relaxed);
         assert!(
             (100_000..101_000).contains(&taken),
-            "one record for all, the value is gone: {taken}"
+            "only the record for the replicas is still reserved, not the built value: {taken}"
         );
         shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
         assert!(shared.transient_memory.is_empty());
@@ -319,15 +322,15 @@ mod tests {
         let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
         assert_eq!(transient_memory.limit, TRANSIENT_MEMORY_MIN);
         let half =
-            transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("nobody else is there");
+            transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("no permit exists yet");
         let mut rest = transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("it fits");
         assert!(transient_memory.try_reserve(1).is_none() && !rest.grow(1));
         drop(half);
         assert!(
             transient_memory.try_reserve(TRANSIENT_MEMORY_MIN).is_none(),
-            "the rest is there yet"
+            "`rest` still holds half of the limit"
         );
-        assert!(rest.grow(TRANSIENT_MEMORY_MIN), "it is alone now");
+        assert!(rest.grow(TRANSIENT_MEMORY_MIN), "no other permit is left");
         drop(rest);
         assert!(transient_memory.try_reserve(10 * TRANSIENT_MEMORY_MIN).is_some());
         assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 0);
@@ -348,7 +351,7 @@ mod tests {
     #[test]
     fn a_permit_lives_as_long_as_its_buffer() {
         let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
-        let permit = transient_memory.try_reserve(2 * MIB).expect("nobody else is there");
+        let permit = transient_memory.try_reserve(2 * MIB).expect("no permit exists yet");
         let bytes = permit.hold(vec![7; MIB]);
         assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), MIB);
         let part = bytes.slice(..10);

@@ -68,8 +68,9 @@ pub(super) fn liveness_of(member: &MemberInfo) -> Liveness {
     }
 }
 
-/// Returns whether slots are assigned to a member. With one copy of each slot, a paused node leaves
-/// the ring. It hands its slots over before it stops, and gets them back when it returns.
+/// Returns whether slots are assigned to a member. A paused member normally keeps its slots. But if
+/// each slot has only one copy, it is assigned none: it hands its slots over before it stops, and
+/// gets them back when it returns.
 fn is_placed(table: &MemberTable, member: &MemberInfo) -> bool {
     let only_copies = table.facts.replicas == 1;
     member.is_placed() && !(only_copies && member.identity.phase == Phase::Paused)
@@ -85,11 +86,12 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 
 /// Returns the members with which a joining node expects to enter the ring, including itself.
 ///
-/// Usually that is the node alone. It then syncs every slot that it could be assigned, whichever of
-/// the joining nodes becomes active first. In a mass join, each node would then sync far more slots
-/// than it keeps, so all joining members are returned unless `alone` is set. If one of them becomes
-/// active before the others, it is assigned more slots than it has synced. It then syncs those as
-/// it would after the death of a member.
+/// Usually that is only the node itself. It then syncs every slot that it could be assigned, in
+/// whatever order the joining nodes become active. In a mass join (more than `SMALL_CLUSTER`
+/// joining members), that would be far more slots than the node finally keeps, so all joining
+/// members are returned unless `alone` is set. If one of them then becomes active before the
+/// others, it is assigned more slots than it has synced. It syncs the additional slots as it would
+/// after the death of a member.
 fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
     let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
     let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
@@ -247,7 +249,7 @@ impl View {
     }
 
     /// Returns whether any of the members that a peer considers live is dead or unknown in this
-    /// view. Such a member may be a primary.
+    /// view. Such a member may still be the primary of a slot that seems to have none here.
     pub(super) fn lacks_any_of(&self, is_present: &[NodeId]) -> bool {
         is_present
             .iter()
@@ -274,9 +276,9 @@ impl View {
     }
 
     /// Returns the other joining members, if this node is joining a cluster that has more than
-    /// `SMALL_CLUSTER` members, one of them active and alive. This node needs nothing from those
-    /// members, and in a mass join the calls between them would starve the few nodes that serve the
-    /// syncs.
+    /// `SMALL_CLUSTER` members in any phase, at least one of them active and alive. This node needs
+    /// nothing from other joining members, and if there are many, the calls between them would
+    /// starve the few nodes that serve the syncs.
     pub(super) fn fellow_joiners(&self) -> BTreeSet<NodeId> {
         let in_phase = |phase| self.others().filter(move |it| it.identity.phase == phase);
         let is_mass_join = self.phase == Phase::Joining

@@ -3,7 +3,8 @@
 
 /// A length byte that announces a four-byte length.
 const LONG: u8 = u8::MAX;
-/// A length byte that announces an expiry, followed by the value. No text uses it as its length.
+/// A byte in place of a hash value's length byte. It announces an expiry, which is followed by the
+/// value with its own length. A text of `TIMED` bytes therefore uses the `LONG` form.
 const TIMED: u8 = LONG - 1;
 /// Bytes of an expiry.
 const TIME: usize = 8;
@@ -158,7 +159,7 @@ impl Layout {
         }
     }
 
-    /// Encodes a hash field with an expiry; 0 for none.
+    /// Encodes a hash field and its value. `ends_at` is the expiry, or 0 for none.
     pub(super) fn field(self, name: &[u8], value: &[u8], ends_at: u64) -> Vec<u8> {
         if ends_at == 0 {
             return self.item(name, value);
@@ -207,7 +208,7 @@ fn text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     if *length < TIMED {
         return rest.split_at_checked(usize::from(*length));
     }
-    // An expiry may only precede a value.
+    // `TIMED` is valid only before a hash value, where `Layout::first` has already consumed it.
     if *length == TIMED {
         return None;
     }

@@ -9,7 +9,8 @@ use super::item::Item;
 use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, SequenceShape, count_of};
 use super::{LEAF_MAX, SMALL_MAX};
 
-/// The first block that can be a leaf.
+/// The first block that can be a leaf. Block 0 holds the header, and blocks 1 to 6 are reserved for
+/// the tables that index the leaves.
 const FIRST_LEAF_BLOCK: usize = 7;
 /// The maximum size of a joined leaf. A larger one would soon be split again.
 const JOINED_MAX: usize = LEAF_MAX / 4 * 3;
@@ -187,7 +188,7 @@ impl Leaves<'_> {
     }
 
     /// Allocates a block number. Reuses that of a removed leaf if there is one: block 0 lists those
-    /// numbers after its head.
+    /// numbers after its header of `HEAD` bytes.
     fn allocate_block(&mut self) -> usize {
         let blocks = self.blocks.view();
         let head = blocks.block(0);
@@ -266,8 +267,8 @@ impl Leaves<'_> {
         Some(Halves { low: None, high, moved: nth - before, key: 0 })
     }
 
-    /// Splits a leaf by the hashes of its items. The border lies between two different values of
-    /// [`SequenceShape::key_of`].
+    /// Splits a leaf by the hashes of its items. Items with the same hash
+    /// ([`SequenceShape::key_of`]) stay in the same half. Returns `None` if all have the same hash.
     fn halves_by_hash(&self, leaf: &[u8]) -> Option<Halves> {
         let keyed = |item: Item<'_>| (self.shape.key_of(item.name), item.len);
         let mut keys: Vec<(u64, usize)> = self.shape.layout.items(leaf).map(keyed).collect();
@@ -281,8 +282,9 @@ impl Leaves<'_> {
         });
         let highest = keys.last().map(|(key, _)| *key).filter(|key| *key > lowest);
         let border = border.or(highest)?;
-        // Clients see the borders between leaves as scan cursors, so choose the border that reveals
-        // the fewest bits of the hashes.
+        // Clients see the borders between leaves as scan cursors, and should learn as little as
+        // possible about the hashes. So keep only the leading bits of the border that are needed to
+        // separate the halves, and clear the others.
         let below = keys.iter().rev().find(|(key, _)| *key < border)?.0;
         let shift = (below ^ border).ilog2();
         let border = border >> shift << shift;

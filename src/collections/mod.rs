@@ -14,18 +14,18 @@
 //!           block 7…  leaves: item │ item │ item │ …
 //! ```
 //!
-//! In block 0, each `4` is the size of a value in bytes. With this layout a change touches a few
-//! bytes regardless of the collection's size, and never rebuilds the collection. A large sorted set
-//! stores its members twice: ordered by score (blocks 1 and 2), and by hash with their scores
-//! (blocks 4 to 6).
+//! In block 0, each `4` is the size of a number in bytes: the item count and each free block number
+//! take 4 bytes. With this layout a change touches a few bytes regardless of the collection's size,
+//! and never rebuilds the collection. A large sorted set stores its members twice: ordered by score
+//! (blocks 1 and 2), and by hash with their scores (blocks 4 to 6).
 //!
 //! - `item` is the encoding of items, `score` that of scores.
 //! - `sequence` reads items by position; `leaves` changes them, and splits and joins leaves.
 //! - `members` finds items by name.
 //! - `hash`, `set`, `sorted_set`, `list` and `stream` are the types.
 //!
-//! Every copy of a collection has the same bytes, so the hashes of its items' names and the
-//! resulting order are the same on every node. Corrupt bytes yield wrong values, never a panic.
+//! Every copy of a collection has the same bytes. All nodes hash the items' names with the same
+//! seed, so they agree on the order of the items. Corrupt bytes yield wrong values, never a panic.
 
 mod hash;
 mod item;
@@ -56,7 +56,9 @@ const SMALL_MAX: usize = BLOCK;
 /// The maximum size of a leaf in bytes, unless it has a single item.
 const LEAF_MAX: usize = BLOCK;
 
-/// Returns whether a collection has no items. A key never holds such a collection.
+/// Returns whether a collection has no items. A key never holds such a collection: a change that
+/// removes the last item deletes the key. A stream without entries is not empty in this sense,
+/// because its metadata is an item too.
 pub(crate) fn is_empty(blocks: BlocksRef<'_>) -> bool {
     blocks.count() <= 1 && blocks.block(0).len() <= 1
 }

@@ -18,8 +18,9 @@ pub(super) const TIMED: u8 = 2;
 /// The length of the header in block 0 of a large collection: the flags and the item count. The
 /// numbers of the unused blocks follow it.
 pub(super) const HEAD: usize = 5;
-/// The low bits of a name's hash that are dropped, because the rest serves as a scan cursor:
-/// clients in JavaScript and others keep numbers as doubles, which are exact up to 2^53.
+/// The number of low bits that are dropped from a name's hash. The remaining 48 bits serve as a
+/// scan cursor, which must stay below 2^53: clients in JavaScript and some other languages store
+/// numbers as doubles, which are exact only up to that value.
 const DROPPED_BITS: u32 = 16;
 /// The number of leaf counts that are summed in one chunk.
 const SUM_CHUNK: usize = 64;

@@ -44,7 +44,7 @@ impl<'a> SetRef<'a> {
         self.0.iter().map(|item| item.name)
     }
 
-    /// Returns the members at `positions`, in that order.
+    /// Returns the members at `positions`, in that order. A position is an index into `iter`.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<&'a [u8]> {
         self.0.all_at(positions).into_iter().map(|item| item.name).collect()
     }

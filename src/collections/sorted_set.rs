@@ -15,7 +15,8 @@ const BY_SCORE: SequenceShape =
 /// each removed member. This constant is N.
 const BULK_REMOVAL_DIVISOR: usize = 32;
 
-/// Returns the shape of the index by name, which only a large sorted set has.
+/// Returns the shape of the index that finds a member's score by its *name*, the member's bytes.
+/// Only a large sorted set has this index. A small one keeps all its members in one block.
 const fn by_name(seed: u64) -> SequenceShape {
     SequenceShape { layout: Layout::Scored, tables: 4, order: ItemOrder::Hashed(seed) }
 }
@@ -42,9 +43,11 @@ pub enum Bound<'a> {
     Score(f64),
     /// After all members of a score.
     BehindScore(f64),
-    /// Before a member by name. Meaningful only if all members have the same score.
+    /// Before the member with these bytes, in lexicographic order. Meaningful only if all members
+    /// have the same score.
     Member(&'a [u8]),
-    /// After a member by name. Meaningful only if all members have the same score.
+    /// After the member with these bytes, in lexicographic order. Meaningful only if all members
+    /// have the same score.
     BehindMember(&'a [u8]),
     /// After everything.
     End,

@@ -3,7 +3,8 @@
 //! A stream is a list of records, each a key followed by a value. In this file, *entry*, *record*
 //! and *key* refer to the contents of one stream, not of the store. The records are sorted by their
 //! bytes, so one binary search finds any of them. In the diagram, the first number of a record is
-//! the value of its first byte, which gives its kind. All other numbers are sizes in bytes:
+//! the value of its first byte, which gives its kind. All other numbers are sizes in bytes. The key
+//! is on the left, and the value begins at the column in which every row has a `│`:
 //!
 //! ```text
 //!   0                                │ last id 16 │ entries added 8 │ highest id removed 16
@@ -248,7 +249,8 @@ impl Progress {
         }
     }
 
-    /// Returns a group's new read count when it advances to `id`.
+    /// Returns the new value of `Group::read` when the group's next entry, `id`, is delivered;
+    /// `None` if that value cannot be determined.
     pub fn advance(&self, group: &Group, id: EntryId) -> Option<u64> {
         match group.read {
             Some(read) if group.last >= self.first && !self.has_gap_from(group.last) => {

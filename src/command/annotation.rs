@@ -1,5 +1,5 @@
-//! Extra data that a client's connection sends with a command to the node that executes it. It is
-//! available from cluster level 2.
+//! Extra data that the coordinator attaches to a client's command, for the node that executes it.
+//! Annotations are available from cluster level 2.
 //!
 //! The annotation is appended to the command's name. The name is otherwise unused, because nodes
 //! identify a command by its number. An annotation consists of a space, a letter, and a number of

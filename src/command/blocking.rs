@@ -1,7 +1,8 @@
 //! Argument handling for blocking commands, such as `BLPOP` and `XREAD BLOCK`.
 //!
 //! When the primary of their slot executes them, these commands never block: they return the
-//! available data, or null. The cluster then makes the client wait, and retries the command.
+//! available data, or null. After a null, the coordinator makes the client wait, and retries the
+//! command when data may have arrived.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -52,7 +53,8 @@ pub(crate) fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -
     let member = ReadOptions::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
         (Some(member), _) => [&[GROUP_MARKER], member.group].concat(),
-        // With `+`, the client waits only if the stream had no last entry, so any entry is new.
+        // The id `+` asks for the stream's last entry. The client waits only if there was none, so
+        // any entry ends the wait.
         (None, b"+") => b"0-0".to_vec(),
         (None, id) => id.to_vec(),
     }
@@ -97,7 +99,8 @@ pub(crate) fn last_ids<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<(usize, &'a
 /// The timeout is not a valid number of seconds.
 pub(crate) fn timeout(row: &CommandSpec, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
     if row.group == Group::Stream {
-        // A parse error is reported when the command runs at its slot.
+        // If the options are invalid, return a zero duration, so that the command runs once without
+        // waiting. The primary then reports the error.
         let timeout = ReadOptions::parse(row, args).map(|reads| reads.timeout);
         return Ok(timeout.unwrap_or(Some(Duration::ZERO)));
     }

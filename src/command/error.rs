@@ -103,14 +103,15 @@ pub enum CommandError {
     /// here would still run in a Redis that is out of memory.
     #[error("{}", errors::OOM)]
     OutOfMemory,
-    /// Deleting a missing key would exceed the capacity for tombstones. Redis has no such error,
-    /// because it keeps no tombstones.
+    /// Deleting a missing key also stores a tombstone, and there is no capacity for another one.
+    /// Redis has no such error, because it keeps no tombstones.
     #[error(
         "OOM too many deletes are remembered: this one, of a key that is not there, is refused until \
          older ones are forgotten, a minute after them"
     )]
     TooManyTombstones,
-    /// The reply exceeds the client's remaining output limit. Redis closes the connection instead.
+    /// The reply, together with the client's unsent replies, exceeds the output buffer limit. Redis
+    /// closes the connection instead.
     #[error("{}", errors::REPLY_TOO_LONG)]
     ReplyTooLong,
     /// A peer sent an invalid request: an operation on a slot, with a command that cannot run as

@@ -61,8 +61,9 @@ pub(super) struct ExpiryArgument<'a> {
 }
 
 impl ExpiryArgument<'_> {
-    /// Returns whether the argument is valid whenever the command runs within the next thousand
-    /// years.
+    /// Returns whether the argument is valid regardless of when the command runs. A relative expiry
+    /// overflows more easily at a later time, so it is checked at a time about a thousand years
+    /// from now.
     pub(super) fn is_valid(self) -> bool {
         self.instant("", WallMillis(1 << 45)).is_ok()
     }

@@ -17,7 +17,7 @@ pub(crate) fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
 /// Returns whether `text` matches `pattern`.
 ///
 /// The worst-case time is the product of both lengths. To match a client's pattern against keys,
-/// which may be long, use [`GlobMatcher`].
+/// which may be long, use [`GlobMatcher`], which can pause after a given number of steps.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut search = GlobMatcher::new(pattern, text);
     loop {

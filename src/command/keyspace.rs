@@ -42,7 +42,8 @@ pub trait Keyspace {
     /// Tells the keyspace which command is about to run. Only keyspace notifications need this.
     fn begins(&mut self, _command: Id) {}
 
-    /// Sends the keyspace notification of the current command for a key, without a write.
+    /// Sends the keyspace notification of the command last passed to `begins`, for a key that the
+    /// running command has already written. Does not write the key again.
     fn announce(&mut self, _name: &[u8]) {}
 
     /// Selects the database for subsequent calls.
@@ -132,8 +133,8 @@ pub trait Keyspace {
     /// Removes a live entry. Returns `false` if there is none.
     ///
     /// # Errors
-    /// The key has no entry that a tombstone could replace, and there is no capacity for an
-    /// additional tombstone.
+    /// Removing a key that has no entry can still write a tombstone. That fails if the store has no
+    /// room for more tombstones.
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError>;
 }
 

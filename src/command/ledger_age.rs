@@ -3,8 +3,9 @@
 //!
 //! The reply of a part is an integer followed by the usual reply. The integer is the age of the
 //! slot's ledger: the milliseconds since a transaction over several slots last changed the slot, or
-//! -1 if none did so recently. The coordinator uses it to detect that the parts may have seen half
-//! of a transaction. Clients cannot invoke these variants by name.
+//! -1 if none ever did, or the last one did so long ago that the ledger's tombstone is gone. The
+//! coordinator uses the age to detect that the parts may have seen half of a transaction. Clients
+//! cannot invoke these variants by name.
 
 use bytes::Bytes;
 

@@ -128,7 +128,9 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     take(call, key, end, &elements)
 }
 
-/// Pops an element if it is short enough to fit any reply. This fast path needs only one lookup.
+/// Pops an element if it is so short that the reply cannot exceed even the lowest reply limit. This
+/// fast path needs only one lookup. A longer element stays in the list, because it may be removed
+/// only after a check that the reply fits (see `take`).
 fn pop_short(call: &mut Call<'_, '_>, key: &[u8], end: End) -> Result<Popped, CommandError> {
     const SHORT: usize = REPLY_LIMIT_MIN / 2;
     call.keyspace.change_list(key, |list| list.pop(end == End::Left, SHORT))
@@ -389,8 +391,9 @@ pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> CommandResult {
     pop_first(call, args)
 }
 
-/// Runs `BLPOP` and `BRPOP`: pops from the first non-empty list. If all are empty, the reply is
-/// null, and the cluster makes the client wait.
+/// Runs `BLPOP` and `BRPOP`: pops from the first non-empty list. This function never blocks. If all
+/// lists are empty, it replies with null; `cluster/blocking` then makes the client wait, and
+/// retries the command.
 pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {

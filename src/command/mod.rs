@@ -17,20 +17,22 @@
 //!    `list`. Take the arguments with `Call::all` or `Call::first`, access the data through
 //!    `call.keyspace`, and write the reply to `call.reply`. Validate everything before the first
 //!    write, because an error rolls nothing back. If the command returns data that it then changes,
-//!    call `Call::ensure_reply_fits` in between.
+//!    call `Call::ensure_reply_fits` after writing the reply and before changing the data.
 //! 2. Add a row to `commands!` in `table/mod.rs`, which explains the columns. Routing, ACL checks,
 //!    `COMMAND` and the manual all read that row. Mark a write `REPEATABLE` only if running it
 //!    twice has the same result and reply. Replication needs no code: it sends the resulting
 //!    changes, not the command.
 //! 3. Give the row the next number after the highest one in `table/mod.rs`, and add it to the test
-//!    `the_numbers_of_commands_that_travel_stay`. The number's range determines the cluster level
-//!    that the command needs. Do not add a command to a level once `tests/releases/fixtures` has a
-//!    release that supports that level. `table/lookup.rs` bounds the numbers, the rows and the
-//!    length of a name.
+//!    `the_numbers_of_commands_that_travel_stay`. The number determines the cluster level that the
+//!    command needs: each level has a range of 1000 numbers. Do not add a command to a level once
+//!    `tests/releases/fixtures` has a release that supports that level: that release would not know
+//!    the command. `table/lookup.rs` has upper limits for a command's number, the number of rows,
+//!    and the length of a name.
 //! 4. If the command writes, choose its keyspace notification in
 //!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.
-//! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` lists the
-//!    commands that Redis 7.0 lacks.
+//! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` compares
+//!    the key flags of commands with Redis 7.0. If a later 7.x release introduced the command, add
+//!    it to that file's `excused` list.
 //! 6. Regenerate the manual page with `UPDATE=1 cargo test --test checks commands_page`. If the
 //!    command differs from Redis, first add a note to `tests/checks/commands_page.rs`.
 //!
@@ -44,10 +46,10 @@
 //! - `string/`, `key/`, `hash/`, `list`, `set`, `sorted_set/`, `stream/`: the command families.
 //! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
-//! - `function`: the description of a function of a library.
+//! - `function`: the description of a function that a library registers (`FUNCTION LOAD`).
 //! - `rights`, `restricted_script`: ACL permissions, and how they travel with a script.
-//! - `annotation`, `script_trace`: extra data that a connection sends to the primary, and that a
-//!   script returns.
+//! - `annotation`: extra data that a connection sends with a command to the node that executes it.
+//! - `script_trace`: the commands that a script has run, as reported to its client's connection.
 //! - `ledger_age`: internal variants of `MGET` and `EXISTS` for requests over several slots.
 //! - `memory_keyspace`: owned values, and a [`Keyspace`] backed by a map.
 
@@ -113,7 +115,7 @@ pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// `args` begins with the command name and contains only keys of that slot. Arguments from a peer
 /// are not trusted: if they do not match the spec, the reply is an error. A reply that exceeds the
 /// encoder's limit also becomes an error; a command that both returns and changes a value checks
-/// for this before it writes. An error replaces any partial reply.
+/// for this before it changes the value. An error replaces any partial reply.
 pub fn execute(
     row: &CommandSpec,
     args: &[&[u8]],

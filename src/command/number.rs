@@ -12,7 +12,7 @@ const REPEATS_MAX: usize = 16;
 
 /// Parses a 64-bit integer: digits with an optional `-`, and no leading zero or space.
 ///
-/// A string is an integer exactly if [`itoa`] would write it.
+/// Only the canonical form of a number is accepted, that is, the text that [`itoa`] writes for it.
 pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }

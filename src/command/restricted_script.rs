@@ -34,7 +34,7 @@ pub(crate) fn row_for(plain: &CommandSpec) -> Option<&'static CommandSpec> {
     ROWS.iter().find(|row| row.name == plain.name)
 }
 
-/// Returns the spec with this command number.
+/// Returns the restricted variant with this command number, or `None` for any other number.
 pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
     ROWS.iter().find(|row| row.id.wire() == number)
 }

@@ -38,7 +38,7 @@ impl Sampler {
         if count >= len {
             return (0..len).collect();
         }
-        // Floyd's algorithm: one draw for each position.
+        // Floyd's algorithm: exactly `count` draws, without retries.
         let mut chosen = BTreeSet::new();
         for top in len.saturating_sub(count)..len {
             let drawn = self.below(top.saturating_add(1));

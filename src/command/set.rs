@@ -59,8 +59,9 @@ pub(super) fn members(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-/// Runs `SPOP`. The choice of members depends only on the key, the set and the command's time,
-/// because a script that is restarted must pop the same members as in its earlier run.
+/// Runs `SPOP`. The choice of members depends only on the key, the set and the command's time. A
+/// script can be interrupted and run again from its beginning, for example to lock another key, and
+/// must then pop the same members as in its earlier run.
 pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let count = match options {

@@ -405,7 +405,7 @@ fn a_command_whose_reply_is_too_long_changes_nothing() {
     }
     assert_eq!(run("mget k k none", 2 * REPLY_LIMIT_MIN), refused);
     assert_eq!(run("mget k k none", 3 * REPLY_LIMIT_MIN).0.len(), 9 + 4 + 2 * (9 + long.len()) + 5);
-    assert!(!run("getdel k", 2 * REPLY_LIMIT_MIN).1, "that fits");
+    assert!(!run("getdel k", 2 * REPLY_LIMIT_MIN).1, "the reply fits, so the key is deleted");
 }
 
 #[test]

@@ -219,9 +219,9 @@ pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
         || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
 }
 
-/// Returns whether an unanswered transaction may be sent again. This is safe if the transaction
-/// only reads, or if its first use of each key overwrites that key. A second run then has the same
-/// result as the first.
+/// Returns whether an unanswered transaction may be sent again. This is safe if the transaction has
+/// only repeatable reads, or if it has no script and its first use of each key overwrites that key.
+/// A second run then has the same result as the first.
 pub(super) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
     if !steps().any(|step| step.row.is_write()) {
@@ -290,7 +290,7 @@ mod tests {
         assert!(repeatable(&["mset a 1 b 2", "expire a 5", "incr b", "mget a b"]));
         assert!(!repeatable(&["get a", "set a 1"]) && !repeatable(&["incr a", "set a 1"]));
         assert!(repeatable(&["setex a 5 1", "incr a"]) && repeatable(&["set a 1 px 5", "incr a"]));
-        assert!(!repeatable(&["set a 1", "eval text 1 a"]), "it may touch any key of the slot");
+        assert!(!repeatable(&["set a 1", "eval text 1 a"]), "a script may touch undeclared keys");
         for fails in ["setex a 0 1", "set a 1 ex x", "set a 1 keepttl"] {
             assert!(!repeatable(&[fails, "incr a"]), "{fails}");
         }

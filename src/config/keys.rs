@@ -8,15 +8,15 @@ pub const ADMIN_LISTEN: &str = "admin.listen";
 pub const ADMIN_SOCKET: &str = "admin.socket";
 /// The addresses for clients.
 pub const CLIENT_LISTEN: &str = "client.listen";
-/// The addresses for cluster clients.
+/// The addresses for Redis Cluster clients.
 pub const CLUSTER_LISTEN: &str = "client.cluster_listen";
 /// The advertised client address.
 pub const CLIENT_ADVERTISE: &str = "client.advertise";
-/// The advertised address for cluster clients.
+/// The advertised address for Redis Cluster clients.
 pub const CLUSTER_ADVERTISE: &str = "client.cluster_advertise";
 /// The TLS addresses on which the node listens for clients.
 pub const TLS_LISTEN: &str = "client.tls_listen";
-/// The TLS addresses on which the node listens for cluster clients.
+/// The TLS addresses on which the node listens for Redis Cluster clients.
 pub const CLUSTER_TLS_LISTEN: &str = "client.cluster_tls_listen";
 /// The addresses on which the node listens for Sentinel clients.
 pub const SENTINEL_LISTEN: &str = "sentinel.listen";
@@ -48,11 +48,11 @@ pub const PEER_LISTEN: &str = "peer.listen";
 pub const PEER_ADVERTISE: &str = "peer.advertise";
 /// The cluster's name.
 pub const CLUSTER_NAME: &str = "cluster.name";
-/// Copies of each slot.
+/// The number of copies of each slot, including the primary's.
 pub const REPLICAS: &str = "cluster.replicas";
 /// Seeds.
 pub const JOIN: &str = "cluster.join";
-/// The timeout for leaving.
+/// The timeout for handing slots over when the node leaves or pauses.
 pub const LEAVE_TIMEOUT: &str = "cluster.leave_timeout";
 /// The memory budget.
 pub const MEMORY_LIMIT: &str = "memory.limit";
@@ -60,7 +60,7 @@ pub const MEMORY_LIMIT: &str = "memory.limit";
 pub const DATA_DIR: &str = "node.data_dir";
 /// The node's name.
 pub const NAME: &str = "node.name";
-/// The secret.
+/// The file with the cluster's shared secret.
 pub const SECRET_FILE: &str = "security.secret_file";
 /// The limit of client connections.
 pub const MAX_CLIENTS: &str = "client.max_clients";

@@ -3,8 +3,9 @@
 //!
 //! The parser of `tracing` takes an unknown word for the name of a target, and logs only the
 //! targets that a filter names. So with that parser alone, a misspelt level, or a filter without a
-//! default level, would silently turn off the log, including the audit log. This module refuses
-//! unknown words, and supplies `info` as the default.
+//! default level, would silently turn off the log, including the audit log. This module refuses a
+//! word on its own unless it is a level, is `chickadee`, or contains `::`. It also supplies `info`
+//! as the default level.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 

@@ -353,7 +353,7 @@ pub struct PeerConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Compression {
-    /// Peers in other zones, and all peers with [`GossipProfile::Wan`].
+    /// Peers in other zones, or all peers if this node's profile is [`GossipProfile::Wan`].
     Auto,
     /// All peers, with LZ4.
     Lz4,

@@ -73,7 +73,8 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Returns the setting of a buffer that cannot hold the largest value, and the reason.
+/// Returns the setting and the error message if a limit on client buffers is too small for
+/// `client.max_value_size`.
 fn too_small_buffer(client: &ClientConfig) -> Option<(&'static str, String)> {
     if client.output_buffer_limit < client.max_value_size {
         let message = format!("must be at least client.max_value_size ({})", client.max_value_size);

@@ -24,7 +24,8 @@ pub struct Setting {
     pub kind: Kind,
     /// Its default, as it would be written in the settings file; empty for none.
     pub default: &'static str,
-    /// A description of the behaviour if `default` is empty.
+    /// For a row whose `default` is empty: a description of what applies if the setting is not
+    /// given. The manual and the example file show it as the default.
     pub fallback: &'static str,
     /// When a change takes effect.
     pub change: Change,

@@ -230,7 +230,7 @@ impl Kind {
 /// logs show file names and would reveal it.
 fn parse_path(text: &str) -> Result<Value, String> {
     let is_cluster_secret = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    // The second form is the start of a PEM file in base64, as Kubernetes stores it.
+    // `LS0tLS1CRUdJT` is the start of `-----BEGIN` in base64, as Kubernetes stores a PEM file.
     let is_pem = text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJT");
     if is_cluster_secret || is_pem || text.contains('\n') {
         return Err("takes the name of a file, and this looks like its content".to_owned());
@@ -349,8 +349,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// Accessors for the table of settings. Each row knows its own kind, so they cannot fail; a test
-/// checks that for every row.
+/// Accessors for the table of settings. An accessor panics if the value is of another kind. That
+/// cannot happen, because each row calls the accessor for its own kind; a test checks every row.
 impl Value {
     pub(super) fn count<T: TryFrom<u64>>(self) -> T {
         let Self::Count(number) = self else { unreachable!("BUG: not a count") };

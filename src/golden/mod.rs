@@ -38,7 +38,8 @@ impl Golden {
         Self { unchecked, faults: Vec::new() }
     }
 
-    /// Compares an encoding with its line. Returns the bytes of the line, to be decoded.
+    /// Compares an encoding with its line. Returns the bytes of the line, to be decoded. If there
+    /// is no such line, records a failure for `finish` to report, and returns `encoded`.
     pub(crate) fn check(&mut self, name: &str, encoded: &[u8]) -> Vec<u8> {
         let Some(pinned) = self.unchecked.remove(name) else {
             self.faults.push(format!("not pinned yet: {name} {}", to_hex(encoded)));
@@ -113,7 +114,8 @@ pub(crate) fn assert_all_variants<'de, T: Deserialize<'de>>(samples: &[Vec<u8>])
         }
         indexes
     };
-    // A known variant with fields fails too, but because its bytes end early.
+    // Each probe is a variant index alone. An unknown index fails with `SerdeDeCustom`. The index
+    // of a variant with fields fails too, but with another error, because the fields are missing.
     let exists = |index: &&'static [u8; 1]| {
         !matches!(postcard::from_bytes::<T>(*index), Err(postcard::Error::SerdeDeCustom))
     };

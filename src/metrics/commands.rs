@@ -1,5 +1,6 @@
-//! The command metrics. The server counts them in its own arrays, because a handle for each series
-//! would be too slow on the command path. They are rendered as text at each scrape.
+//! The command metrics. The server counts them in its own arrays, because updating a registered
+//! counter or histogram for each series would be too slow on the command path. The arrays are
+//! rendered as text at each scrape.
 
 use std::fmt::Write;
 use std::time::Duration;

@@ -1,12 +1,13 @@
 //! The catalog of metrics. Every metric's name is declared here and nowhere else.
 //!
-//! Each part of a node holds a struct of handles, so recording a value takes one line. Each node
-//! has its own recorder, so that several nodes can run in one process.
+//! A *handle* is the `Counter` or `Gauge` through which code updates one series. Each part of a
+//! node holds a struct of handles, so recording a value takes one line. Each node has its own
+//! recorder, so that several nodes can run in one process.
 //!
 //! | file | metrics |
 //! |---|---|
 //! | `families` | those with a handle |
-//! | `commands` | those that the server counts itself |
+//! | `commands` | those of commands, which the server counts in its own arrays, without handles |
 //! | `rendered` | those that `admin` renders at each scrape, such as the series of each peer |
 //! | `process` | those of the whole process |
 //! | `aliases` | deprecated names |
@@ -57,7 +58,7 @@ pub enum Kind {
     Counter,
     /// Goes up and down.
     Gauge,
-    /// Counts observations by size.
+    /// Counts observations in buckets, by their value.
     Histogram,
 }
 
@@ -146,7 +147,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers every metric on a new recorder. The returned handle renders them.
+    /// Registers every metric on a new recorder. The returned `PrometheusHandle` renders them.
     pub fn new() -> (Self, PrometheusHandle) {
         let recorder = PrometheusBuilder::new().build_recorder();
         let handle = recorder.handle();

@@ -23,7 +23,7 @@ macro_rules! rows {
             help: $help,
         };)+
 
-        /// Every row of this section.
+        /// All metric definitions of this module.
         pub const ROWS: &[Row] = &[$($name),+];
     };
 }

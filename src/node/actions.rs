@@ -41,6 +41,8 @@ impl Actions for NodeSource {
             let (withdrawn, _caller) = answered.await.map_err(|_| "the node is stopping")?;
             let remaining = withdrawn?;
             // Shut down on this thread, so that the response is written before the process exits.
+            // The task above waits until `_caller` is dropped, so its own call of `end` has an
+            // effect only if this future is cancelled.
             self.0.end().await;
             Ok(Left { slots_remaining: count(remaining) })
         })

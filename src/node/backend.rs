@@ -39,11 +39,13 @@ impl FrontEnd {
         Self { cache, node, topology: Mutex::default() }
     }
 
-    /// Returns the `MOVED` error that a stopping node sends to a cluster client.
+    /// Returns the `MOVED` error that a stopping node sends to a cluster client. Returns `None` if
+    /// the command has no key, or if the topology lists no other node as the master of its slot.
     ///
-    /// The client then reloads its slot map before the connection closes; otherwise some clients
-    /// wait five seconds for the stopped node. There is no redirect in a cluster with TLS cluster
-    /// ports, because the client may be unable to use the plain port that the redirect would name.
+    /// The client then reloads its slot map before the connection closes; without the redirect,
+    /// some clients would wait five seconds for the stopped node. There is no redirect in a cluster
+    /// with TLS cluster ports, because the client may be unable to use the plain port that the
+    /// redirect would name.
     fn moved(&self, call: &CommandCall<'_>) -> Option<String> {
         self.moved_to(slot_of(first_key(call.row, call.args)?), |_| true)
     }

@@ -54,7 +54,8 @@ impl Bootstrap {
     /// Reads the files that the settings name, and starts a new generation in the node file. This
     /// blocks the thread, which is harmless because nothing else runs yet.
     ///
-    /// Every file that is read here must also belong to a `FileGroup` in `file_check`.
+    /// When you add a file here, also add it to a `FileGroup` in `file_check`, so that
+    /// `chickadee config check` finds its errors without starting a node.
     pub(super) fn load(config: Config, mut seams: Seams) -> Result<Self, Error> {
         let clock = Arc::new(SteadyClock::new(seams.clock));
         seams.clock = Arc::clone(&clock) as SharedClock;

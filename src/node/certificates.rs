@@ -64,7 +64,7 @@ fn warn_of_expiry(used_for: &'static str, end: WallMillis, now: WallMillis) -> b
         tracing::warn!(
             %ends,
             used_for,
-            "certificate ends soon: replace it and reload"
+            "certificate expires soon: replace it and reload"
         );
     }
     true

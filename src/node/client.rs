@@ -140,8 +140,9 @@ impl Cache {
     /// Subscribes to the events of all keys in the cluster: writes, deletions, expiries and
     /// evictions. Earlier events are not delivered.
     ///
-    /// The stream starts with one [`KeyEvent::Missed`] for each node. A node's events are delivered
-    /// from its `Missed` on.
+    /// Unless this node already reads the cluster's events, for example for another subscriber, the
+    /// stream starts with one [`KeyEvent::Missed`] for each node. Each marks the point from which
+    /// the events of one node are delivered.
     ///
     /// # Examples
     ///

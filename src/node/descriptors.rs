@@ -50,7 +50,8 @@ impl Descriptors {
         let Some(limit) = limit else { return Self::UNLIMITED };
         let left = limit.saturating_sub(RESERVED + RESERVED_PER_SHARD * shards as u64);
         let admin = (left / 8).clamp(ADMIN_MIN, ADMIN_CONNECTIONS_MAX as u64);
-        // Connections that are being closed still hold a descriptor.
+        // A connection that was displaced by a new one holds its descriptor until it has closed. So
+        // reserve one more descriptor for every `CLOSING_CLIENTS_DIVISOR` clients.
         let part = CLOSING_CLIENTS_DIVISOR as u64;
         let clients = left.saturating_sub(2 * admin + 1) * part / (part + 1);
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);

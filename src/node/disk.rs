@@ -3,8 +3,8 @@
 //! | name | content | removed by |
 //! |---|---|---|
 //! | `snapshot` | the data for the next start | the node, after it was loaded completely |
-//! | `snapshot-unused-N` | possibly data that no node has | an operator |
-//! | `snapshot-superseded` | a state older than the cluster's | the next such file, which replaces it |
+//! | `snapshot-unused-N` | data that was not loaded, and may have no other copy | an operator |
+//! | `snapshot-superseded` | older data than the cluster has | the next superseded file |
 //!
 //! Disk use is bounded because a node writes no snapshot while [`UNUSED_SNAPSHOTS_MAX`] unused
 //! files exist.
@@ -59,7 +59,8 @@ impl Disk {
     }
 
     /// Returns the number of *unused* files: snapshots that were set aside because the node loaded
-    /// them only in part or not at all, and that no operator has removed yet.
+    /// them only in part or not at all, and that no operator has removed yet. A snapshot that could
+    /// not be renamed counts too.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
     }
@@ -120,7 +121,7 @@ impl Disk {
         tracing::error!(
             %error,
             reason,
-            "snapshot cannot be set aside: no snapshot is written until it is moved away"
+            "snapshot cannot be set aside: no new one is written until an operator moves the file"
         );
     }
 

@@ -1,8 +1,8 @@
 //! Monitors whether the disk would let the node stop and start again.
 //!
 //! A stop writes the snapshot, and a start writes the node file. By default a snapshot is written
-//! only at the stop, so a failed write would be too late a warning. The free space is therefore
-//! measured too.
+//! only at the stop, so a failed write would reveal a full disk only when it is too late. The free
+//! space is therefore measured periodically, in addition to counting failed writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -104,8 +104,8 @@ impl NodeState {
     }
 
     async fn measure_disk(&self) {
-        // Wait for a snapshot in progress: it temporarily uses space that is freed when it replaces
-        // the old file.
+        // Wait for a snapshot in progress: until the new file replaces the old one, both take
+        // space, and the disk would seem fuller than it is afterwards.
         let _no_snapshot = self.disk.snapshot_lock.acquire().await;
         let measured = |storage: &dyn Storage| Ok::<_, StorageError>(measure(storage));
         match self.disk.files.run(measured).await {

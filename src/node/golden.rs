@@ -30,8 +30,8 @@ fn secret() -> Secret {
     Secret::from_random(*b"thirty-two bytes of a new secret")
 }
 
-/// Compares the file `name` of `written` with the bytes recorded as `line`. Returns a storage in
-/// which that file has the recorded bytes.
+/// Compares the file `name` of `written` with the recorded bytes that have the label `line`.
+/// Returns a storage in which that file has the recorded bytes.
 fn check_file(golden: &mut Golden, line: &str, name: &str, written: &dyn Storage) -> MemoryStorage {
     let pinned = MemoryStorage::default();
     pinned.write(name, &golden.check(line, &written.read(name).unwrap().unwrap())).unwrap();

@@ -51,7 +51,8 @@ impl KeyFile {
             }
             tracing::warn!(
                 file = storage.describe(NAME),
-                "key ring on disk is damaged or of another secret: the key made from the secret is used"
+                "key ring file is damaged or was written under another secret: using the key \
+                 derived from the current secret"
             );
         }
         let key = GossipKey::new(*secret.gossip_key(&self.cluster));
@@ -124,6 +125,6 @@ mod tests {
         }
         assert_eq!(read(&one).to_record(), record);
         assert_eq!(storage.read("keys-unused-1").unwrap().unwrap(), b"CHKKEYS1");
-        assert_eq!(aside::count_unused(&storage, NAME).unwrap(), 1, "a good ring is replaced");
+        assert_eq!(aside::count_unused(&storage, NAME).unwrap(), 1, "only a bad file is kept");
     }
 }

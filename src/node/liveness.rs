@@ -40,7 +40,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns the first part that did not respond within `timeout`, or that has ended.
+    /// Returns the first part that has ended, or the part whose response was awaited when `timeout`
+    /// ran out. The timeout covers the whole check.
     pub async fn pulse(&self, timeout: Duration) -> Result<(), Stuck> {
         let mut at = Stuck::Shard(0);
         let passed = within(timeout, self.pass_through(&mut at)).await.flatten();

@@ -24,9 +24,10 @@ pub(super) struct LoadSample {
 pub(super) struct LoadMeter {
     /// The sample that began the current interval.
     start: Option<LoadSample>,
-    /// The thousandths of a core that the process used in the last interval.
+    /// The thousandths of a core that the process used in the last interval. The previous value is
+    /// kept if the change is less than `CPU_CHANGE_MIN`.
     cpu_permille: Option<u64>,
-    /// The operations a second for other nodes in the last interval.
+    /// The operations per second that the node executed for other nodes in the last interval.
     proxied_rate: u64,
 }
 
@@ -81,6 +82,6 @@ mod tests {
         assert_eq!(rates_at(8, 12_700, 840), [Some(1_500), Some(100)]);
         assert_eq!(rates_at(9, 12_700, 840), [Some(1_500), Some(100)]);
         assert_eq!(rates_at(13, 12_700, 840), [Some(0), None]);
-        assert_eq!(rates_at(18, 12_720, 840), [Some(0), None], "noise is no news");
+        assert_eq!(rates_at(18, 12_720, 840), [Some(0), None], "a tiny change is ignored");
     }
 }

@@ -43,7 +43,8 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
     }
 }
 
-/// Waits for further joins, unless the table differs from `last` in another way.
+/// Waits so that further joins can accumulate in `tables`. Returns at once in a small cluster, and
+/// as soon as the table differs from `last`, the last published one, by more than joins.
 async fn collect_joins(tables: &mut watch::Receiver<Arc<MemberTable>>, last: &MemberTable) {
     let Some(window) = join_window(tables.borrow().members.len()) else { return };
     let mut active = count_in(last, Phase::Active);
@@ -83,7 +84,8 @@ fn disconnect_former(inner: &NodeState, table: &MemberTable) {
     }
 }
 
-/// Returns the time for which a cluster of this size collects joins.
+/// Returns the time for which a cluster of this size collects joins; `None` for a small cluster,
+/// which does not collect them.
 fn join_window(members: usize) -> Option<Duration> {
     let window = WINDOW_PER_MEMBER.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX));
     (members > SMALL_CLUSTER).then_some(window.min(JOIN_WINDOW_MAX))

@@ -1,4 +1,5 @@
-//! Publishes whether this node sees only a minority, and applies `cluster.minority`.
+//! Records whether this node sees only a minority of the members. If it does, the setting
+//! `cluster.minority` decides whether the node refuses commands.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -205,7 +205,8 @@ impl Node {
         start::on_caller(config, seams).await
     }
 
-    /// Waits until the node is ready: it has joined its cluster, and all its slots are in sync.
+    /// Waits until the node is ready: it has joined its cluster, all its slots are in sync, and
+    /// `reasons` reports no other obstacle. Fails if the node starts to stop first.
     pub async fn ready(&self) -> Result<(), Error> {
         loop {
             if self.inner.stopping.is_open() {

@@ -1,9 +1,10 @@
 //! The only writer of the node file while the node runs. That file holds what must survive a
 //! restart, such as the node's id and generation, the members and the cluster facts.
 //!
-//! The membership task waits for a new generation to reach the disk before it sends a packet under
-//! that generation. All other fields are updated periodically. Both kinds of update go through this
-//! writer, which writes only when the content has changed: an idle node does not write.
+//! The membership task waits for the write of a new generation to finish before it sends a packet
+//! under that generation. All other fields are updated periodically. Both kinds of update go
+//! through this writer, which writes only when the content has changed: an idle node does not
+//! write.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -14,9 +15,10 @@ use crate::persist::{Files, NodeFile, NodeFileError, Seed};
 use crate::runtime::tasks::lock;
 use crate::types::{Generation, NodeId};
 
-/// How far the clock's high-water mark in the node file is set ahead of the newest timestamp, in
-/// milliseconds. The mark is advanced when half of that lead is used, which leaves a slow disk
-/// several seconds. After a crash, timestamps start at the stored mark.
+/// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
+/// mark is an upper bound of the node's timestamps, and is stored in the node file. It is advanced
+/// when half of its lead is used, so a slow disk has several seconds to store the new mark before
+/// the clock passes the old one. After a crash, timestamps start at the stored mark.
 const CLOCK_RESERVE_MILLIS: u64 = 10_000;
 
 /// A handle that persists the state that must survive a restart.
@@ -39,7 +41,8 @@ struct State {
     failures: u64,
 }
 
-/// Returns the clock's high-water mark after the node has issued the timestamp `newest`.
+/// Returns the clock's high-water mark after the node has issued the timestamp `newest`: `mark`
+/// itself while at least half of its lead remains, else a later one.
 fn reserved(mark: u64, newest: u64) -> u64 {
     let at = |ahead| hlc::reading_at(hlc::wall_of(newest).saturating_add(ahead));
     if mark < at(CLOCK_RESERVE_MILLIS / 2) { at(CLOCK_RESERVE_MILLIS) } else { mark }
@@ -54,7 +57,8 @@ impl NodeFileWriter {
         Self { state: Arc::new(Mutex::new(state)), files, floor }
     }
 
-    /// Records a new generation, and waits for the write to finish.
+    /// Records a new generation, and waits for the write to finish. It also returns if the write
+    /// fails; the next update then retries it.
     pub(super) async fn note_generation(self, generation: Generation) {
         self.update(|file| file.generation = file.generation.max(generation)).await;
     }

@@ -62,7 +62,7 @@ impl Sources {
             let value = String::from_utf8_lossy(value);
             match resolved.set(name, &value) {
                 Ok(()) => tracing::info!(name, %value, "CONFIG SET overrides a setting"),
-                Err(reason) => tracing::warn!(name, %value, reason, "CONFIG SET is ignored here"),
+                Err(reason) => tracing::warn!(name, %value, reason, "CONFIG SET value is ignored"),
             }
         }
         resolved
@@ -79,9 +79,10 @@ pub(super) const fn store_policy(policy: MemoryPolicy) -> Policy {
 
 impl NodeState {
     /// Applies the values of `CONFIG SET` on this node. If the command arrived at the client port
-    /// and the cluster has a registry, also starts to send them to all members. Otherwise they are
-    /// values for this node alone. The error is the text of the reply, and nothing has changed
-    /// then.
+    /// and the cluster level supports the registry, also starts to send them to all live members;
+    /// the returned future waits until they are in effect at each member that answers. Otherwise
+    /// they are values for this node alone. If a value is invalid, changes nothing and returns the
+    /// text of the error reply.
     pub(super) fn set_parameters(
         &self,
         cluster: &ClusterHandle,

@@ -27,7 +27,7 @@ const EVICTIONS_REPORTED: Duration = Duration::from_mins(10);
 /// such eviction for `EVICTIONS_REPORTED`.
 #[derive(Debug, Default)]
 struct EvictionRun {
-    /// The store's count before the series began.
+    /// The store's count of such evictions before the series began.
     before: u64,
     /// The store's count at the last observation.
     total: u64,
@@ -200,7 +200,8 @@ impl NodeState {
         present.verdict.clone()
     }
 
-    /// Subscribes to the overview. Builds a new one first if the last is not recent.
+    /// Subscribes to the overview. Builds a new one first if the last is at least
+    /// `REBUILD_INTERVAL` old.
     pub(super) fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
         let mut observer = lock(&self.observer);
         let built = self.overview.borrow().overview.present.now;

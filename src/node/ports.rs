@@ -20,8 +20,8 @@ use crate::types::OptionalPorts;
 
 use super::Error;
 
-/// How long the start waits for the names of all seeds. A silent name server takes ten seconds or
-/// more to fail each lookup.
+/// How long the start waits for the DNS lookups of the seeds, which run concurrently. Without this
+/// limit, a lookup would take ten seconds or more to fail if the name server does not answer.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Ports that are bound but not served yet. The transport binds the peer port itself.
@@ -126,7 +126,8 @@ impl Ports {
             );
         }
         warn_of_hidden_admin(admin, peer);
-        // An optional port is advertised with the host of the client or cluster port.
+        // An optional port is advertised with the IP address of `client.advertise` (the cluster TLS
+        // port: of `client.cluster_advertise`) if that is set, and with its own port number.
         let beside = |plain: Option<SocketAddr>, optional: Option<SocketAddr>| {
             let at = plain.map(|plain| SocketAddr::new(plain.ip(), 0));
             optional.map(|bound| advertised(at, bound, host))
@@ -180,7 +181,7 @@ impl Ports {
 /// service keeps trying, and reports the errors.
 async fn resolve_seed(net: Net, seed: &str) -> Vec<SocketAddr> {
     let Some(resolved) = within(RESOLVE_TIMEOUT, net.resolve(&seed_address(seed))).await else {
-        tracing::warn!(seed, "name server did not answer in time: the start goes on without it");
+        tracing::warn!(seed, "seed name was not resolved in time: the node starts anyway");
         return Vec::new();
     };
     resolved.unwrap_or_default()
@@ -192,7 +193,8 @@ async fn resolve_seed(net: Net, seed: &str) -> Vec<SocketAddr> {
 struct Routes {
     seeds: HostAddresses,
     out: HostAddresses,
-    /// Whether there are seeds and all are on this host. Then any local address works.
+    /// Whether there are seeds and all are on this host. Then the seeds can reach any address of
+    /// this host, so a guessed address needs no warning.
     seeds_are_local: bool,
 }
 
@@ -358,7 +360,7 @@ mod tests {
         let both = host(&["127.0.0.1", "fd00::2", "10.0.0.3"]);
         assert_eq!(both.instead_of(at("0.0.0.0:1").ip()), Some(at("10.0.0.3:1").ip()));
         assert_eq!(both.instead_of(at("[::]:1").ip()), Some(at("[fd00::2]:1").ip()));
-        assert!(host(&["fd00::2"]).lacks(at("0.0.0.0:1")), "it does not listen there");
+        assert!(host(&["fd00::2"]).lacks(at("0.0.0.0:1")), "an IPv4 socket needs an IPv4 address");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Builds the view of the cluster that Sentinel clients get.
+//! Builds the `SentinelView`: the nodes and addresses that this node reports to Sentinel clients.
 
 use std::net::SocketAddr;
 

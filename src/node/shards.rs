@@ -19,7 +19,7 @@ pub(super) enum Threads {
 
 /// The dedicated threads of a node.
 pub(super) struct OwnThreads {
-    /// Gossip and the movement of slots.
+    /// Gossip, membership, ownership, repair and maintenance.
     control: RuntimeThread,
     /// Admin HTTP, so that a slow HTTP client delays no other part of the node.
     admin: RuntimeThread,

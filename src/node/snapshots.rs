@@ -96,7 +96,8 @@ impl NodeState {
         self.tasks.stop_signal().until(serving).await;
     }
 
-    /// Writes the snapshot file. A failure is also logged and counted.
+    /// Writes the snapshot file. Every error except `Disabled` is logged. Only a `Storage` error is
+    /// counted as a failed snapshot.
     pub(super) async fn save_snapshot(&self) -> Result<(), SnapshotError> {
         if !self.config.snapshot.enabled {
             return Err(SnapshotError::Disabled);

@@ -234,7 +234,8 @@ async fn serve_peers(
         let acceptor = transport.acceptor();
         let peers = match executor {
             Executor::Caller => transport.peers(number),
-            // Run on the shard thread's runtime, which must own the lanes that this thread opens.
+            // Create the handle on the shard thread, because that thread's runtime must own the
+            // lanes that are opened through the handle.
             there @ Executor::Thread(_) => there
                 .run("shard peers", async move { transport.peers(number + 1) })
                 .await

@@ -16,7 +16,8 @@ pub struct Stats {
     pub used_bytes: u64,
     /// The memory budget, in bytes.
     pub limit_bytes: u64,
-    /// Reads at this node that found a live value, including proxied reads.
+    /// Reads at this node that found a live value, including those that it executed for other
+    /// nodes.
     pub hits: u64,
     /// Reads at this node that found no live value.
     pub misses: u64,

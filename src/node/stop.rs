@@ -26,8 +26,8 @@ const TASK_GRACE: Duration = Duration::from_secs(2);
 
 /// The error of a node that has paused but could not write its snapshot.
 ///
-/// The node cannot tell whether keys are lost: a fenced node has no roles to hand over, but may
-/// have the last copies.
+/// The node cannot tell whether keys are lost, even if it had no role left to hand over: a node
+/// that has fenced itself has no roles, but may still hold the last copies of some slots.
 #[derive(Debug, Error)]
 #[error("the node stopped without a snapshot: {cause}. Keys that no other node has may be lost")]
 pub(crate) struct PauseError {
@@ -167,7 +167,8 @@ impl NodeState {
             return Ok(self.withdraw(timeout).await);
         }
         tracing::warn!(slots = held, "slots were not handed over in time: this node stays");
-        // The node may have dropped some of its copies, and is active again once it has them back.
+        // The node may already have dropped some of its copies. In the phase `Returning` it syncs
+        // them again, and then becomes active.
         self.members.set_phase(Phase::Returning).await;
         self.is_leaving.store(false, Ordering::SeqCst);
         Err(format!(
@@ -202,7 +203,7 @@ impl NodeState {
                 return count;
             }
             if count != last {
-                tracing::debug!(left = count, "not done yet");
+                tracing::debug!(left = count, "waiting for a shutdown step to finish");
                 last = count;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -255,7 +256,7 @@ impl NodeState {
             })
             .await;
         if clients > 0 {
-            tracing::warn!(clients, "clients were cut off");
+            tracing::warn!(clients, "clients did not close in time: dropping their connections");
         }
     }
 

@@ -92,8 +92,8 @@ async fn started(
     }
 }
 
-/// After a full stop, the first node returns with a clock that is half an hour ahead, and forms the
-/// cluster. If the others adopted its time, all keys in their snapshots would expire.
+/// After all nodes have stopped, the first node restarts with a clock that is half an hour ahead,
+/// and forms the cluster. If the others adopted its time, all keys in their snapshots would expire.
 #[tokio::test]
 async fn a_cluster_that_is_started_again_goes_by_the_clocks_of_most() {
     const KEYS: usize = 300;

@@ -22,7 +22,7 @@ const fn float(number: u64) -> f64 {
     number as f64
 }
 
-/// Converts thousandths to units.
+/// Converts a figure of a usage report, which is in thousandths (1,000 means 1), to units.
 fn units(thousandths: u64) -> f64 {
     float(thousandths) / 1_000.0
 }
@@ -54,7 +54,8 @@ impl NodeSource {
     /// Asks the members for their reports. Returns which of them answered, and the name and the
     /// report of each that did, sorted by name.
     async fn survey(&self, query: UsageQuery) -> (Coverage, Vec<(String, UsageReport)>) {
-        // Run on the control thread, which owns the lanes that the `control` handle uses.
+        // `control` is the control thread's handle to the cluster layer. Its lanes to the peers
+        // belong to that thread, so the calls must run there.
         let gathering = self.0.control.clone().gather_usage(query);
         let answers = self.0.control_thread.run("usage", gathering).await;
         let answers = answers.unwrap_or_else(|| vec![(self.0.me, None)]);

@@ -7,7 +7,8 @@ use super::scene::{Member, Scene};
 use super::verdict::Verdict;
 use super::words::names;
 
-/// Returns a warning if the disk of any member that is alive and answers is full or refuses writes.
+/// Returns a warning if a member's disk refuses writes, or lacks the space for a restart. Only
+/// members that are alive and answer are considered.
 pub(super) fn has_disk_faults(scene: &Scene) -> Option<Verdict> {
     let members = scene.members.iter().filter(|member| member.is_well());
     let faulty: Vec<_> = members.filter_map(|it| Some((it.name.as_str(), fault(it)?))).collect();

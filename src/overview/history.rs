@@ -30,8 +30,9 @@ impl History {
         for member in &scene.members {
             let Some(figures) = &member.figures else { continue };
             let last = figures.last;
-            // Ignore spans that are already added, too old, or not finished yet. A node's clock may
-            // be wrong until the node has compared it with those of the other members.
+            // Ignore spans that are already added, too old, or not finished yet. A member can
+            // report a span that is too old or in the future, because its clock may be wrong until
+            // it has compared that clock with those of the other members.
             let is_known = self.added.get(&member.node).is_some_and(|added| *added >= last.number);
             if is_known || last.number < oldest || last.number >= oldest + SPANS {
                 continue;
@@ -92,7 +93,8 @@ impl History {
     }
 }
 
-/// Returns the number of operations that other nodes proxy to a node in one span.
+/// Estimates the number of operations that a node executed for other nodes in one span, from the
+/// recent rate in its figures.
 pub(super) fn proxied_in_span(figures: &Figures) -> u64 {
     figures.get(FigureId::PROXIED_RATE).unwrap_or(0).saturating_mul(SPAN_SECONDS)
 }

@@ -7,8 +7,9 @@ use super::scene::{Member, Scene};
 /// The operations a second below which a node is not busy, however idle the others are.
 const OPERATIONS_MIN: u64 = 1_000;
 
-/// Returns the members that run at least 1.5 times the mean operations of the others, if their
-/// busiest slot accounts for at least half of the difference.
+/// Returns the members that run at least `OPERATIONS_MIN` operations a second and at least 1.5
+/// times the mean of the other members, and whose busiest slot accounts for at least half of the
+/// excess over that mean. Only members that are alive, answer and serve slots are considered.
 pub(crate) fn hot_spots(scene: &Scene) -> Vec<&Member> {
     let operations = |member: &Member| member.figure(FigureId::KEY_OPERATIONS);
     let serving = || scene.members.iter().filter(|it| it.is_well() && it.share.serves > 0);
@@ -45,7 +46,7 @@ mod tests {
     #[test]
     fn a_node_is_a_hot_spot_if_one_slot_makes_it_much_busier() {
         assert!(is_hot(&[47_000, 26_000, 26_000], 21_000));
-        assert!(!is_hot(&[47_000, 26_000, 26_000], 100), "it has more slots");
+        assert!(!is_hot(&[47_000, 26_000, 26_000], 100), "its load is spread over many slots");
         assert!(!is_hot(&[30_000, 26_000, 26_000], 4_000), "it is hardly busier");
         assert!(!is_hot(&[900, 0, 0], 900), "it is not busy");
         assert!(!is_hot(&[47_000], 47_000), "it is alone");

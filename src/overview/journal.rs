@@ -14,7 +14,7 @@ use super::words::{count, names};
 
 /// The most events that are kept.
 const EVENTS_MAX: usize = 100;
-/// Takeovers within this many milliseconds are reported as one event.
+/// A takeover and those that follow it within this many milliseconds are reported as one event.
 const TAKEOVER_MERGE_MILLIS: u64 = 5_000;
 
 /// The type of an event, which selects its icon.

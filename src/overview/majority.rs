@@ -8,7 +8,8 @@
 //! majority. Only a node that has a majority stops counting a silent voter:
 //!
 //! - when that voter is dead and off the ring, so that crashes do not add up over time;
-//! - when a different voter shuts down gracefully, and the majority would otherwise be lost.
+//! - when another voter shuts down gracefully and thus stops being a voter, if the node would
+//!   otherwise lose its majority.
 //!
 //! A node in a minority therefore stays in it until members answer again, or an operator tells the
 //! cluster to forget the silent members.
@@ -22,7 +23,8 @@ use super::scene::{Member, Minority, Scene};
 /// How long a voter may be silent and still count as seen. One lost call must not end a majority.
 const SILENCE_MILLIS: u64 = 3_000;
 /// How long a voter must be silent before it may stop being counted. By then, every other voter
-/// behind the same split has been found silent too.
+/// behind the same split has been found silent too. Without this wait, a node on the smaller side
+/// could stop counting those voters one by one, and never notice that it is in a minority.
 const DISCOUNT_MILLIS: u64 = 10_000;
 
 /// A node's knowledge of one voter.

@@ -4,7 +4,7 @@
 //!   each second:   Scene ──► Observer ──► Overview ──► the status page, `status`, `top`
 //!                              ├ history   the activity of all nodes, in spans of five seconds
 //!                              ├ journal   events, derived by comparing two scenes
-//!                              └ verdict   three sentences from the first rule that matches
+//!                              └ verdict   situation, impact, advice: from the first matching rule
 //! ```
 //!
 //! The observer records every scene, but an overview is built only while someone reads overviews.
@@ -212,7 +212,8 @@ pub struct Observer {
     disagree_since: Option<u64>,
     /// When this node began to look for its cluster.
     lost_since: Option<u64>,
-    /// When the current restoring of missing copies began, and how many slots lacked copies then.
+    /// The baseline of `recovery_eta`: when the recovery of missing copies began, and how many
+    /// slots lacked copies then.
     repairing: Option<(u64, u32)>,
     /// When each unresponsive member stopped answering.
     silent: BTreeMap<NodeId, WallMillis>,
@@ -276,8 +277,8 @@ impl Observer {
         Observations { disagree, is_lost, unserved, loss, recovery_eta, failures }
     }
 
-    /// Sets `silent_since`. A death is dated to when the member stopped answering, not to when it
-    /// was declared dead.
+    /// Sets each member's `silent_since`, the time at which it stopped answering. For a dead
+    /// member, the overview shows that time, not the later one at which it was declared dead.
     fn note_silent(&mut self, scene: &mut Scene) {
         let now = scene.now;
         for member in &mut scene.members {
@@ -292,7 +293,8 @@ impl Observer {
         self.silent.retain(|node, _| scene.members.iter().any(|member| member.node == *node));
     }
 
-    /// Sets `is_mended` for dead members that are off the ring, once no slot lacks a copy.
+    /// Sets `is_mended`, which means that a dead member's copies have been replaced on other nodes.
+    /// That is the case once the member is off the ring and no slot lacks a copy.
     fn note_restored(&mut self, scene: &mut Scene) {
         for member in &mut scene.members {
             if !member.is_dead() {
@@ -568,8 +570,8 @@ mod tests {
             scene.now.0 += after;
             observer.observe(scene.clone()).present.verdict.cost
         };
-        assert!(!observe_after(1_000, 0).contains("fully replicated"), "it waits");
-        assert!(!observe_after(1_000, 20_000).contains("fully replicated"), "it still waits");
+        assert!(!observe_after(1_000, 0).contains("fully replicated"), "no progress yet");
+        assert!(!observe_after(1_000, 20_000).contains("fully replicated"), "no progress yet");
         assert!(observe_after(800, 5_000).contains("fully replicated in about 20 s"));
         assert!(observe_after(0, 5_000).contains("No command has failed"));
     }

@@ -71,8 +71,9 @@ impl fmt::Display for Minority {
 /// The problems of a node's snapshot files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
-    /// The number of members from before this node's restart that must be back before its outdated
-    /// snapshot is used.
+    /// The number of members from before this node's restart that are still absent. The node waits
+    /// for them before it decides whether to use its outdated snapshot. 0 if no such decision is
+    /// pending.
     pub awaited_members: usize,
     /// The number of snapshot files that were set aside because they were not loaded completely.
     pub unused: usize,
@@ -85,11 +86,11 @@ pub struct SnapshotState {
 pub struct SlotsShort {
     /// Slots without a primary. There are some for a moment whenever a node dies.
     pub unserved: u32,
-    /// Slots without any copy.
+    /// Slots without any in-sync copy on a responsive node.
     pub gone: u32,
     /// Slots with one copy, where there should be more.
     pub single: u32,
-    /// Slots with fewer copies than they should have, including those counted in the fields above.
+    /// Slots with fewer copies than they should have, including those in `gone` and `single`.
     pub short: u32,
 }
 

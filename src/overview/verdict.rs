@@ -1,5 +1,5 @@
-//! The state of the cluster in three sentences: situation, impact and advice. The rules in
-//! `verdict_on` are tried in order, and the first that matches provides the sentences.
+//! The state of the cluster in three short texts: situation, impact and advice. The rules in
+//! `verdict_on` are tried in order, and the first that matches provides the texts.
 
 use std::time::Duration;
 
@@ -427,7 +427,8 @@ pub(super) fn copies(scene: &Scene) -> String {
     }
 }
 
-/// Returns whether this node was already a member at that time, and so would know of lost data.
+/// Returns whether this node was already a member at `at`. Only then would it have noticed a loss
+/// of data at that time.
 fn saw(scene: &Scene, at: WallMillis) -> bool {
     scene.members.iter().any(|member| member.is_self && member.since <= at)
 }

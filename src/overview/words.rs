@@ -6,8 +6,8 @@ use time::OffsetDateTime;
 
 use crate::types::WallMillis;
 
-/// The number of names that are listed before the rest are only counted. A single further name is
-/// listed too.
+/// The number of names that are listed before the rest are only counted. If only one name would be
+/// left to count, it is listed instead.
 const NAMES_MAX: usize = 3;
 
 /// Formats `1234567` as `1,234,567`.

@@ -61,7 +61,9 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Returns the error for an answer that does not match the request.
+    /// Returns the error for an answer that does not match the request. The error is `Refused`, so
+    /// `is_not_executed` is true for it although the peer has answered. Where a caller relies on
+    /// `is_not_executed`, use this error only if the answer shows that nothing was executed.
     pub fn not_understood() -> Self {
         Self::Refused("the answer was not understood".to_owned())
     }
@@ -125,9 +127,9 @@ pub struct BulkStream {
 /// An outgoing message of a bulk stream.
 #[derive(Clone, Debug)]
 pub struct BulkMessage {
-    /// The time at which the sender read the content. A sender that has stalled since then still
-    /// sends the outdated message, so the receiver aborts the stream if a message is at least
-    /// [`crate::limits::BULK_STALE`] old.
+    /// The time at which the sender read the content. If the sender stalls after that, it sends
+    /// outdated content when it resumes. The receiver therefore aborts the stream if a message is
+    /// at least [`crate::limits::BULK_STALE`] old.
     pub read_at: Instant,
     /// The content, at most [`crate::limits::BULK_MESSAGE_MAX`] bytes.
     pub bytes: Bytes,

@@ -15,8 +15,9 @@ use super::storage::{Storage, StorageError};
 
 /// A handle to a node's files. Clones share the thread.
 ///
-/// Each component of the node awaits its call before it makes another, so the queue never holds
-/// more calls than there are components that use files.
+/// The queue of calls has no limit of its own. Each component of the node must await its call
+/// before it makes another, so that the queue never holds more calls than there are components that
+/// use files.
 #[derive(Clone)]
 pub(crate) struct Files {
     storage: Arc<dyn Storage>,

@@ -92,7 +92,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Returns the location of `name`, for use in messages.
     fn describe(&self, name: &str) -> String;
 
-    /// Returns the artificial delay of each call, for simulated storage that cannot block.
+    /// Returns the delay with which this storage simulates a slow disk. Simulated storage must not
+    /// block the thread, so `Files` sleeps asynchronously for this time before each access.
     fn stall(&self) -> Duration {
         Duration::ZERO
     }
@@ -290,7 +291,7 @@ pub struct MemoryStorage {
 }
 
 impl MemoryStorage {
-    /// Simulates a slow disk: from now on, each call takes `stall`.
+    /// Simulates a slow disk: from now on, each access through `Files` is delayed by `stall`.
     pub fn set_stall(&self, stall: Duration) {
         let millis = u64::try_from(stall.as_millis()).unwrap_or(u64::MAX);
         self.stall_millis.store(millis, Ordering::Relaxed);

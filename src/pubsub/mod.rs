@@ -4,9 +4,9 @@
 //! connection takes it from there. So a publisher never waits. `replies` answers `PUBLISH` and
 //! `PUBSUB`. `summary` tells other nodes which messages this node needs.
 //!
-//! Key events reach clients in the same way: as keyspace notifications, and as invalidations for
-//! client-side caching (`tracking`). A program that embeds the node can receive them too
-//! (`key_events`).
+//! A *key event* reports a change to a key, such as a write or an expiry. Key events also reach
+//! clients through their mailboxes: as keyspace notifications, and as invalidations for client-side
+//! caching (`tracking`). A program that embeds the node can receive them too (`key_events`).
 
 mod key_events;
 mod mailbox;
@@ -141,8 +141,9 @@ impl Channels {
         self.tracked.end(client);
     }
 
-    /// Sets the tag that marks key events as caused by this tracking client's writes. The events of
-    /// those writes send that client no invalidations.
+    /// Sets the tag that marks key events as caused by this tracking client's writes. An event with
+    /// this tag sends that client no invalidation: the client either gets one with the reply to its
+    /// write (see `writes`), or has declined it with `NOLOOP`.
     pub fn tag_writes(&self, client: u64, tag: WriterTag) {
         self.tracked.set_tag(client, tag);
     }
@@ -158,8 +159,9 @@ impl Channels {
         self.tracked.forget(client, name);
     }
 
-    /// Sends a tracking client the invalidations for keys that it changes itself. As in Redis, the
-    /// invalidation arrives with the reply; the key event would come later.
+    /// Sends a tracking client invalidations for those of `names` that it tracks, without waiting
+    /// for a key event. For the client's own write, the invalidation thus arrives with the reply,
+    /// as in Redis; the write's key event would arrive only after the reply.
     pub fn writes(&self, client: u64, names: &[&[u8]]) {
         self.tracked.invalidate_at(client, names, &|to, names| self.send_redirected(to, names));
     }
@@ -289,7 +291,7 @@ mod tests {
         assert_eq!(
             channels.deliver(ChannelKind::Shard, b"news", b"c"),
             0,
-            "another space of names"
+            "shard channels have a separate namespace"
         );
         assert_eq!(text(one.take(all)), "*3 $7 message $4 news $1 a ");
         let expected = ">3 $7 message $4 news $1 a >4 $8 pmessage $2 n* $4 news $1 a \

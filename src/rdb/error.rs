@@ -1,6 +1,6 @@
 //! Why RDB data cannot be read.
 
-/// A fault and its place. The reader that returned it cannot continue.
+/// An error in reading RDB data, and its offset. The reader that returned it cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at offset {offset}: {fault}")]
 pub struct Error {

@@ -21,7 +21,8 @@ pub enum Record<'a> {
     },
     /// The source of a function library.
     Library(&'a [u8]),
-    /// A module's global data, which is not part of any key. It is skipped.
+    /// A module's global data, which is not part of any key. Only the module's name is reported,
+    /// and the data is skipped.
     ModuleData(ModuleName),
     /// The start of a key. Its items and [`KeyEnd`](Self::KeyEnd) follow.
     Key(KeyHead<'a>),
@@ -60,7 +61,7 @@ pub enum Step {
     Incomplete,
 }
 
-/// The position within a file.
+/// An incremental parser of one file. It keeps its position, but buffers no input.
 ///
 /// Call [`read`](Self::read) with the unconsumed input until [`is_finished`](Self::is_finished).
 /// The checksum is verified in the last step, so all records have been visited before a mismatch is
@@ -72,7 +73,7 @@ pub struct FileReader {
     offset: u64,
     crc: u64,
     db: u64,
-    /// The properties of the next key, from the records that precede it.
+    /// The next key's expiry and whether it has metadata, from the opcodes that precede the key.
     expires_at: Option<WallMillis>,
     has_metadata: bool,
 }

@@ -1,4 +1,4 @@
-//! The primitives of the format: lengths, strings and times.
+//! The primitives of the RDB format: lengths, strings and times.
 
 use std::ops::Deref;
 

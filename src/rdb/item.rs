@@ -146,7 +146,8 @@ pub enum Item<'a> {
         /// The number of deliveries.
         deliveries: u64,
     },
-    /// The number of producers whose records for idempotent `XADD` were skipped, if there were any.
+    /// The number of producers for which a stream has deduplication state of idempotent `XADD`. The
+    /// reader skips that state. This item is yielded only if the number is not 0.
     Producers(u64),
 }
 

@@ -11,7 +11,8 @@ use super::error::Fault;
 use super::input::{Input, Text};
 
 const END: u8 = 0xFF;
-/// The count in the header of a listpack or ziplist that has too many elements for that field.
+/// The value of the count field of a listpack or ziplist whose number of elements does not fit in
+/// that field.
 const UNCOUNTED: u16 = u16::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

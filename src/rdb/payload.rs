@@ -21,7 +21,8 @@ pub fn seal_payload(body: &mut Vec<u8>, version: u16) {
     body.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// Returns the payload of `FUNCTION DUMP` for libraries, in the format version of Redis 7.0.
+/// Returns the payload of `FUNCTION DUMP` for the libraries with these source texts, in the format
+/// version of Redis 7.0.
 pub fn libraries_payload<'s>(sources: impl Iterator<Item = &'s [u8]>) -> Vec<u8> {
     let mut body = Vec::new();
     for source in sources {
@@ -69,7 +70,8 @@ impl<'a> Payload<'a> {
 
     /// Calls `visit` for each item of the value. No string may exceed `string_max` bytes.
     ///
-    /// Duplicate members, fields and names are not detected, and a collection may be empty.
+    /// This does not check for duplicates, such as repeated set members or hash fields, and it
+    /// accepts an empty collection.
     pub fn read(&self, string_max: usize, visit: &mut dyn FnMut(Item<'_>)) -> Result<(), Error> {
         self.try_read(string_max, usize::MAX, &mut |item| {
             visit(item);
@@ -116,7 +118,8 @@ impl<'a> Payload<'a> {
         self.libraries_within(STRING_MAX)
     }
 
-    /// Like [`libraries`](Self::libraries), for sources of at most `budget` bytes together.
+    /// Like [`libraries`](Self::libraries), but fails if the sources need more than `budget` bytes
+    /// in total, including the size of a `Vec` for each.
     pub fn libraries_within(&self, mut budget: usize) -> Result<Vec<Vec<u8>>, Error> {
         let mut libraries = Vec::new();
         let mut input = Input::new(self.body, budget);

@@ -10,9 +10,13 @@
 //!
 //! "From type 26" means that a part is present if the value's RDB type byte is 26 or higher.
 //!
-//! A *node* here is a run of stream entries, and a *delivery* is an entry of a group's pending
-//! entries list. A group lists its deliveries before the consumers that own them, so the reader
-//! keeps the deliveries of one group in memory.
+//! A *node* here is a run of stream entries. Its listpack starts with the numbers of live and
+//! deleted entries, and with field names that its entries may share. An entry that shares them
+//! stores only its values.
+//!
+//! A *group* here is a consumer group, and its *position* is the last delivered id. A *delivery* is
+//! an entry of a group's pending entries list. A group lists its deliveries before the consumers
+//! that own them, so the reader keeps the deliveries of one group in memory.
 
 use crate::limits::REQUEST_ARGS_MAX;
 use crate::types::WallMillis;
@@ -30,7 +34,8 @@ const BAD_PENDING: Fault = Fault::Malformed("pending entry of a stream");
 const DELETED: i64 = 1;
 const SHARES_NAMES: i64 = 2;
 
-/// The position within a stream. Each step reads all of its input before it changes the position.
+/// The reader's position within a stream. Each step reads all of its input before it changes the
+/// position, so that a step whose input was incomplete can be repeated.
 #[derive(Debug)]
 pub(super) struct StreamReader {
     type_byte: u8,

@@ -1,5 +1,5 @@
-//! Tests that read RDB files whole, in pieces, and after damaging them. The script
-//! `tests/rdb/record` had real Redis and Valkey servers write the files.
+//! Tests that read RDB files whole, in pieces, and after damaging them. The files were written by
+//! real Redis and Valkey servers, driven by the script `tests/rdb/record`.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 

@@ -14,7 +14,8 @@ const BAD_SCORE: Fault = Fault::Malformed("score");
 /// The position within a value.
 ///
 /// Call [`step`](Self::step) until [`is_finished`](Self::is_finished). A step that returns
-/// [`Fault::Truncated`] has changed nothing, and can be repeated with more input.
+/// [`Fault::Truncated`] has not changed the reader, but may have advanced its `Input`. It can be
+/// repeated with a longer input that starts at the same position.
 #[derive(Debug)]
 pub(super) enum ValueReader {
     Parts { layout: Layout, remaining: u64 },

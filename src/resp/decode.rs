@@ -141,7 +141,8 @@ pub enum ParseOutcome {
     Request(Request),
     /// An empty line or an empty array. The caller removes this many bytes and continues.
     Skip(usize),
-    /// A partial request. The buffer must hold at least this many bytes to complete it.
+    /// A partial request. Parsing cannot progress until the buffer holds this many bytes in total.
+    /// The complete request may be longer.
     Incomplete(usize),
 }
 
@@ -210,7 +211,8 @@ impl RequestParser {
     /// requests.
     ///
     /// The result is written into `request`, which must be empty, because moving a `Request` costs
-    /// as much as parsing it. Returns `None` for any other input; use [`RequestParser::next`] then.
+    /// as much as parsing it. Returns `None` for any other input, and while the parser is within a
+    /// partial request; use [`RequestParser::next`] then.
     #[inline]
     pub fn parse_fast(&self, buf: &[u8], request: &mut Request) -> Option<()> {
         let (count, mut at) = short_number_line(buf, 0, b'*')?;
@@ -325,7 +327,8 @@ impl RequestParser {
         }
     }
 
-    /// Parses the line `$<length>` at `at`. Returns `None` if the line is incomplete.
+    /// Parses the line `$<length>` at `at`. Returns the length and the position after the line, or
+    /// `None` if the line is incomplete.
     fn bulk_length(&self, buf: &[u8], at: usize) -> Result<Option<(usize, usize)>, ProtocolError> {
         let Some(end) = line_end(buf, at, at, ProtocolError::BulkLine)? else { return Ok(None) };
         match buf.get(at) {
@@ -386,9 +389,9 @@ fn find(buf: &[u8], from: usize, byte: u8) -> Option<usize> {
     memchr(byte, buf.get(from..)?).and_then(|at| at.checked_add(from))
 }
 
-/// Returns the position of the `\r` that ends the line at `start`, once the byte after it has
-/// arrived too. There is no `\r` before `seen`. The length limit also applies to a line that
-/// arrived in one piece.
+/// Returns the position of the `\r` that ends the line which begins at `start`, once the byte after
+/// the `\r` has arrived too. The search begins at `seen`: the caller knows that the line has no
+/// `\r` before that position. The length limit also applies to a line that arrived in one piece.
 fn line_end(
     buf: &[u8],
     seen: usize,

@@ -70,8 +70,8 @@ impl<'a> Encoder<'a> {
         Self::within(out, proto, usize::MAX)
     }
 
-    /// Creates an encoder that appends at most `room` bytes to `out`, not counting errors. A reply
-    /// of up to [`REPLY_LIMIT_MIN`] bytes always fits.
+    /// Creates an encoder that appends at most `room` bytes to `out`, except that an error is
+    /// written even if it does not fit. A reply of up to [`REPLY_LIMIT_MIN`] bytes always fits.
     pub const fn within(out: &'a mut Vec<u8>, proto: Proto, room: usize) -> Self {
         let start = out.len();
         let room = if room > REPLY_LIMIT_MIN { room } else { REPLY_LIMIT_MIN };
@@ -88,7 +88,8 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// Reserves capacity for elements with this total size.
+    /// Reserves capacity in the buffer for an aggregate whose encoded elements have this total size
+    /// in bytes. This neither checks nor changes the size limit.
     pub fn reserve(&mut self, bytes: usize) {
         self.out.reserve_exact(bytes.saturating_add(FRAME));
     }

@@ -31,11 +31,13 @@ the client and select the RESP protocol version at the same time";
 pub(crate) const NOPROTO: &str = "NOPROTO unsupported protocol version";
 /// `CLIENT UNBLOCK` with `ERROR`.
 pub(crate) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-/// Keys of a command that must be atomic lie in several slots.
+/// A request names several slots where that is not supported: on the cluster port, or at cluster
+/// level 1, which has no atomic operations over several slots.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The memory budget is exhausted and nothing can be evicted.
 pub(crate) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-/// The reply exceeds the client's remaining output limit. Nothing was changed.
+/// The reply is larger than a node builds for one command, or would exceed the client's output
+/// buffer limit together with its unsent replies. Nothing was changed.
 pub(crate) const REPLY_TOO_LONG: &str = "ERR the reply is longer than a node makes at once, or than \
 client.output_buffer_limit leaves room for: ask for less at a time, or read the replies before";
 /// There are too few replicas for the required acknowledgements.
@@ -54,8 +56,9 @@ pub(crate) const DISCARD_WITHOUT_MULTI: &str = "ERR DISCARD without MULTI";
 /// blocks all clients while it runs them.
 pub(crate) const TRANSACTION_TOO_LONG: &str = "ERR the transaction has too many commands: end it with EXEC \
 or DISCARD, and send the rest in another one";
-/// A write was skipped, because the earlier writes of its transaction fill the memory for commands
-/// in flight.
+/// A write was skipped, because the earlier writes of its transaction exceed the size of the
+/// transient memory. `SORT` also returns this error if the values of its `GET` patterns are too
+/// large.
 pub(crate) const TRANSACTION_TOO_LARGE: &str = "ERR the writes of this transaction are too large: this one \
 did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
@@ -140,12 +143,13 @@ pub(crate) fn try_again(why: &str) -> String {
 }
 
 /// The node has stalled since the connection was opened. The connection is closed with this error,
-/// because its requests may predate the stall.
+/// because its requests may have been waiting throughout the stall, and the client may have given
+/// up on them.
 pub(crate) const NODE_STALLED: &str = "TRYAGAIN this node was stalled: reconnect";
 
-/// Returns the error for a script or `MULTI` that is committed in several parts, and fails after
-/// one of them was committed. It is never `TRYAGAIN`, which would tell the client that nothing was
-/// executed.
+/// Returns the error for a script or `MULTI` that fails after a part of it was committed. Some
+/// transactions commit in several parts instead of atomically, such as those that contain a flush.
+/// The error is never `TRYAGAIN`, which would tell the client that nothing was executed.
 pub(crate) fn after_writes(error: &str) -> String {
     let (code, cause) = error.split_once(' ').unwrap_or(("ERR", error));
     let cause = cause.strip_suffix("; nothing that it wrote was stored").unwrap_or(cause);

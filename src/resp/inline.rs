@@ -20,7 +20,8 @@ pub(super) struct Words {
 
 type Bytes<'a> = Peekable<Iter<'a, u8>>;
 
-/// Splits `line` into words. Returns `None` if its quotes are unbalanced.
+/// Splits `line` into words. Returns `None` if a quote is not closed, or if a closing quote is
+/// followed by something other than white space.
 pub(super) fn split(line: &[u8]) -> Option<Words> {
     let mut words = Words::default();
     let mut rest = line.iter().peekable();
@@ -35,7 +36,7 @@ pub(super) fn split(line: &[u8]) -> Option<Words> {
     }
 }
 
-/// Returns a copy of each word of `line`, or `None` if its quotes are unbalanced.
+/// Returns a copy of each word of `line`, or `None` if its quotes are invalid, as in `split`.
 pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line.iter().peekable();

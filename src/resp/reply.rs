@@ -58,7 +58,8 @@ pub enum DecodeError {
     /// A length, an integer or a number is malformed.
     #[error("malformed number in a reply")]
     Number,
-    /// A string is not followed by a line break, or a verbatim one has no format.
+    /// A string is not followed by a line break, a verbatim string has no format, a boolean is
+    /// neither `t` nor `f`, or the first line of a reply is empty.
     #[error("malformed string in a reply")]
     Text,
     /// Aggregates are nested deeper than `limits::REPLY_DEPTH_MAX`.
@@ -104,7 +105,8 @@ pub(crate) fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
-/// Splits an encoded array into its encoded elements. Returns `None` if `reply` is not an array.
+/// Splits an encoded array into its encoded elements. Returns `None` unless `reply` is exactly one
+/// complete array that is not null.
 pub(crate) fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
     let mut reader = Reader { bytes: reply, at: 0 };
     let count = some_length(reader.line()?.strip_prefix(b"*")?).ok()?;

@@ -11,9 +11,9 @@
 //! If no member satisfies all three, the zone rule is dropped, and then the others: a slot always
 //! gets its copies if there are enough members.
 //!
-//! The two load bounds count only the slots placed in this computation, and ignore the cluster's
-//! earlier placements. Otherwise new members would get too few slots, and the result would differ
-//! between nodes with different histories.
+//! For the first two rules, every computation starts with all members empty, and ignores the
+//! cluster's earlier placements. If it started from an earlier placement, new members would get too
+//! few slots, and nodes that had seen different placements would compute different results.
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ const BOUND_PERCENT: u64 = 110;
 /// A token refers to its member by a 16-bit index.
 const MEMBERS_MAX: usize = u16::MAX as usize;
 
-/// The table entry of a slot without a custodian.
+/// Stands in the table in place of the custodian's index, for a slot that has no custodian.
 const NO_MEMBER: u16 = u16::MAX;
 
 /// The properties of a member that placement depends on.
@@ -87,8 +87,9 @@ impl fmt::Debug for PlacementId {
 #[derive(Clone)]
 pub struct Placement {
     members: Vec<RingMember>,
-    /// `stride` member indexes per slot: `width` replicas, then an entry for a custodian if any
-    /// slot has one.
+    /// `stride` member indexes per slot: `width` for the slot's copies, including the preferred
+    /// primary's. If any slot has a custodian, every slot has one more index: that of its
+    /// custodian, or `NO_MEMBER`.
     table: Vec<u16>,
     width: usize,
     stride: usize,
@@ -193,7 +194,7 @@ impl Placement {
     }
 
     /// Returns the replica set of a slot as indexes into [`Placement::members`], with the preferred
-    /// primary first. It is empty only if there are no members.
+    /// primary first and the custodian, if any, last. It is empty only if there are no members.
     pub fn replicas(&self, slot: Slot) -> &[u16] {
         let start = slot.index() * self.stride;
         match &self.table[start..start + self.stride] {
@@ -258,8 +259,9 @@ enum Rule {
     Neither,
 }
 
-/// The state of one computation: the ring, each member's remaining capacity, and the walk that the
-/// current slot shares with its neighbours.
+/// The state of one computation: the ring, each member's remaining capacity, and the progress of
+/// the clockwise walk. Consecutive slots that start at the same token reuse the members that the
+/// walk has already found.
 struct Walk<'a> {
     members: &'a [RingMember],
     tokens: &'a [Token],

@@ -54,8 +54,9 @@ pub(super) fn tokens(members: &[RingMember], virtual_nodes: u16) -> Vec<Token> {
     ring.into_iter().map(|point| (DefaultHashBuilder.hash_one(&point), point.member)).collect()
 }
 
-/// Returns `virtual_nodes`, or less if the total would exceed [`RING_TOKENS_MAX`]. It depends only
-/// on inputs that all nodes share, so they all lower it equally.
+/// Returns the number of points per unit of weight: `virtual_nodes`, or less if the ring would have
+/// more than [`RING_TOKENS_MAX`] points. The result depends only on inputs that all nodes share, so
+/// all nodes compute the same number.
 fn points_per_weight(members: &[RingMember], virtual_nodes: u16) -> u32 {
     let weights: u32 = members.iter().map(|member| u32::from(member.weight.get())).sum();
     u32::from(virtual_nodes).min(RING_TOKENS_MAX / weights.max(1)).max(1)

@@ -3,8 +3,9 @@
 //! A wake-up costs more than most periodic tasks do. Two rules save wake-ups:
 //!
 //! - All periods count from the start of the thread, so tasks that are due together wake together.
-//! - A deadline is rounded up to a step of tokio's timer wheel. For any other deadline the thread
-//!   wakes twice: at the step before it, and at the deadline.
+//! - A deadline is rounded up to a multiple of 64 ms, the start of a bucket in the second level of
+//!   tokio's timer wheel. For a deadline within such a bucket, the thread wakes twice: at the start
+//!   of the bucket, and at the deadline.
 //!
 //! So a period is exact only on average. Threads that the node did not start, such as those of the
 //! simulation, keep exact periods.
@@ -18,8 +19,8 @@ use crate::runtime::clock::timer_now;
 
 /// The length of a *step*: one bucket in the second level of tokio's timer wheel, in microseconds.
 const WHEEL_STEP_MICROS: u128 = 64_000;
-/// The time by which a deadline is set before its step of the wheel. tokio rounds each deadline up
-/// to a whole millisecond, which then is exactly that step.
+/// How long before the start of a step each deadline is set. tokio rounds a deadline up to a whole
+/// millisecond, so the timer then fires exactly at the start of the step.
 const LEAD: Duration = Duration::from_micros(500);
 
 thread_local! {
@@ -27,7 +28,7 @@ thread_local! {
     static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// The time at which a runtime's timer wheel started.
+/// The time at which a runtime's timer wheel started, minus `LEAD`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WheelOrigin(Instant);
 

@@ -1,9 +1,9 @@
 //! The only module that reads a clock.
 //!
 //! All other code receives `now` or a [`Clock`]. The monotonic time and the timers come from the
-//! runtime, so that a simulated node runs in its host's virtual time. The wall clock is the
-//! operating system's, or a simulated one with an offset. A node wraps either kind of wall clock in
-//! a [`SteadyClock`].
+//! runtime, so that a simulated node runs in the virtual time of its simulated host. The wall clock
+//! is the operating system's, or a simulated one with an offset. A node wraps either kind of wall
+//! clock in a [`SteadyClock`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -51,7 +51,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// Creates a clock whose origin is the current moment.
+    /// Creates a clock whose monotonic time counts from the current moment.
     #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     pub fn new() -> Self {
         Self { origin: tokio::time::Instant::now() }
@@ -259,7 +259,7 @@ mod tests {
             assert_eq!((clock.wall(), clock.lead()), (WallMillis(1_005_000), step));
         }
         system.skip(Duration::from_secs(9));
-        assert_eq!(clock.wall(), WallMillis(1_005_000), "a stop is over when it is noticed");
+        assert_eq!(clock.wall(), WallMillis(1_005_000), "`skip` does not advance the wall clock");
         clock.shift(clock.lead());
         assert_eq!((clock.wall(), clock.lead()), (WallMillis(105_000), 0));
     }

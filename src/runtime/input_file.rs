@@ -1,7 +1,8 @@
 //! The one reader of the files that an operator provides: settings, secrets, passwords, users and
 //! certificates.
 //!
-//! It bounds their size, and wipes their content on drop. [`text_file`] interprets the bytes.
+//! It refuses a file above a size limit, and wipes the content from memory on drop. [`text_file`]
+//! interprets the bytes.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -139,8 +139,8 @@ pub const fn outgoing_address(listen: SocketAddr) -> SocketAddr {
 }
 
 /// Listens on `address` in the operating system's network. The IPv6 wildcard accepts IPv4 too,
-/// unless one of `all` is an IPv4 address with the same port: a wildcard that accepts IPv4 could
-/// not be bound together with that address.
+/// unless one of `all` is an IPv4 address with the same nonzero port: a wildcard that accepts IPv4
+/// could not be bound together with that address.
 pub(crate) fn os_tcp_listener(
     address: SocketAddr,
     all: &[SocketAddr],
@@ -522,8 +522,8 @@ pub mod simulated {
     /// A simulated UDP socket for quinn. It handles one datagram at a time and is always writable.
     pub(super) struct QuicUdp {
         socket: Arc<UdpSocket>,
-        /// The future that waits for the next datagram. It holds the socket's lock, so it is
-        /// dropped before receiving.
+        /// The future that waits for the next datagram. It holds a lock inside turmoil's socket
+        /// that `try_recv_from` needs too, so it must be dropped before that call.
         readable: Mutex<Option<Readable>>,
     }
 

@@ -260,7 +260,7 @@ impl Drop for RuntimeThread {
     }
 }
 
-/// A condition that becomes true once and stays true. Any number of tasks may wait for it.
+/// A condition that becomes true (*open*) once and stays true. Any number of tasks may wait for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Latch(Arc<watch::Sender<bool>>);
 

@@ -143,7 +143,8 @@ impl Registrations {
     }
 }
 
-/// Reads a record of the registrations: name, callback, flags and description.
+/// Reads one value of `Registrations`: a Lua array of a function's name, callback, flags and
+/// description.
 fn decode(record: &Value) -> Option<(FunctionInfo, Value)> {
     let Value::Table(record) = record else { return None };
     let info = FunctionInfo {

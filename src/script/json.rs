@@ -9,9 +9,10 @@ use crate::script::lua::{
 
 use super::json_settings::{self as settings, Setting, Settings};
 
-/// The maximum nesting depth of arrays and objects, whatever the settings allow.
+/// The maximum nesting depth of arrays and objects. It applies even if a script sets a higher depth
+/// in the `cjson` settings.
 const DEPTH_MAX: usize = 1_000;
-/// The maximum number of characters that are examined for a number.
+/// The maximum number of characters that the decoder reads as one number.
 const NUMBER_MAX: usize = 400;
 /// The work that `cjson.new` adds to the interpreter's count of executed steps.
 const INSTANCE_WORK: usize = 200;

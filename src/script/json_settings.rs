@@ -24,7 +24,8 @@ pub(super) enum Setting {
     Precision,
     /// Has no effect.
     KeepBuffer,
-    /// 0 refuses infinity and NaN, 1 encodes them, and 2 encodes them as `null`.
+    /// How infinity and NaN are encoded: 0 raises an error, 1 writes them as numbers (which is not
+    /// valid JSON), and 2 writes `null`.
     EncodeInvalid,
     /// Whether infinity, NaN and hexadecimal numbers are decoded.
     DecodeInvalid,

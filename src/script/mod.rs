@@ -55,7 +55,8 @@ const ENTRY_OVERHEAD: usize = 256;
 const CHUNK_NAME: &str = "user_script";
 /// Maximum bytes of a script or a library.
 pub(crate) const TEXT_MAX: usize = 1024 * 1024;
-/// Maximum bytes of a script that still compiles quickly.
+/// Maximum bytes of a script that compiles quickly enough for a shard thread. A longer one is
+/// compiled on a thread for long scripts.
 pub(crate) const SHORT_MAX: usize = 64 * 1024;
 
 /// One invocation of a script.
@@ -81,8 +82,8 @@ pub struct Call<'a> {
 
 /// The executor of a script's commands.
 pub trait Commands {
-    /// Charges `work` units to the script, and checks whether it may continue. A thousand units
-    /// take about ten microseconds.
+    /// Records that the script has done `work` more units of work, and checks whether it may
+    /// continue. A thousand units correspond to about ten microseconds of running time.
     ///
     /// # Errors
     /// Returns the reason why the script must stop.

@@ -9,7 +9,7 @@ const DECODE_DEPTH_MAX: usize = 500;
 
 /// The type bytes of the headers of a string, an array or a map.
 struct HeaderFormat {
-    /// The type byte that includes the length, for lengths below `fixed_limit`.
+    /// The type byte for lengths below `fixed_limit`. The length is stored in its low bits.
     fixed: u8,
     fixed_limit: usize,
     /// The type bytes that precede a length of 8, 16 or 32 bits.

@@ -59,8 +59,8 @@ pub(super) fn add_for_loading(library: &Library) -> Rc<Table> {
     table
 }
 
-/// Adds what both scripts and the top-level code of function libraries see: constants, Valkey's
-/// name for the table, and the handler for undefined globals.
+/// Adds what both scripts and the top-level code of function libraries see: constants, the global
+/// `server` (Valkey's name for the `redis` table), and the handler for undefined globals.
 fn complete(library: &Library, table: &Rc<Table>) {
     for (name, number) in [
         ("LOG_DEBUG", 0.0),
@@ -100,7 +100,7 @@ fn undefined_global(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Err(format!("{}{text}", vm.location(2)).into())
 }
 
-/// Creates a Redis error for raising.
+/// Creates a Lua error whose value is a Redis error reply: a table with `text` in its field `err`.
 pub(super) fn redis_error(vm: &mut Vm<'_>, text: &str) -> Error {
     Error::Raised(error_of(vm, text.as_bytes().to_vec()))
 }
@@ -212,8 +212,9 @@ fn sha1hex(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// Implements `redis.log`. It writes nothing while its upvalue is `true`. The loader of function
-/// libraries sets the upvalue while it reruns top-level code that has already logged.
+/// Implements `redis.log`. It writes nothing while this native function has an upvalue that is
+/// `true`. The loader of function libraries uses that upvalue as a mute flag, and sets it while it
+/// reruns top-level code that has already logged.
 pub(super) fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if arguments.count < 2 {
         return Err(redis_error(vm, "ERR redis.log() requires two arguments or more."));

@@ -14,7 +14,7 @@ pub(super) fn value_of(vm: &mut Vm<'_>, reply: Reply) -> Value {
         Reply::Integer(number) => Value::Number(number as f64),
         Reply::Simple(text) => field(vm, "ok", text),
         Reply::Error(text) => error_of(vm, text),
-        // RESP3 has a null of its own.
+        // As in Redis, a null reply becomes `nil` with RESP3, and `false` with RESP2.
         Reply::Null | Reply::NullArray if vm.host().is_resp3() => Value::Nil,
         Reply::Null | Reply::NullArray => Value::Boolean(false),
         Reply::Array(parts) | Reply::Push(parts) => {
@@ -101,7 +101,8 @@ fn write(
     Ok(())
 }
 
-/// Truncates a number to an integer. Like x86-64, returns `i64::MIN` if it is out of range.
+/// Truncates a number to an integer. Returns `i64::MIN` if it is out of range or NaN, as a cast in
+/// C does on x86-64.
 #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
 fn integer(number: f64) -> i64 {
     if number.abs() < 2_f64.powi(63) { number as i64 } else { i64::MIN }

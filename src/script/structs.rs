@@ -173,7 +173,8 @@ fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(())
 }
 
-/// Appends the lowest `length` bytes of a number, sign-extended if it has fewer.
+/// Appends the lowest `length` bytes of the little-endian number `bytes`, in big-endian order if
+/// `is_big`. A number of fewer than `length` bytes is sign-extended.
 fn put(out: &mut Vec<u8>, bytes: &[u8], length: usize, is_big: bool, is_negative: bool) {
     let start = out.len();
     let fill = if is_negative { 0xff } else { 0 };

@@ -37,8 +37,8 @@ pub trait Backend: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the error that replaces a write's reply if its outcome is unknown. Call it after the
-    /// write's [`acknowledgements`] have been awaited.
+    /// If a write's outcome is unknown, returns the encoded error to send in place of its reply.
+    /// Call it after the write's [`acknowledgements`] have been awaited.
     fn unknown_outcome(&self, _awaited: &PendingWrite, _proto: Proto) -> Option<Bytes> {
         None
     }
@@ -61,13 +61,15 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
-    /// Returns a future to await first if a command needs more transient memory than is available.
+    /// If a command needs more transient memory than is available, returns a future to await before
+    /// starting the command. The future ends when there is enough memory, or at the command's
+    /// timeout.
     fn wait_for_memory(&self, _args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
         None
     }
 
-    /// Returns how often this node has stalled for longer than a command may take. A connection
-    /// calls it to detect that its requests may have waited through a stall.
+    /// Returns the number of this node's stalls that lasted `client.op_timeout` or longer. When the
+    /// number rises, a connection knows that its requests may have waited through a stall.
     fn stall_count(&self, _now: Instant) -> u64 {
         0
     }
@@ -108,8 +110,9 @@ pub trait Backend: Send + Sync + 'static {
         0
     }
 
-    /// Applies values of `CONFIG SET`, given by parameter name. The future waits until the other
-    /// nodes have them. The error is the text of the reply, and nothing has changed then.
+    /// Applies values of `CONFIG SET`, given by parameter name. If they apply to the whole cluster,
+    /// the future waits until the other nodes have them. On failure, no value is applied, and the
+    /// error is the text of the reply.
     ///
     /// The default implementation supports only the parameter for keyspace notifications, which it
     /// applies to [`Backend::channels`].
@@ -172,7 +175,7 @@ pub struct Topology {
     pub ranges: Vec<SlotRange>,
     /// Whether this node is ready, as `/readyz` reports it.
     pub ready: bool,
-    /// The id of the placement.
+    /// A hash that identifies the placement. It is equal on nodes that have the same placement.
     pub placement_id: u64,
 }
 
@@ -191,7 +194,7 @@ pub struct TopologyNode {
     pub gossip: SocketAddr,
     /// Its membership state. A node that does not answer or is leaving is also shown as suspect.
     pub state: MemberState,
-    /// Whether clients are directed to this node.
+    /// Whether clients may be directed to this member: it is active, and it answers.
     pub is_serving: bool,
 }
 

@@ -74,7 +74,7 @@ impl Server {
     }
 
     /// Waits until the connections that were closed for exceeding the budget have released their
-    /// memory.
+    /// memory, or the total is within the budget again.
     pub(super) async fn wait_for_buffer_capacity(&self) {
         while self.are_buffers_full() {
             tokio::task::yield_now().await;
@@ -102,8 +102,9 @@ impl Server {
         self.buffered() as u64 > self.live().config.buffers_limit.0 && self.close_largest()
     }
 
-    /// Closes the connections with the largest buffers until the rest fit the budget, except those
-    /// with `CLIENT NO-EVICT`. Returns whether any connection is about to release memory.
+    /// Closes the connections with the largest buffers until the rest fit the budget. Connections
+    /// with `CLIENT NO-EVICT` count towards the total, but are never closed here. Returns whether
+    /// any connection is about to release memory.
     fn close_largest(&self) -> bool {
         let _one_at_a_time = lock(&self.buffers.closing);
         let limit = self.live().config.buffers_limit.0;

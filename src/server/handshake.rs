@@ -1,8 +1,10 @@
 //! The TLS handshake of a client, after which its connection is served like any other.
 //!
 //! The number of concurrent handshakes is limited. A handshake counts towards the limit only once
-//! the client's hello has arrived. At the limit, a new handshake can *displace* an older one, whose
-//! connection is then closed.
+//! the client's hello has arrived. At the limit, a new handshake can *displace* the oldest
+//! handshake of the host that has the most, whose connection is then closed. This happens only if
+//! that handshake has lasted `CLIENT_HANDSHAKE_GRACE`, or if the new client's host, counting the
+//! new handshake, has fewer than that host.
 
 use std::io;
 use std::sync::Arc;
@@ -92,7 +94,8 @@ impl Server {
         None
     }
 
-    /// Runs the handshake. Returns `None` if too many others are in progress.
+    /// Runs the handshake. Returns `None` if too many others are in progress, or if the node has no
+    /// certificate, which is a bug.
     async fn accept_tls(
         &self,
         client: &Arc<Client>,

@@ -36,8 +36,8 @@ pub struct AcceptedConnection {
 
 impl Server {
     /// Refuses connections with an error until `served` completes, which means that the node can
-    /// serve clients. A client that cannot be served must try another node instead of waiting for
-    /// this one.
+    /// serve clients. The refusal lets a client try another node at once; otherwise it would wait
+    /// in the listen backlog of this node.
     pub async fn refuse_until(
         &self,
         listener: &TcpListener,
@@ -92,8 +92,9 @@ impl Server {
                     () = stop.stopped() => return,
                     accepted = listener.accept() => accepted,
                     () = self.stalled.notified() => {
-                        // `accept` sees the connections in the backlog only after the runtime has
-                        // polled the operating system.
+                        // Connections may have entered the backlog during the stall, but `accept`
+                        // sees them only after the runtime has polled the operating system. Wait
+                        // for that, so that the backlog is not mistaken for empty.
                         sleep_until(&*self.clock, self.clock.now() + IO_POLL_DELAY).await;
                         continue;
                     }
@@ -110,8 +111,8 @@ impl Server {
         }
     }
 
-    /// Closes all existing connections after the node has stalled. Requests in flight are answered
-    /// first.
+    /// Closes all existing connections after the node has stalled. Each connection first answers
+    /// the requests that it has already started.
     pub fn close_after_stall(&self) {
         tracing::warn!(
             clients = self.clients.count(),
@@ -207,8 +208,9 @@ impl Server {
     }
 }
 
-/// Sends the error `why` and closes the connection. A TLS client could not read the error, so it
-/// gets none. Nor does a Sentinel client, which may give up instead of asking the next sentinel.
+/// Sends the error `why` and closes the connection. A TLS client could not read the plaintext
+/// error, so it gets none. Nor does a Sentinel client, because an error may make it give up instead
+/// of asking the next sentinel.
 async fn refuse(mut stream: TcpStream, entrance: ListenerKind, why: &str) {
     if !entrance.tls && !entrance.sentinel {
         linger::shut_down(&mut stream, Some(why)).await;

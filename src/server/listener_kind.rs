@@ -14,9 +14,9 @@ pub struct ListenerKind {
 }
 
 impl ListenerKind {
-    /// The kind of `sentinel.listen`.
+    /// The kind of the listeners that the setting `sentinel.listen` configures.
     pub const SENTINEL: Self = Self { port: Port::Client, tls: false, sentinel: true };
-    /// The kind of `sentinel.tls_listen`.
+    /// The kind of the listeners that the setting `sentinel.tls_listen` configures.
     pub const SENTINEL_TLS: Self = Self { port: Port::Client, tls: true, sentinel: true };
 
     /// Returns the kind for `port` without TLS.

@@ -1,7 +1,8 @@
 //! Counts hits and misses from the replies that clients get.
 //!
-//! The primary of a key knows whether a read found it, but only the reply reaches the client's
-//! node. So a read counts as a miss if it gets the reply that a missing key would produce.
+//! The primary of a key knows whether a read found it, but only the reply reaches the
+//! coordinator, which does the counting. So a read counts as a miss if it gets the reply that a
+//! missing key would produce.
 
 use crate::command::script_trace::Lookups;
 use crate::command::{CommandSpec, Flags, Id, Runs};
@@ -18,7 +19,8 @@ pub(super) struct Read {
 }
 
 impl Read {
-    /// Returns `None` for a command that is not counted. `args` includes the name.
+    /// Returns `None` for a command that is not counted. `args` is the number of its arguments,
+    /// including the command name.
     #[inline]
     pub(super) fn of(row: &CommandSpec, args: usize) -> Option<Self> {
         let reads = row.flags.has(Flags::READONLY) && !row.flags.has(Flags::BLOCKING)

@@ -198,9 +198,9 @@ impl Server {
     }
 
     /// Replaces the limits, the users and the certificate. A client is disconnected if its user was
-    /// removed or disabled, or may no longer have the client's subscriptions. Any other client
-    /// stays logged in, and gets its user's new rights. Open TLS connections are not affected by
-    /// the new server certificate.
+    /// removed or disabled, or if the user's new rights forbid one of the client's subscriptions.
+    /// Any other client stays logged in, and gets its user's new rights. Open TLS connections are
+    /// not affected by the new server certificate.
     pub fn reload(&self, config: &ClientConfig, Admission { users, tls }: Admission) {
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));

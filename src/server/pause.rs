@@ -116,7 +116,7 @@ mod tests {
         pause.begin(after(400), false);
         assert!(pause.applies_to(set, None, &clock) && pause.applies_to(get, None, &clock));
         pause.wait(get, None, &clock).await;
-        assert_eq!(clock.now(), after(500), "a shorter one does not shorten it");
+        assert_eq!(clock.now(), after(500), "a later, shorter pause does not end the pause early");
 
         pause.begin(after(9_000), false);
         let ends = async {

@@ -118,12 +118,12 @@ pub struct CommandStats {
     sent: AtomicU64,
     /// The number of clients refused at the connection limit.
     rejected: AtomicU64,
-    /// The values that the counters of the store and the client registry had at the last reset.
+    /// The values that the counters of the store and of the client list had at the last reset.
     baseline: Mutex<StatsBaseline>,
     durations: [Durations; KINDS.len()],
 }
 
-/// The values that counters of the store and the client registry had at the last reset. `INFO`
+/// The values that counters of the store and of the client list had at the last reset. `INFO`
 /// subtracts them, because those counters cannot be reset themselves.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StatsBaseline {
@@ -269,7 +269,7 @@ impl CommandStats {
         }
     }
 
-    /// Returns the values that the counters of the store and the client registry had at the last
+    /// Returns the values that the counters of the store and of the client list had at the last
     /// reset.
     pub(super) fn baseline(&self) -> StatsBaseline {
         *lock(&self.baseline)

@@ -1,10 +1,10 @@
-//! Large collections that arrive in parts. Each is assembled separately, while the entry that it
-//! will replace stays in place.
+//! Large collections that arrive from another node in parts, during a sync or repair. Each is
+//! assembled separately, while the entry that it will replace stays in place.
 //!
 //! An *arrival* is such an incomplete collection. It holds the first blocks of one version of its
-//! collection. A part of that version adds blocks. A change based on that version is applied to the
-//! blocks received so far, and advances the version. With the last part the arrival becomes the
-//! entry.
+//! collection. A part of that version adds blocks. A replicated write (a *change*) based on that
+//! version is applied to the blocks received so far, and advances the version. With the last part
+//! the arrival becomes the entry.
 
 use crate::limits::CHUNK_TIMEOUT;
 use crate::types::{
@@ -20,8 +20,8 @@ use super::shard::Shard;
 /// The progress of a collection that is arriving.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
-    /// The collection's index among the values that are allocated separately from the shard's
-    /// buffers of entries.
+    /// The collection's index among the shard's *outside* values: the large values that are not
+    /// stored in pages.
     number: u32,
     version: Version,
     /// The number of blocks received.
@@ -83,8 +83,9 @@ impl Shard {
         self.arrival(change.key).is_some_and(|(_, known)| known.version == change.base)
     }
 
-    /// Applies a change to the blocks received so far, if it is based on the arriving version.
-    /// Returns whether the change has that base.
+    /// Applies a change to the blocks received so far, if it is based on the arriving version. If
+    /// the change is malformed, the arrival is discarded. Returns whether the change has that base,
+    /// even if it is malformed.
     pub fn change_arrival(&mut self, change: &ChangeRef<'_>) -> bool {
         let found = self.arrival(change.key).filter(|(_, known)| known.version == change.base);
         let Some((at, Arrival { number, blocks, .. })) = found else { return false };

@@ -95,6 +95,6 @@ mod tests {
             [400, 500, 750, 1_000, 9_000].map(|own| margin(own, 1_000)),
             [0, 0, 50, 100, 100]
         );
-        assert_eq!(margin(1_000, 0), 0, "a node without replicas uses its whole budget");
+        assert_eq!(margin(1_000, 0), 0, "without keys in replica slots there is no margin");
     }
 }

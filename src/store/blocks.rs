@@ -126,7 +126,8 @@ impl BlocksMut for CollectionEditor<'_> {
     }
 
     fn splice(&mut self, splice: Splice<'_>) {
-        // Most splices change a count, or a value that keeps its length.
+        // Most splices keep the block's length: they update a count, or replace a value with one of
+        // the same length.
         if splice.removed == splice.part.len()
             && let Some(Block { extent, length }) = self.collection.blocks.get_mut(splice.block)
             && let Some(rest) = extent[..*length].get_mut(splice.at..)

@@ -22,8 +22,8 @@ use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES};
 use super::order::Order;
 use super::slabs::SlabPool;
 
-/// The reserve per shard, in quarters of a page. When a page is evicted, the entries that are kept
-/// need a new page before the old page is freed.
+/// The reserve per shard, in quarters of a page. When eviction empties a page, it moves the
+/// surviving entries to another page, which may have to be allocated before the old page is freed.
 const RESERVE_QUARTERS: u64 = 5;
 /// The reserve is at most 1/N of the limit.
 const RESERVE_DIVISOR: u64 = 16;
@@ -36,13 +36,15 @@ pub(super) struct Budget {
     /// The largest distance between `soft` and `limit`.
     reserve: u64,
     pool: Arc<SlabPool>,
-    /// The *margin*: bytes by which eviction begins below `soft`, so that this node does its share
-    /// of the evicting among nodes that hold each other's copies. See [`super::balance`].
+    /// The *margin*: bytes by which eviction begins below `soft`. A primary's evictions also free
+    /// memory at its replicas, so without a margin the fullest node would do all the evicting, and
+    /// only its primary slots would lose keys. See [`super::balance`].
     margin: AtomicU64,
     order: Arc<Order>,
     /// Bytes in use, plus bytes reserved for writes that are about to use them.
     used: AtomicU64,
-    /// Bytes that waiting writes are freeing for themselves.
+    /// Bytes that writes need and are currently evicting for. They count as pressure, so that other
+    /// writes evict for their own needs instead of using up the freed memory.
     claimed: AtomicU64,
     /// Bytes of tombstones.
     tombstones: AtomicU64,
@@ -153,7 +155,8 @@ impl Budget {
         self.used().saturating_add(bytes as u64) <= self.threshold()
     }
 
-    /// Returns whether `bytes` is at most about the cost of a write that opens a new page.
+    /// Returns whether `bytes` is at most two pages. That covers an ordinary write, even one that
+    /// has to allocate a new page.
     pub(super) fn is_small(&self, bytes: usize) -> bool {
         bytes <= 2 * self.page_size()
     }
@@ -176,7 +179,7 @@ impl Budget {
     }
 }
 
-/// A guard for the bytes that a waiting write is freeing for itself.
+/// A guard that keeps a write's bytes in `Budget::claimed` while the write evicts to make room.
 pub(super) struct Claim<'a> {
     budget: &'a Budget,
     bytes: u64,

@@ -4,8 +4,8 @@
 //! may hold most of the bytes, so a value's chance of being sampled grows with its size. Small
 //! values are packed into pages, and are found through the slots' hash tables. *Outside* values,
 //! mostly large ones, have separate allocations. Each shard has a list of them, which is read
-//! completely. A shard's lock is held for one *part* of a slot's table (a range of its key hashes),
-//! or for `OUTSIDE_STEP` elements of that list.
+//! completely. Each acquisition of a shard's lock lasts only for one *part* of a slot's table (a
+//! range of its key hashes), or for `OUTSIDE_STEP` elements of that list.
 
 use crate::types::{Db, Draws, Slot, WallMillis};
 

@@ -12,6 +12,9 @@
 //!   └────── others continued without it ──────┴──────────┘
 //! ```
 //!
+//! In the diagram, *declared* is `declare_in_sync`, and *keep* is an `end_fence` after which the
+//! copy is still in sync.
+//!
 //! A stale copy is out of sync too. It was in sync until the other nodes continued to write without
 //! it, so it may have writes that no other copy has. A node that takes over a slot without a
 //! primary merges the records of stale copies.
@@ -162,7 +165,8 @@ impl SlotCopy {
     }
 
     /// Records the number of a write from the primary of the current term. Returns whether there is
-    /// a gap before it. Messages may be duplicated or late.
+    /// a gap before it. Messages may be duplicated or late, so a number that is not ahead of the
+    /// count is ignored. The first number of a term only sets the count.
     pub fn note_write(&mut self, number: u32) -> bool {
         let ahead = number.wrapping_sub(self.writes);
         let is_first = !self.is_counted;
@@ -206,8 +210,8 @@ impl SlotCopy {
     }
 
     /// *Out of sync* → *primary*: the slot starts empty while members that may have its data are
-    /// dead, so it gets the lowest term. As with [`SlotCopy::take`], another node's claim has
-    /// priority.
+    /// dead, so it gets the lowest term. Like [`SlotCopy::take`], it fails if another node has
+    /// claimed the slot after `since`.
     pub fn begin_hollow(&mut self, me: NodeId, since: Moment) -> bool {
         let may_begin = !self.is_in_sync() && self.claimed <= since;
         if may_begin {
@@ -437,7 +441,7 @@ mod tests {
         let mut copy = SlotCopy::IN_SYNC.under(term(5));
         assert!(copy.take(ME, 0, NOW) && !copy.take(ME, 0, NOW), "the role is taken only once");
         assert_eq!((copy.term().counter, copy.successor()), (6, Some(ME)));
-        assert!(copy.hand_over(OTHER) && copy.hand_over(OTHER), "an answer may be lost");
+        assert!(copy.hand_over(OTHER) && copy.hand_over(OTHER), "the request may be repeated");
         assert!(!copy.hand_over(ME));
         copy.hear_of(term(8));
         assert_eq!((copy.term().counter, copy.highest_term().counter), (6, 8));
@@ -460,18 +464,18 @@ mod tests {
         assert!(copy.is_primary() && copy.hand_over(OTHER), "a primary keeps its role");
         copy.give_way(later, |_| false);
         assert!(!copy.hand_over(OTHER), "the handover was abandoned");
-        assert!(copy.lowest_accepted() > copy.term(), "the last primary may not know of the next");
+        assert!(copy.lowest_accepted() > copy.term(), "the old primary's writes are refused");
         copy.follow(term(6), Some(OTHER), None);
         assert_eq!(copy.lowest_accepted(), term(6));
         copy.give_way(later, |tag| tag == term(6).node);
-        assert_eq!(copy.lowest_accepted(), term(6), "the primary answers for itself");
+        assert_eq!(copy.lowest_accepted(), term(6), "no promise if the primary is reachable");
         assert!(!copy.take(ME, 0, NOW) && copy.take(ME, 0, later));
         let mut empty = SlotCopy::default();
         empty.give_way(later, |_| false);
         assert_eq!(
             empty.lowest_accepted(),
             Term::default(),
-            "it may be synced by a hollow primary"
+            "an empty copy still accepts a sync from a primary with the hollow term"
         );
         assert!(!empty.begin_hollow(ME, NOW) && empty.begin_hollow(ME, later));
     }

@@ -103,7 +103,8 @@ impl Shard {
         let mut index = table.part_index(from_hash);
         let mut left = limit.max(1);
         let mut order: Vec<(u64, Handle)> = Vec::new();
-        // A step may only end before a hash that a cursor distinguishes from the last visited one.
+        // This call may stop only before a hash that a cursor distinguishes from the last visited
+        // one.
         let mut last = from_hash;
         while let Some(part) = table.parts().get(index) {
             let start = from_hash.max(table.start_of(index).unwrap_or_default());

@@ -19,7 +19,8 @@ use super::slabs::Extent;
 
 /// Bytes reserved before a change to a large collection: a few blocks.
 const CHANGE_RESERVATION: usize = 4 * BLOCK;
-/// The furthest that a splice may begin past the last block, or past the end of its block.
+/// The largest gap that a splice may leave: in blocks after the last block, and in bytes after the
+/// end of the block that it changes.
 const SPLICE_GAP_MAX: usize = 8;
 
 /// A partial overwrite of a string.

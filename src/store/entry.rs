@@ -10,12 +10,13 @@
 //!
 //! The figures are sizes in bytes. A *dead* entry has been removed or replaced, but still takes its
 //! space in the page. The stamp is the version without its clock. It is stored as an index (its
-//! *number*) into [`super::stamps`], or in full if it has no number. The type is in the upper three
-//! bits of the value length, 0 for a string. A page is walked from its start, so every entry stores
-//! its length, even a dead one. A large value, or one with a key of more than 255 bytes, is stored
-//! *outside* in a separate allocation ([`super::large_values`]); its entry in the page holds the
-//! number of that allocation, and gives the value its position in the eviction order. Integers are
-//! little-endian and unaligned.
+//! *number*) into the shard's table of [`super::stamps`], or in full if that table had no room for
+//! it. The value's type (0 for a string) is in the upper three bits of the two-byte field that
+//! holds the value's length. A page is walked from its start, so every entry stores its length,
+//! even a dead one. A large value, or one with a key of more than 255 bytes, is stored *outside* in
+//! a separate allocation ([`super::large_values`]); its entry in the page holds the number of that
+//! allocation, and gives the value its position in the eviction order. Integers are little-endian
+//! and unaligned.
 
 use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
@@ -219,7 +220,8 @@ const fn expiry_at(flags: u8) -> usize {
     STAMP_AT + if flags & INLINE_STAMP == 0 { STAMP_NUMBER_LEN } else { STAMP_LEN }
 }
 
-/// Returns the offset of the key, or of the outside value's number.
+/// Returns the length of an entry's leading fields, from its flags through its expiry. This is the
+/// offset of the key, or of the outside value's number.
 const fn head_len(flags: u8) -> usize {
     HEAD_LENS[flags as usize] as usize
 }
@@ -350,7 +352,9 @@ impl<'a> EntryRef<'a> {
         self.bytes[0] & !USES == shape.flags
     }
 
-    /// Returns whether a record of this shape can overwrite the entry exactly.
+    /// Returns whether a record of this shape can overwrite the entry in place: both are stored
+    /// inside the page, with the same flags (apart from the use count), key length and total
+    /// length.
     #[inline]
     pub(super) fn has_shape(self, shape: Shape) -> bool {
         self.has_head(shape)

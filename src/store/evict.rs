@@ -3,15 +3,17 @@
 //!
 //! Entries are stored in fixed-size *pages*, which form FIFO queues: *small* for new entries,
 //! *main* for used ones, *replica* for those whose primary is another node, and *retained* for
-//! those that are exempt from eviction. A removed entry leaves *dead* bytes in its page. *Garbage*
-//! is flushed or dropped data that is not freed yet.
+//! those that are exempt from eviction, for example by the policy or a protected key prefix. A
+//! removed entry leaves *dead* bytes in its page. *Garbage* is flushed or dropped data that is not
+//! freed yet.
 //!
 //! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
-//! the same age) at a time, a few entries per step. Entries that were used often enough (twice, in
-//! the small queue) move to the end of the main queue. The others are dropped unless they are
-//! exempt, and the ghost queue remembers the keys dropped from the small queue. A page is freed
-//! when its last entry is gone. If pages are sparse, the sparsest one is *cleaned* instead: its
-//! live entries are compacted into a page that takes its position in the queue.
+//! the same age) at a time, a few entries per step. Entries that were used often enough move to the
+//! end of the main queue: that takes two uses in the small queue, and normally one in the main
+//! queue. The others are dropped unless they are exempt, and the ghost queue remembers the keys
+//! dropped from the small queue. A page is freed when its last entry is gone. If pages are sparse,
+//! the sparsest one is *cleaned* instead: its live entries are compacted into a page that takes its
+//! position in the queue.
 //!
 //! Entries whose primary is another node are normally evicted when that node says so. This node
 //! drops them by itself only if evicting entries of its primary slots does not free enough. An
@@ -43,7 +45,8 @@ const TIDY_DIVISOR: usize = 4;
 const SPARSE_EIGHTHS: usize = 7;
 /// The use count that promotes an entry from the small queue to the main queue.
 const PROMOTING_USES: u8 = 2;
-/// The number of steps in which a write frees flushed data before it may exceed the limit.
+/// The number of `free_garbage` steps that a small write must take before it is allowed to exceed
+/// the memory limit.
 const FLUSHED_STEPS: usize = 16;
 /// The granularity, in bytes, at which a change in a shard's dead bytes makes it publish its
 /// summary again (see `Revision`).
@@ -222,6 +225,8 @@ impl Shard {
     fn begin_cleaning(&mut self) {
         if let Some(victim) = &mut self.eviction.victim {
             // Eviction may have stopped in this page, and resumes only when memory is short again.
+            // A shard has only one victim at a time, so this page must be finished before another
+            // can be cleaned.
             victim.cleans = true;
             victim.segment.end = None;
         } else {
@@ -270,7 +275,9 @@ impl Shard {
         }
     }
 
-    /// Returns a task that frees a page of this shard, ignoring the store-wide order.
+    /// Returns a task that frees a page of this shard, ignoring the store-wide order. `skipped` is
+    /// the bytes of exempt entries that the caller has passed over since it last evicted anything.
+    /// Once that exceeds the shard's used bytes, no new eviction is proposed.
     pub(super) fn local_task(&self, skipped: u64) -> Option<Task> {
         if self.eviction.victim.is_some() || self.is_freeing() {
             return Some(Task::Resume);
@@ -365,7 +372,8 @@ impl Shard {
         match self.fate(victim, handle, candidate, step) {
             Fate::Move { target, uses } => {
                 let length = entry.len();
-                // This may exceed the limit by a page, until the victim is freed.
+                // Opening a page may put the store one page over its memory limit, until the victim
+                // is freed.
                 if self.log.remaining(target) < length {
                     self.log.open(target, Some(victim.segment.position));
                 }
@@ -391,7 +399,9 @@ impl Shard {
                     self.remember(hash);
                 }
                 // Raise the eviction watermark on a replica too: this node may be the slot's
-                // primary by the time another replica returns with its old data.
+                // primary by the time another replica returns with its old data. The watermark then
+                // shows that this entry was evicted rather than missed, so repair does not bring it
+                // back.
                 self.header_mut(slot).forget(clock);
                 self.remove_and_report(slot, hash, handle, evicted);
             }

@@ -10,9 +10,9 @@ use super::{LEDGER_HASH, Policy};
 /// The reason why an entry is not evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
-    /// The exemption holds until the entry is written again or the policy changes, so it must not
-    /// depend on any property of the entry other than its key and expiry. The entry is kept in a
-    /// separate queue, `Queue::Retained`, from which eviction takes no victims.
+    /// The entry is kept in a separate queue, `Queue::Retained`, from which eviction takes no
+    /// victims. The exemption is not checked again until the entry is rewritten or the policy
+    /// changes. So it may depend only on the entry's key and expiry, which change only by a write.
     Lasting,
     /// The exemption can end at any time. The entry stays in its eviction queue, and is skipped
     /// when eviction reaches it.

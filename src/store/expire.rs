@@ -208,7 +208,7 @@ impl Shard {
         let hash = self.key_hash(key);
         if self.has_intent(slot, key) {
             // Keep the value: a transaction with a pending intent may have read it before it
-            // expired.
+            // expired, and the intent can be applied only to the version that was read.
             scan.count(1, entry.len());
             return false;
         }

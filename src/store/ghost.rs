@@ -1,10 +1,11 @@
 //! The ghost queue of S3-FIFO: fingerprints of keys recently evicted from the small queue.
 //!
 //! S3-FIFO is the eviction policy: new entries start in a *small* queue, and move to the *main*
-//! queue if they are used. A key that is written again while its fingerprint is here goes straight
-//! to the main queue. A bucket has eight fingerprints, newest first. How many of the eight are used
-//! depends on the shard's number of entries, so that the ghost remembers about as many keys as the
-//! shard holds. The ghost is allocated at the first eviction, and costs about two bytes per entry.
+//! queue if they are accessed again. A key that is written again while its fingerprint is here goes
+//! straight to the main queue. The ghost is a hash table whose buckets have eight positions for
+//! fingerprints, newest first. How many of those positions are used depends on the shard's number
+//! of entries, so that the ghost remembers about as many keys as the shard holds. The ghost is
+//! allocated at the first eviction, and costs about two bytes per entry.
 
 use super::entry::charged_for;
 
@@ -96,8 +97,8 @@ impl Ghost {
     }
 
     /// Resizes the ghost for `entries` entries. Growing doubles the array of buckets, and both
-    /// halves start as copies of the old array. The extra copy of a fingerprint is harmless,
-    /// because the key's hash selects the other half.
+    /// halves start as copies of the old array. Each fingerprint is then in both halves. The key's
+    /// hash selects one of them, so lookups of that key never see the extra copy.
     fn fit(&mut self, entries: usize) {
         let wanted = target_len(entries);
         if self.buckets.is_empty() {

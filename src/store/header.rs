@@ -2,7 +2,8 @@
 //!
 //! The public fields are cluster state, such as the role of the copy and its followers. They are
 //! kept here because they must be read and changed under the same lock as the data. The private
-//! fields are sums over the data (counts, digest) and floors, which only the store maintains.
+//! fields are sums over the data (counts, digest) and floors, which only the store maintains. In
+//! this module, a *value* is an entry that is neither a tombstone nor the slot's ledger.
 
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
@@ -128,13 +129,15 @@ impl SlotHeader {
         all.into_iter().chain(self.floors.dbs.iter().map(|(db, floor)| (Some(*db), *floor)))
     }
 
-    /// Prefetches the fields that every operation reads.
+    /// Loads the fields that every operation reads into the CPU cache, by reading them. The result
+    /// has no meaning; the caller uses it only to keep the compiler from removing the reads.
     pub(super) fn warm(&self) -> u8 {
         u8::from(self.copy.is_primary()) ^ u8::from(self.copy.term().counter == 0) ^ self.ledgers
     }
 
-    /// Prefetches the additional fields that writes read. A `ThinVec` stores its length with its
-    /// items, so reading the length loads them.
+    /// Like `warm`, for the additional fields that writes read. A `ThinVec` stores its length on
+    /// the heap just before its items, so reading the length also brings the first items into the
+    /// cache.
     pub(super) fn warm_sums(&self) -> u8 {
         let is_unused = |(_, sums): &(Db, Sums)| (sums.keys == 0) ^ (sums.digest == 0);
         u8::from(self.sums.first().is_some_and(is_unused))

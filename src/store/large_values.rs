@@ -3,8 +3,10 @@
 //! size, and its entry refers to it by number. A contiguous value is one *extent*, a range of bytes
 //! from the slab allocator; a large collection has several extents ([`super::blocks`]).
 //!
+//! The extent of a contiguous value, with sizes in bytes:
+//!
 //! ```text
-//!   key length 4 │ value length 4 │ key │ value │ up to the extent's length
+//!   key length (4) │ value length (4) │ key │ value │ unused space up to the extent's end
 //! ```
 
 use std::sync::Arc;
@@ -131,8 +133,9 @@ pub(super) fn copy_to_extent(pool: &SlabPool, record: &RecordRef<'_>) -> Extent 
     extent
 }
 
-/// Extends a value to `length` bytes, writes `part` at offset `at`, and fills any gap with zeros.
-/// Moves the value if its extent is too short.
+/// Sets the length of a value to `length` bytes, and writes `part` at offset `at`. If `part` is not
+/// empty, any gap between the value's old end and `at` is filled with zeros. Returns the value's
+/// extent, which is a new one if `extent` was too short.
 pub(super) fn edit(
     pool: &SlabPool,
     mut extent: Extent,
@@ -324,7 +327,7 @@ impl OutsideValues {
         true
     }
 
-    /// Iterates over the extents of all values, so that they can be moved.
+    /// Iterates over the extents of all values, so that the caller can move them to another slab.
     pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extent> {
         self.values.iter_mut().flat_map(|kept| {
             let (whole, collection) = match kept {

@@ -20,8 +20,8 @@
 //! - The header's sums (keys, tombstones, digest) match the entries.
 //! - Every byte that grows with the data is charged to the budget.
 //! - The charged bytes never exceed the limit, provided that writes reserve memory first. There are
-//!   two exceptions: a page allocated for the entries that an eviction spares and moves, and a page
-//!   allocated for a write while flushed entries wait to be freed.
+//!   two exceptions: a page allocated for the entries that eviction keeps and must move out of the
+//!   page that it empties, and a page allocated for a write while flushed entries wait to be freed.
 //!
 //! The files, in reading order:
 //!
@@ -263,7 +263,7 @@ impl Store {
         slots
     }
 
-    /// Computes the location of a key in a database.
+    /// Computes what a lookup of a key needs: its slot, its hash and its stored key.
     #[inline]
     pub fn place(&self, db: Db, name: &[u8]) -> KeyPlace {
         self.place_in((self.slot_of)(name), db, name)
@@ -350,8 +350,9 @@ impl Store {
         self.budget.tombstones()
     }
 
-    /// Returns whether deleting an absent key may leave a tombstone. Tombstones are never evicted,
-    /// so they are limited to a fraction of the budget.
+    /// Returns whether tombstones use less than their fraction of the budget. If not, the caller
+    /// must not add a tombstone for an absent key. The limit exists because tombstones are never
+    /// evicted.
     pub fn has_room_for_tombstones(&self) -> bool {
         self.budget.tombstones() < self.limit() / ALL_TOMBSTONES_DIVISOR
     }
@@ -464,7 +465,7 @@ pub struct MemoryKinds {
     pub holes: u64,
     /// Hash tables.
     pub tables: u64,
-    /// Fingerprints of evicted keys.
+    /// The ghost queues, which remember recently evicted keys.
     pub ghost: u64,
     /// Flushed data that has not been freed yet.
     pub garbage: u64,

@@ -10,8 +10,8 @@
 //! the shard.
 //!
 //! What a shard has published (its `Summary`) may be about a page out of date. That only guides the
-//! choice: the chosen shard checks under its lock whether it has the work. So all atomics are
-//! relaxed.
+//! choice: the chosen shard checks under its lock whether it can still do the chosen task. So all
+//! atomics are relaxed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -31,17 +31,18 @@ const SMALL_DIVISOR_IN_DEBT: u64 = 100;
 const MOVES_PER_EVICTION: u64 = 32;
 /// The debt, in pages, above which `SMALL_DIVISOR_IN_DEBT` replaces `SMALL_DIVISOR`.
 const DEBT_PAGES: u64 = 32;
-/// The upper bound of `debt_per_use`: the bytes of debt for which eviction disregards one use of an
-/// entry.
+/// The upper bound of `debt_per_use`: the bytes of the debt `Order::copied` for which eviction
+/// disregards one use of an entry. An entry's *use count* rises when the entry is used, and falls
+/// each time that eviction keeps it.
 const DEBT_PER_USE_MAX: u64 = 32 << 20;
-/// Entries of primary slots are evicted only as a last resort while entries of replica slots take
-/// more than this many times as many bytes. Otherwise the writes of other primaries could displace
-/// all entries of primary slots.
+/// While the weight of the replica queue exceeds N times that of the small and main queues
+/// together, entries of those two queues are evicted only as a last resort. Otherwise the writes of
+/// other primaries could displace all entries of primary slots.
 const REPLICA_RATIO_MAX: u64 = 8;
 /// The ticket of an empty queue.
 const NO_TICKET: u64 = u64::MAX;
 
-const _: () = assert!(STORE_SHARDS_MAX <= u64::BITS as usize, "a shard is a bit of `started`");
+const _: () = assert!(STORE_SHARDS_MAX <= u64::BITS as usize, "`started` needs a bit per shard");
 
 /// The entries that a run of eviction may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +59,7 @@ pub(super) enum Scope {
 /// The work that a shard does to free memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    /// Continues the work in progress.
+    /// Continues to empty a page, or to free the memory of removed data.
     Resume,
     /// Moves the live entries out of the shard's sparsest page, so that the page can be freed.
     Clean,
@@ -67,7 +68,8 @@ pub(super) enum Task {
     Evict(Queue),
 }
 
-/// The bytes that a step has handled.
+/// The bytes that an eviction *step* has handled. A step processes a bounded part of one page under
+/// the shard's lock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     /// The weight of the evicted entries.
@@ -187,7 +189,7 @@ impl Debt {
     fn settle(&self, spared: usize, evicted: usize) {
         let before = self.get();
         let after = (before + spared as u64).saturating_sub(evicted as u64 * MOVES_PER_EVICTION);
-        // An update that is lost to another thread only delays the debt by a step.
+        // Another thread may overwrite this update. The debt then misses only one step's change.
         if after != before {
             self.0.store(after, Relaxed);
         }
@@ -341,8 +343,9 @@ impl Order {
         queues.into_iter().find_map(|queue| survey.evict(queue))
     }
 
-    /// Gives every second task to inherited entries (see `took_inherited`), because they may be few
-    /// among the many entries of the replica queue.
+    /// Alternates between the task `own` and the eviction of inherited entries (see
+    /// `took_inherited`), if there may be any. They get only every second task because they may be
+    /// few among the many entries of the replica queue, so that such a task may free little.
     fn alternate(&self, survey: &Survey, own: Option<(usize, Task)>) -> Option<(usize, Task)> {
         let Some(shard) = survey.inherited.shard else { return own };
         let took_inherited = self.took_inherited.fetch_xor(true, Relaxed);

@@ -52,7 +52,8 @@ impl KeyPlace {
         self.slot
     }
 
-    /// Returns the hash by which the key is looked up and ordered.
+    /// Returns the hash by which the key is looked up. A walk over a slot visits its keys in the
+    /// order of this hash.
     pub const fn hash(&self) -> u64 {
         self.hash
     }

@@ -1,5 +1,5 @@
-//! Stores a record in a shard: over the key's existing entry if it fits, otherwise at the end of
-//! one of the eviction queues.
+//! Stores a record in a shard: over the key's existing entry if the record fits there and belongs
+//! in the same queue, otherwise at the end of one of the eviction queues.
 //!
 //! The destination is computed once, as a [`Plan`]. A plan also determines the bytes needed, and is
 //! valid until the shard's entries change.
@@ -106,8 +106,9 @@ impl Shard {
         }
     }
 
-    /// Chooses the queue of a record. Tombstones, entries with a lasting exemption from eviction,
-    /// and entries of slots whose primary is another node each have their own queue. Any other
+    /// Chooses the queue of a record. There is one queue for tombstones, one for entries with a
+    /// lasting exemption from eviction (by the eviction policy, by a protected prefix, or as a
+    /// ledger), and one for entries of slots for which this node is not the primary. Any other
     /// entry goes to one of S3-FIFO's two queues, small and main. It stays in the one that holds
     /// the key's old entry. Otherwise it goes to the main queue if its key is in the ghost queue,
     /// and to the small queue if not.
@@ -141,8 +142,8 @@ impl Shard {
         self.queue_for(candidate, old, shape)
     }
 
-    /// Calls `stamp` for the version of a write, which must be above `stored` and above the slot's
-    /// floor for the key's database.
+    /// Calls `stamp` to get the version of a write. `stamp` must return a version above `stored`,
+    /// the version of the key's current entry, and above the slot's floor for the key's database.
     pub(super) fn stamp_at(
         &mut self,
         place: &KeyPlace,

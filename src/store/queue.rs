@@ -10,7 +10,7 @@ pub(super) enum Queue {
     /// key was written again soon after its eviction: S3-FIFO's main queue.
     Main,
     /// Entries of slots whose primary is another node. That node normally decides their eviction;
-    /// this node evicts them only if evicting its own entries frees too little.
+    /// this node evicts them only if evicting the entries of its primary slots frees too little.
     Replica,
     /// Entries that are exempt from eviction, at primaries and replicas.
     Retained,
@@ -36,8 +36,9 @@ impl Queue {
 pub(super) enum Target {
     /// The end of a queue.
     End(Queue),
-    /// The page that receives the live entries of a queue's sparse pages, so that the sparse pages
-    /// can be freed (*cleaning*). It takes the queue position of the first of the sparse pages.
+    /// The page that receives the live entries of a queue's *sparse* pages, those with much unused
+    /// space, so that the sparse pages can be freed (*cleaning*). It takes the queue position of
+    /// the sparse page that is being cleaned when it is opened.
     Compacted(Queue),
 }
 

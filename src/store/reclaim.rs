@@ -1,9 +1,9 @@
 //! Frees memory across all shards, in the order that [`super::order`] determines.
 //!
-//! The caller holds no shard lock. A step locks one shard, passes over a few entries and unlocks.
-//! So nothing is evicted from a shard while a command runs in it. The keys of the command that
-//! needs the memory are *pinned* (exempt from this eviction) while it waits. Eviction begins at the
-//! *soft limit*, somewhat below the memory budget.
+//! The caller holds no shard lock. A step locks one shard, passes over a few entries and unlocks. A
+//! running command holds its shard's lock, so no step evicts from that shard meanwhile. The keys of
+//! the command that needs the memory are *pinned* (exempt from this eviction) while it waits.
+//! Eviction begins at the *soft limit*, somewhat below the memory budget.
 
 use std::sync::TryLockError;
 
@@ -16,11 +16,12 @@ use super::queue::Queue;
 use super::removal::EvictionSink;
 use super::{ShardGuard, Store};
 
-/// A write performs one more eviction step for each multiple of this size, which is about the least
-/// that a step frees.
+/// A write performs one additional eviction step per this many bytes that it writes. A step frees
+/// about this much or more.
 const BYTES_PER_STEP: usize = 256;
 /// A store drops entries of replica slots, without waiting for their primaries to evict them, when
-/// it exceeds its soft limit by 1/N of the budget.
+/// it exceeds its soft limit by more than 1/N of the budget and has no entry of a primary slot to
+/// evict.
 const FAR_OVER_DIVISOR: u64 = 20;
 
 /// A sequence of steps on behalf of one caller.
@@ -131,7 +132,8 @@ impl Store {
     }
 
     /// Evicts from the shard that holds the pinned keys while that shard has the maximum number of
-    /// pages, which is limited by the size of an entry's address (its handle).
+    /// pages. There is a maximum because an entry's address (its handle) has only 16 bits for the
+    /// page number. Returns `false` if the shard stays full.
     fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
         let Some(slot) = pins.slot() else { return true };
         let mut pass = Pass::new(self, Scope::LastResort, pins, sink);
@@ -152,8 +154,8 @@ impl Store {
     }
 
     /// Drops entries of replica slots while the store is far over its soft limit, unless it can
-    /// evict entries of primary slots instead. A node with less memory than its peers fills up with
-    /// their writes.
+    /// evict entries of primary slots instead. This is needed on a node with less memory than its
+    /// peers: their replicated writes fill it before they begin to evict.
     pub fn shed_replicas(&self, pins: &Pins, sink: &mut dyn EvictionSink) {
         if !self.budget.order().survey().has_primary_victims() {
             Pass::new(self, Scope::Replicas, pins, sink).run(|| !self.is_far_over());
@@ -171,12 +173,13 @@ impl Store {
         self.excess() > self.limit() / FAR_OVER_DIVISOR
     }
 
-    /// Returns whether any entry may be evicted. It takes no lock.
+    /// Returns whether at least one entry is evictable. It takes no lock.
     pub fn has_victims(&self) -> bool {
         self.budget.order().survey().evictable() > 0
     }
 
-    /// Estimates whether eviction could free `need` bytes. It takes no lock.
+    /// Estimates whether `need` more bytes would fit in the budget after all possible evictions. A
+    /// small write is always assumed to fit. It takes no lock.
     pub fn could_fit(&self, need: usize) -> bool {
         self.budget.is_small(need) || self.would_fit(need as u64)
     }

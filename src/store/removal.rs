@@ -38,7 +38,8 @@ pub trait EvictionSink {
     /// Records an entry that is being evicted, and returns whether a tombstone should remain.
     fn evicted(&mut self, gone: &RemovedEntry<'_>) -> Remains;
 
-    /// Ends a step of the eviction, before its shard is unlocked.
+    /// Called after each step of an eviction, before the shard is unlocked. A step is the work done
+    /// while the shard's lock is held once, and may evict any number of entries.
     fn flush(&mut self, _shard: &Shard) {}
 }
 

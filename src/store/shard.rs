@@ -42,7 +42,8 @@ pub enum MergeOutcome {
     Equal,
     /// The record lost to a newer version, to a tombstone of the same version, or to a floor.
     Older,
-    /// The record is a change whose base version is missing.
+    /// Only from `merge_change`: a partial change could not be applied, normally because the
+    /// version that it modifies (its *base*) is not stored.
     Lacks,
 }
 
@@ -175,7 +176,7 @@ impl Shard {
         self.seeds.key_hash(stored_key)
     }
 
-    /// Computes the location of a key in a slot.
+    /// Computes what a lookup of a key in `slot` needs: its hash and its stored key.
     pub fn place(&self, slot: Slot, db: Db, name: &[u8]) -> KeyPlace {
         KeyPlace::new(self.seeds, slot, db, name)
     }
@@ -209,7 +210,8 @@ impl Shard {
         self.reads
     }
 
-    /// Returns a pseudo-random number, for sampling. The shard's lock makes it free of contention.
+    /// Returns a pseudo-random number, for sampling. Each shard has its own generator, so this
+    /// needs no synchronization beyond the shard's lock.
     #[inline]
     pub(crate) const fn draw(&mut self) -> u64 {
         self.draws.draw()
@@ -302,8 +304,9 @@ impl Shard {
         self.log.take_value(handle)
     }
 
-    /// Opens a page if the next entry does not fit the current one. The page is charged to the
-    /// reservation, and directly to the budget if the reservation is too small.
+    /// Starts a new page for `target` if an entry of `length` bytes does not fit its current one.
+    /// The page is charged to the reservation, and directly to the budget if the reservation is too
+    /// small.
     pub(super) fn open_for(&mut self, target: Target, length: usize) {
         if self.log.remaining(target) < length {
             self.log.open(target, None);

@@ -11,7 +11,8 @@ use super::shard::Shard;
 
 /// A shard has shrunk if it has lost 1/N of its highest size.
 const SHRUNK_DIVISOR: usize = 8;
-/// A shard has stopped shrinking if it lost less than 1/N of its size between two reviews.
+/// A shard has stopped shrinking if it lost less than 1/N of its size between two *reviews*: calls
+/// of `Shard::review_size`.
 const SETTLED_DIVISOR: usize = 64;
 
 /// The recent sizes of a shard's live data, and the progress of its compaction.

@@ -1,7 +1,7 @@
 //! The allocator for large values and for pages, the buffers that hold a shard's entries. It hands
 //! out *extents*, which are ranges of bytes in slabs. A slab is large enough for the system
-//! allocator to map it individually. In this file, a *block* is a range of free bytes, not a piece
-//! of a collection.
+//! allocator to give it a memory mapping of its own, so freeing it returns its memory to the
+//! system. In this file, a *block* is a range of free bytes, not a piece of a collection.
 //!
 //! ```text
 //!   slab 0   ▓▓▓▓░░▓▓▓░▓▓▓▓▓▓▓▓░░░▓▓      ▓ extents in use   ░ blocks of free bytes
@@ -16,8 +16,8 @@
 //! memory returns to the system. The part of a slab that was never written uses no physical memory.
 //!
 //! A value larger than a sixteenth of a slab gets a standalone allocation, because moving it would
-//! hold a lock too long. That allocation is at least as large as a slab, so that it is mapped
-//! individually too.
+//! hold a lock too long. That allocation is at least as large as a slab, so that it also gets its
+//! own mapping.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -99,7 +99,8 @@ struct Slab {
     /// The number of extents in use; `taken` is their total length.
     extents: usize,
     taken: usize,
-    /// The end of the last extent that was ever in use. The memory after it is not resident.
+    /// The highest end offset of any extent that was ever in use. The memory after it is not
+    /// resident.
     touched: usize,
 }
 
@@ -241,7 +242,8 @@ impl Slabs {
         if slab.is_scattered() {
             return true;
         }
-        // Count only whole extents of the mean length: the remainder of each block is unusable.
+        // Estimate the usable space in the other slabs as if all of this slab's extents had their
+        // mean length. An extent cannot span blocks, so the remainder of each block is unusable.
         let mean = slab.taken / slab.extents;
         let blocks = self.blocks.iter().rev().take_while(|(length, ..)| *length >= mean);
         let mut elsewhere = 0;
@@ -309,7 +311,8 @@ impl SlabPool {
         }
     }
 
-    /// Schedules one series of evacuations that tolerates less free space in the slabs than usual.
+    /// Starts a *packing*: a series of extra evacuations that tolerates less free space in the
+    /// slabs than usual.
     pub(super) fn pack(&self) {
         let mut slabs = self.lock();
         slabs.packs_left = slabs.all.len();

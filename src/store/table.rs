@@ -7,12 +7,12 @@
 //!
 //! A slot's table is divided into *parts*: hash tables that each cover a range of key hashes. A
 //! slot starts with no part and no allocation. A part that is full at its maximum size is split at
-//! the median of its hashes. So no single step (of growth, of a scan or of a flush) touches more
-//! than one part, whether a slot holds sixty keys or, under one hash tag, millions. The parts are
-//! in ascending order. Each covers the hashes from its start to the next part's start, and the
-//! first starts at 0. No part is empty.
+//! the median of its hashes. Growth, scans and flushes work on one part at a time, so the work of
+//! each step is bounded, whether a slot holds sixty keys or, under one hash tag, millions. The
+//! parts are in ascending order. Each covers the hashes from its start to the next part's start,
+//! and the first starts at 0. No part is empty.
 //!
-//! A table holds only *handles*: four-byte references to entries, which are stored in the pages of
+//! The parts hold only *handles*: four-byte references to entries, which are stored in the pages of
 //! the shard's `Log`. Keys are read from those pages, and their hashes are computed when needed.
 
 use hashbrown::HashTable;
@@ -26,7 +26,7 @@ use super::handle::Handle;
 use super::pages::Log;
 
 /// A full hash table is rebuilt rather than grown if deletion marks, which removals leave in its
-/// buckets, take at least 1/N of its capacity.
+/// buckets, take at least `1 / MARKS_DIVISOR` of its capacity.
 const MARKS_DIVISOR: usize = 16;
 
 /// A time or hybrid logical clock value later than any other, meaning that nothing is due.
@@ -83,8 +83,9 @@ impl Part {
         self.max_entries() >= STORE_PART_MAX
     }
 
-    /// Returns whether the table is full only because of deletion marks. It would then grow
-    /// although it has enough buckets, and stay twice as large as needed while entries come and go.
+    /// Returns whether the table is full only because of deletion marks. Unless the marks are
+    /// cleared, the next insertion could grow it although it has enough buckets, and stay twice as
+    /// large as needed while entries come and go.
     fn is_full_of_marks(&self) -> bool {
         self.is_full()
             && self.handles.len() * MARKS_DIVISOR <= self.max_entries() * (MARKS_DIVISOR - 1)
@@ -117,8 +118,9 @@ impl Part {
     }
 }
 
-/// Derives the hash used within a part. The hash table relies on the highest and lowest bits, but
-/// the highest bits of the key hash are the same throughout a part.
+/// Derives the hash used within a part. `HashTable` needs both the highest and the lowest bits of a
+/// hash to vary. A part covers one range of key hashes, so their highest bits may all be equal; the
+/// rotation moves those bits to the middle.
 const fn table_hash(key_hash: u64) -> u64 {
     key_hash.rotate_left(32)
 }
@@ -155,8 +157,8 @@ impl SlotTable {
         part.handles.find(table_hash(hash), |handle| log.entry(*handle).key() == key).copied()
     }
 
-    /// Prefetches the pointer to the buckets by reading it. The result only serves to keep the
-    /// compiler from removing the read.
+    /// Prefetches the first part's header, which has the pointer to its buckets, into the CPU cache
+    /// by reading it. The result only serves to keep the compiler from removing the read.
     pub(super) fn warm(&self) -> u8 {
         u8::from(self.parts.first().is_some_and(|part| part.handles.is_empty()))
     }
@@ -168,7 +170,8 @@ impl SlotTable {
         u8::from(handles.get_bucket(usize::try_from(bucket).unwrap_or(0)).is_some())
     }
 
-    /// Returns the entry that probably has this hash, without comparing keys.
+    /// Returns the first candidate that a lookup of this hash finds, for prefetching. Keys are not
+    /// compared, so it may be the entry of another key.
     pub(super) fn probable(&self, hash: u64) -> Option<Handle> {
         let part = self.parts.get(self.part_index(hash))?;
         part.handles.find(table_hash(hash), |_| true).copied()
@@ -194,7 +197,8 @@ impl SlotTable {
         self.shrink_part(keys, index);
     }
 
-    /// Returns an upper bound of the bytes by which a new key grows the table.
+    /// Returns an upper bound of the bytes by which the table grows if a new key with this hash is
+    /// inserted.
     pub(super) fn growth(&self, hash: u64) -> usize {
         let Some(part) = self.parts.get(self.part_index(hash)) else {
             return charged_for(4 * (size_of::<Handle>() + 1) + 16);

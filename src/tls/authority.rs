@@ -142,7 +142,8 @@ mod tests {
     fn the_error_for_a_damaged_key_quotes_nothing_of_it() {
         let validity = Validity { now: WallMillis(1 << 40), lasts: Duration::from_hours(1) };
         let pair = Authority::generate(&"test".parse().unwrap(), validity).unwrap();
-        // The parser treats the text before an empty line as headers.
+        // Insert an empty line into the key. The parser treats the text before it as headers, and
+        // would quote the invalid header in its error.
         let body = pair.key.lines().nth(1).unwrap();
         let damaged = pair.key.replace(body, &format!("{body}\n"));
         let error = Authority::load(&pair.certificate, &damaged).unwrap_err().to_string();

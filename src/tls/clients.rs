@@ -1,9 +1,9 @@
 //! TLS on the client ports: the node's certificate, and the verification of client certificates.
 //!
-//! Clients may be old programs, so TLS 1.2 is supported as well as 1.3. Both use ring's cipher
-//! suites, which all provide forward secrecy. Sessions are not resumed, so every new connection
-//! makes a full handshake with the files that were last loaded. A reload does not affect open
-//! connections.
+//! Clients may be old programs, so TLS 1.2 is supported as well as 1.3. Both use the cipher suites
+//! of the `ring` crate, which all provide forward secrecy. Sessions are not resumed, so every new
+//! connection makes a full handshake with the files that were last loaded. A reload does not affect
+//! open connections.
 
 use std::fmt;
 use std::io;

@@ -35,7 +35,7 @@ pub enum ConfigError {
     /// The verifier of peers could not be built.
     #[error("cannot verify peers: {0}")]
     Verifier(#[from] VerifierBuilderError),
-    /// QUIC lacks the cipher suite of its first packets.
+    /// The TLS configuration lacks the cipher suite that QUIC requires for its Initial packets.
     #[error("cannot configure QUIC: {0}")]
     Quic(#[from] NoInitialCipherSuite),
 }

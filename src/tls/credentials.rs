@@ -44,7 +44,8 @@ impl Proof {
     }
 
     /// Returns the node id of a peer that presents `certificate` and claims to be `claimed`; `None`
-    /// if the certificate is not for this cluster. The certificate must already be verified.
+    /// if the certificate is not for this cluster. `Proof::Node` reads the id from the certificate
+    /// and ignores `claimed`. The certificate must already be verified.
     pub(crate) fn node(
         self,
         certificate: &CertificateDer<'_>,
@@ -226,7 +227,8 @@ const ALGORITHMS: &[&dyn rustls::pki_types::SignatureVerificationAlgorithm] = &[
 
 fn describe_rejection(error: &webpki::Error) -> String {
     match error {
-        // An invalid signature means that the signer only has the same name as a trusted authority.
+        // An invalid signature means that the issuer has the name of a trusted authority, but a
+        // different key. So it is an unknown issuer too.
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             format!("is signed by no authority of {}", keys::CA_FILE)
         }

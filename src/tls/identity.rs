@@ -36,7 +36,7 @@ const SKEW_ALLOWED: Duration = Duration::from_hours(24);
 /// disappears with the process.
 const LEAF_VALID: Duration = Duration::from_hours(10 * 365 * 24);
 
-/// The prefix of the 32-byte seed in the PKCS#8 encoding of an Ed25519 key.
+/// The bytes that precede the 32-byte private key (Ed25519's *seed*) in its PKCS#8 encoding.
 const PKCS8_ED25519: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
@@ -143,7 +143,9 @@ impl ClusterTrust {
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, node.to_string());
-        // Serial numbers of a fixed length keep simulated handshakes reproducible.
+        // The key is random, and the DER length of a serial number depends on its leading bits.
+        // Fixing those bits gives every certificate the same length, so that simulated handshakes
+        // are reproducible.
         let mut serial = [0; 16];
         let hash = digest(&SHA256, key.public_key_raw());
         serial.iter_mut().zip(hash.as_ref()).for_each(|(to, from)| *to = *from);

@@ -227,7 +227,8 @@ impl PemFile<'_> {
         if secret && mode & FORBIDDEN_MODE != 0 {
             return Err(PemError::Exposed { setting, path: path.to_owned(), mode });
         }
-        // The text around the sections may be in any single-byte encoding.
+        // Decode UTF-16 and refuse UTF-32. Other files need not be valid UTF-8, because the text
+        // outside the BEGIN/END sections may be in any single-byte encoding.
         let mut bytes = Zeroizing::new(if text_file::is_wide(file.bytes()) {
             file.text().map_err(|error| self.unusable(&error))?.as_bytes().to_vec()
         } else {

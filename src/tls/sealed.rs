@@ -53,7 +53,8 @@ impl FileSeal {
         [self.marker, &nonce, &body, tag.as_ref()].concat()
     }
 
-    /// Decrypts a file; `None` if it was sealed under another secret or has been modified.
+    /// Decrypts a file; `None` if it was sealed with another secret, cluster name or marker, or has
+    /// been modified.
     pub(crate) fn open(&self, contents: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let rest = contents.strip_prefix(self.marker)?;
         let (nonce, sealed) = rest.split_first_chunk()?;

@@ -102,8 +102,9 @@ impl Secret {
         if mode & FORBIDDEN_MODE != 0 {
             return Err(SecretError::Exposed { path: path.to_owned(), mode });
         }
-        // Warn about bytes that an editor has probably added, but keep them in the secret. If they
-        // were removed, nodes that already run with this file would reject this node.
+        // Warn about bytes that an editor has probably added, but keep them in the secret. Removing
+        // them here would change the derived keys, so nodes that already run with this file would
+        // reject this node.
         if let Some(cause) = incidental_bytes(file.bytes()) {
             tracing::warn!(
                 file = %path.display(),
@@ -146,7 +147,8 @@ impl Secret {
         text
     }
 
-    /// Derives the seed of the cluster's certificate authority. Each cluster name has its own.
+    /// Derives the seed of the cluster's certificate authority. The seed differs for each cluster
+    /// name.
     pub(crate) fn ca_seed(&self, cluster: &ClusterName) -> DerivedKey {
         self.derive("ca-ed25519", &[cluster.as_str().as_bytes()])
     }
@@ -156,8 +158,8 @@ impl Secret {
         self.derive("gossip", &[cluster.as_str().as_bytes()])
     }
 
-    /// Derives the seed of key hashes and digests. It is equal on all nodes, and unknown to
-    /// outsiders.
+    /// Derives the seed of key hashes and digests. The seed is equal on all nodes, and cannot be
+    /// computed without the secret.
     pub(crate) fn digest_seed(&self, cluster: &ClusterName) -> u64 {
         first_word(&self.derive("digest", &[cluster.as_str().as_bytes()]))
     }

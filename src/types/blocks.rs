@@ -265,7 +265,8 @@ impl OwnBlocks {
         }
     }
 
-    /// Returns whether this uses no more memory than a single-block value may need.
+    /// Returns whether this is a single block with a capacity of at most twice `BLOCK`, and so
+    /// small enough to keep as a reusable buffer.
     pub fn is_small(&self) -> bool {
         matches!(&self.0[..], [block] if block.capacity() <= 2 * BLOCK)
     }
@@ -287,7 +288,7 @@ impl Blocks for OwnBlocks {
 
 impl From<BlocksRef<'_>> for OwnBlocks {
     fn from(blocks: BlocksRef<'_>) -> Self {
-        // Most copies are made to be changed.
+        // Most copies are changed afterwards, so leave room for them to grow.
         let copy = |block: &[u8]| {
             let mut copy = Vec::with_capacity(block.len() + GROWTH);
             copy.extend_from_slice(block);

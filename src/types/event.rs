@@ -127,8 +127,9 @@ pub enum Event {
     MoveTo,
 }
 
-/// Identifies a client that uses client-side caching, in the events that its own writes cause. It
-/// is unique in the cluster.
+/// A tag that identifies a client that uses client-side caching. The key events of that client's
+/// writes carry the tag, so that those events send the client no invalidation. A tag is unique in
+/// the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriterTag(pub u64);
 

@@ -101,7 +101,8 @@ impl FigureId {
     pub const FAILED_SNAPSHOTS: Self = Self(4);
     /// Writes of the node file that failed since the last one that succeeded.
     pub const FAILED_NODE_FILES: Self = Self(5);
-    /// The additional free disk space, in bytes, that a restart needs.
+    /// The additional free disk space, in bytes, that the node needs to write its snapshot and node
+    /// file for a restart.
     pub const DISK_SHORTFALL: Self = Self(6);
     /// 1 while the node sees no majority of its cluster.
     pub const MINORITY: Self = Self(7);
@@ -142,8 +143,9 @@ impl Figures {
         timeless(self) != timeless(earlier)
     }
 
-    /// Advances the uptime and an idle last span to `now`, for a node whose figures have not
-    /// otherwise changed for `elapsed`.
+    /// Updates the figures of a node that has reported no change for `elapsed`. Adds that time to
+    /// the uptime. If the last span is idle, raises its number to that of the latest span whose
+    /// activity would have been reported by `now`.
     pub(crate) fn advance(&mut self, elapsed: Duration, now: WallMillis) {
         if let Some(uptime) = self.get(FigureId::UPTIME_SECONDS) {
             self.set(FigureId::UPTIME_SECONDS, uptime.saturating_add(elapsed.as_secs()));

@@ -1,7 +1,8 @@
 //! The key index at the start of a ledger.
 //!
 //! Eviction and expiry must spare the keys that a slot's intents write, but the store does not
-//! decode intents. A ledger therefore starts with the sorted fingerprints of these keys:
+//! decode intents. A ledger therefore starts with the sorted *fingerprints* (32-bit hashes) of
+//! these keys:
 //!
 //! ```text
 //!  format (1 byte) | count (4 bytes) | count × fingerprint (4 bytes) | records
@@ -38,7 +39,8 @@ pub(crate) fn split(ledger: &[u8]) -> Option<(&[Fingerprint], &[u8])> {
     Some((index.as_chunks().0, records))
 }
 
-/// Returns whether an intent of a ledger may write a stored key.
+/// Returns whether a ledger's index has the fingerprint of a stored key. If so, one of the ledger's
+/// intents writes that key, or another key with the same fingerprint.
 pub(crate) fn contains(ledger: &[u8], stored_key: &[u8]) -> bool {
     split(ledger).is_some_and(|(index, _)| index.binary_search(&fingerprint(stored_key)).is_ok())
 }

@@ -21,7 +21,7 @@ pub struct LevelReport {
     /// The time at which this node will raise the level; `None` until all members support a higher
     /// one.
     pub raise_at: Option<WallMillis>,
-    /// Names of the living members that do not support the current level.
+    /// Names of the members that are not gone, and are known not to support the current level.
     pub unsupported_by: Vec<String>,
     /// The peer and the reason, if this node and that peer recently could not work together because
     /// their releases are incompatible.

@@ -15,12 +15,13 @@ use super::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub enum Phase {
     /// A member that is still syncing its slots; not on the ring yet.
     Joining,
-    /// Restarted under its node id before it was removed. It keeps its ring position, and is not
-    /// yet primary of any slot.
+    /// Restarted with the same node id, without having been removed from the ring. It keeps its
+    /// ring position, and is not yet primary of any slot.
     Returning,
     /// On the ring.
     Active,
-    /// Stopping for a restart. It keeps its ring position, and takes no slots.
+    /// Stopping for a restart. It keeps its ring position, but hands over its primary roles and
+    /// takes no new ones.
     Paused,
     /// Leaving permanently. It is off the ring, but stays primary of its slots until it has handed
     /// them over.
@@ -61,8 +62,8 @@ pub enum MemberState {
     Suspect,
     /// Did not refute the suspicion in time.
     Dead,
-    /// Has left permanently: it announced that itself, or an operator had it forgotten after it
-    /// died.
+    /// Has left permanently: it announced that itself, or an operator ran `chickadee forget` for it
+    /// after it died.
     Left,
 }
 
@@ -102,11 +103,12 @@ pub struct Identity {
     pub phase: Phase,
     /// Its share of the slots.
     pub weight: Weight,
-    /// The tag of its zone's name (`Zone::tag`); 0 for none.
+    /// A hash of its zone's name (`Zone::tag`); 0 if it has no zone.
     pub zone: u32,
 }
 
-/// Further metadata of a node. The highest (generation, revision) wins.
+/// The metadata of a node that is not part of its `Identity`. Of two records for one node, the one
+/// with the higher (generation, revision) wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMeta {
     /// The node's id.

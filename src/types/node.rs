@@ -143,7 +143,8 @@ name_type! {
 }
 
 impl Zone {
-    /// Returns the 32-bit hash of the name that is sent in the gossiped identity.
+    /// Returns a 32-bit hash of the name. The gossiped identity carries this hash instead of the
+    /// name.
     pub fn tag(&self) -> u32 {
         let [a, b, c, d, ..] = xxh3_64(self.0.as_bytes()).to_le_bytes();
         u32::from_le_bytes([a, b, c, d])

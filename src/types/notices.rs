@@ -3,8 +3,8 @@
 
 use super::event::Event;
 
-/// The classes that `A` stands for, in the order in which Redis writes them. The module class is
-/// accepted but has no effect, because there are no modules.
+/// The letters of the event classes that `A` stands for, in the order in which Redis writes them.
+/// `d`, the class of module events, is accepted but has no effect, because there are no modules.
 const ALL: &[u8] = b"g$lshzxetd";
 /// The letters that enable the keyspace channels and the keyevent channels.
 const SPACES: &[u8] = b"KE";

@@ -214,7 +214,8 @@ impl FromIterator<Slot> for SlotSet {
 }
 
 impl Serialize for SlotSet {
-    /// Writes ranges: a list of (first, last) pairs, which is short for neighbouring slots.
+    /// Writes the set as a list of inclusive (first, last) ranges. This is compact if many of the
+    /// slots are adjacent.
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut ranges: Vec<(Slot, Slot)> = Vec::new();
         for (base, word) in (0..SLOTS).step_by(64).zip(self.0.iter()) {

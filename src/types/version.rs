@@ -17,8 +17,8 @@ pub struct Term {
 }
 
 impl Term {
-    /// The term counter of a slot that started empty while members were dead. Every other term is
-    /// higher.
+    /// The term counter of a slot that started empty while members were dead. Every term that
+    /// results from `next` has a higher counter.
     pub const HOLLOW: u16 = 0;
 
     /// Returns whether the slot started empty in this term, while dead members may still hold its

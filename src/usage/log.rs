@@ -9,7 +9,7 @@ pub(super) const NAME_MAX: usize = 256;
 /// The average name length for which a log has capacity. With longer names it holds fewer samples,
 /// and so covers less time.
 const NAME_AVERAGE: usize = 48;
-/// The length of a *window*: the recent period over which rates are computed.
+/// The maximum length of a *window*: the recent period over which rates are computed.
 const WINDOW_MILLIS: u64 = 10_000;
 /// The minimum length of a window when a rate is computed.
 const WINDOW_MILLIS_MIN: u64 = 1_000;
@@ -57,7 +57,7 @@ pub(crate) struct SampleLog {
 }
 
 impl SampleLog {
-    /// Creates a log of up to `capacity` samples. It allocates at the first one.
+    /// Creates a log of up to `capacity` samples. It allocates no memory until the first `push`.
     pub(crate) const fn new(capacity: usize) -> Self {
         Self {
             capacity,

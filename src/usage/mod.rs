@@ -9,7 +9,8 @@
 //!
 //! The data path only appends samples. They are grouped only when a report is requested, so an idle
 //! node does no work. Each sample has a *weight*: the number of events that it stands for. A
-//! *census* samples the values that are currently stored.
+//! *census* samples the values that are currently stored. `fold` reduces a key's name to its
+//! prefix.
 //!
 //! | file | purpose |
 //! |---|---|

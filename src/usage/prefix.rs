@@ -15,7 +15,9 @@ const DELIMITERS: [char; 5] = ['_', '-', '.', '{', '}'];
 /// The bytes of a name that are examined.
 const EXAMINED_MAX: usize = 200;
 
-/// The limits beyond which a word counts as an id.
+/// A word counts as an id if it exceeds one of these limits: the length of any word, of a word of
+/// hexadecimal digits, and of a word with digits; its number of digits; and its longest run of
+/// consonants.
 const WORD_MAX: usize = 24;
 const HEX_WORD_MAX: usize = 7;
 const WORD_WITH_DIGITS_MAX: usize = 7;
@@ -80,8 +82,10 @@ fn fold_part(part: Option<&str>, out: &mut String) {
     }
 }
 
-/// Folds the part after the last separator, which usually identifies the key. It is kept whole only
-/// if an id came before it, as in `user:*:profile`.
+/// Folds the part after the last separator, which usually identifies the key. If the part contains
+/// an id, it is cut before that id. Otherwise it is kept whole if an earlier part has a `*`, as in
+/// `user:*:profile`. A name without a separator is kept up to and including its first delimiter. In
+/// all other cases the part is dropped.
 fn fold_last_part(part: Option<&str>, out: &mut String) {
     let Some(part) = part else { return };
     let end = match first_id(part) {
@@ -93,7 +97,9 @@ fn fold_last_part(part: Option<&str>, out: &mut String) {
     out.push_str(&part[..end]);
 }
 
-/// Returns the letters of a word such as `user123`.
+/// Returns a word without its trailing digits, such as `user` for `user123`. Returns `None` unless
+/// the rest consists of letters, is at least three bytes long, and looks neither like a hexadecimal
+/// number nor like an id.
 fn stem(word: &str) -> Option<&str> {
     let stem = word.trim_end_matches(|c: char| c.is_ascii_digit());
     let is_word = stem.chars().all(char::is_alphabetic) && !is_hex(stem) && !is_id(stem);

@@ -14,7 +14,8 @@ const BURST_FACTOR: u32 = 4;
 pub(crate) struct Admission {
     /// The highest random number that selects an event.
     pub(crate) threshold: u64,
-    /// The time from which any event is offered, so that the sampler notices a drop of the load.
+    /// The end of the tick. From then on, an event is offered whatever its random number, so that
+    /// the sampler notices a drop of the load.
     pub(crate) tick_end: WallMillis,
 }
 
@@ -25,7 +26,7 @@ pub(crate) struct Sampler {
     /// One of this many events is sampled.
     interval: u32,
     tick_start: WallMillis,
-    /// The samples since the interval last changed.
+    /// The number of samples since the tick began or a burst last raised the interval.
     samples: u64,
     /// The estimated events of this tick.
     events: u64,

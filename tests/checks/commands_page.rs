@@ -139,7 +139,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("acl|load", "Reloads the ACL file of this node."),
 ];
 
-/// Returns every command and subcommand that can run, which excludes mere containers.
+/// Returns every command and subcommand that can run. A command that only groups subcommands, such
+/// as `CONFIG`, is left out.
 fn commands() -> impl Iterator<Item = &'static CommandSpec> {
     let all = ROWS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     all.filter(|spec| spec.subcommands.is_empty() || spec.accepts(1))

@@ -99,7 +99,7 @@ fn container_variables_are_valid_settings() {
         let data = instructions(&dockerfile, "VOLUME ")[0];
         assert_eq!(config.node.data_dir, Path::new(data));
         assert_eq!(texts(&node["volumes"]), [format!("{name}:{data}")]);
-        // The sizing rule of the manual.
+        // The rule for `MemoryMax` in `src/manual/performance.md`.
         let needed = config.memory.limit.0 / 4 * 5 + config.client.buffers_limit.0 + 150_000_000;
         let allowed = node["mem_limit"].as_str().unwrap().strip_suffix('m').unwrap();
         assert!(allowed.parse::<u64>().unwrap() << 20 >= needed, "{allowed} MiB, {needed} bytes");
@@ -130,7 +130,7 @@ fn compose_references_exist() {
         for port in texts(&service["ports"]) {
             let (outside, _) = port.rsplit_once(':').unwrap();
             assert!(outside.starts_with("127.0.0.1:"), "{name}: {port}");
-            assert!(published.insert(outside.to_owned()), "{name}: {port} stands twice");
+            assert!(published.insert(outside.to_owned()), "{name}: {port} is published twice");
         }
         if let Some(dockerfile) = service["build"]["dockerfile"].as_str() {
             let context = folder().join(service["build"]["context"].as_str().unwrap());
@@ -151,7 +151,7 @@ fn prometheus_scrapes_the_nodes_of_compose() {
     let compose = compose();
     let job = &prometheus["scrape_configs"][0];
     let found = job["http_sd_configs"].as_sequence().unwrap();
-    assert!(found.len() > 1, "one of them may be down");
+    assert!(found.len() > 1, "discovery must ask several nodes, because one may be down");
     for discovery in found {
         let url = discovery["url"].as_str().unwrap();
         let host = url.strip_prefix("http://").unwrap().strip_suffix(":9400/v1/sd").unwrap();

@@ -105,9 +105,9 @@ async fn a_program_receives_key_events() -> Result<(), Box<dyn Error>> {
     let node = started(&folder).await?;
     let cache = node.cache();
     let mut events = node.cache().events();
-    assert_eq!(events.next().await, Some(KeyEvent::Missed), "it is heard from now on");
+    assert_eq!(events.next().await, Some(KeyEvent::Missed), "the first event is `Missed`");
     cache.set("a", "1").await?;
-    cache.in_database(Db::new(3).expect("there are 16")).increment("n", 1).await?;
+    cache.in_database(Db::new(3).expect("a valid database")).increment("n", 1).await?;
     cache.delete("a").await?;
     cache.set_for("soon", "gone", Duration::from_millis(30)).await?;
     let expected = [
@@ -119,7 +119,7 @@ async fn a_program_receives_key_events() -> Result<(), Box<dyn Error>> {
         (Event::Expired, 0, "soon"),
     ];
     for (event, db, key) in expected {
-        let db = Db::new(db).expect("there are 16");
+        let db = Db::new(db).expect("a valid database");
         let expected = KeyEvent::Happened { event, db, key: key.into() };
         assert_eq!(events.next().await, Some(expected));
     }
@@ -150,7 +150,8 @@ async fn databases_are_separate_and_stats_count_reads() -> Result<(), Box<dyn Er
     Ok(())
 }
 
-/// The service watchdog relies on this check to find a hung part.
+/// `Node::pulse` must detect a lock of the store that is never released. The systemd watchdog
+/// relies on this check to restart a node that hangs.
 #[tokio::test]
 async fn the_liveness_check_takes_every_lock() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
@@ -170,7 +171,7 @@ async fn the_liveness_check_takes_every_lock() -> Result<(), Box<dyn Error>> {
     let stuck = node.pulse(Duration::from_millis(300)).await;
     assert!(stuck.is_err_and(|part| part.to_string().contains("lock of the store")));
     release.0.send(())?;
-    holder.join().expect("it lets go");
+    holder.join().expect("the thread releases the lock");
     assert_eq!(node.pulse(Duration::from_secs(20)).await, Ok(()));
     node.shutdown().await;
     Ok(())

@@ -103,7 +103,8 @@ fn metrics_are_named_by_the_rules() {
     }
 }
 
-/// The file is installed unchanged, on a host that has neither a secret nor a password.
+/// `deploy/chickadee.toml` must load unchanged on a host that has neither a secret nor a password.
+/// With its commented-out settings enabled, it must configure a node of a cluster.
 #[test]
 fn the_deployed_settings_are_good_as_they_stand_and_for_a_cluster() {
     let text = fs::read_to_string(root().join("deploy/chickadee.toml")).unwrap();

@@ -1,4 +1,7 @@
 //! Byte-level protocol tests against one node's client front end.
+//!
+//! The backend is a fake. It delays a command on a key `late:<millis>:…` by that many milliseconds,
+//! and a command on the key `stop` makes the node detect a stall.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where something is amiss")]
 
@@ -176,9 +179,9 @@ async fn reconnect(node: &FrontEnd) -> Connection {
         if client.ask("ping").await == "PONG" {
             return client;
         }
-        assert!(attempt < 10, "no connection is taken any more");
+        assert!(attempt < 10, "the node still rejects connections after the stall");
     }
-    unreachable!("it is taken, or it fails")
+    unreachable!("the loop returns or panics")
 }
 
 /// The client may have given up on a write that waited in the socket during a stall. Running it
@@ -266,7 +269,7 @@ async fn a_client_that_does_not_read_blocks_no_other() {
     for _request in 0..100 {
         assert_eq!(slow.reply().await, Some(Reply::Bulk(large.clone())));
     }
-    // One reply beyond the limit ends the connection.
+    // A single reply that is larger than `output_buffer_limit` closes the connection.
     other.send(b"mget k k k\r\n").await;
     assert_eq!(other.reply().await, None);
     node.stop().await;
@@ -301,7 +304,7 @@ async fn unauthenticated_connections_are_evicted_at_the_limit() {
         assert!(stranger.ask("get k").await.starts_with('-'));
         silent.push(stranger);
     }
-    assert_eq!(owner.ask("ping").await, "PONG", "its place is its own");
+    assert_eq!(owner.ask("ping").await, "PONG", "an authenticated connection is not evicted");
     let text = b"ERR max number of clients reached".to_vec();
     assert_eq!(silent[0].reply().await, Some(Reply::Error(text)));
     assert_eq!(silent[0].reply().await, None);
@@ -338,7 +341,7 @@ async fn only_the_password_guesser_is_throttled() {
         reply = owner.ask("auth secret") => assert_eq!(reply, "OK"),
     }
     assert_eq!(guesser.reply().await.as_ref().map(short).as_deref(), Some(wrong));
-    assert_eq!(guesser.reply().await, None, "one guess a connection");
+    assert_eq!(guesser.reply().await, None, "a throttled connection is closed after one guess");
     node.stop().await;
 }
 
@@ -396,7 +399,7 @@ async fn commands_wait_while_the_clients_pause() {
     let mut client = Connection::open(node.address(Port::Client)).await;
     assert_eq!(operator.ask("client pause 60000 write").await, "OK");
     client.send(b"get a\r\nset a 1\r\nget a\r\n").await;
-    assert_eq!(client.reply().await, Some(Reply::Null), "it does not write");
+    assert_eq!(client.reply().await, Some(Reply::Null), "a pause of writes does not delay a read");
     assert_eq!(operator.ask("get a").await, "(nil)");
     assert_eq!(operator.ask("client unpause").await, "OK");
     assert_eq!(client.reply().await, Some(Reply::ok()));

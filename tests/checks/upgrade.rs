@@ -114,14 +114,14 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
 
     assert!(nodes.iter().all(|node| level(node) == 1), "a rollback is still possible");
 
-    // One more restart, with no grace period.
+    // One more restart, without the grace period for rollbacks, so that the cluster level rises.
     nodes.remove(0).shutdown().await;
     let hasty = |config: &mut Config| config.cluster.upgrade_grace = Duration::ZERO;
     nodes.push(started_with("ada", folder.path(), BOTH, seed(&nodes[0]), hasty).await?);
     ready(&nodes).await?;
     until(|| nodes.iter().all(|node| level(node) == 2)).await?;
 
-    // At the next level, a node that has dropped the first protocol version can join.
+    // At cluster level 2, a node that has dropped the first protocol version can join.
     nodes.push(started("dee", folder.path(), NEW, seed(&nodes[0])).await?);
     ready(&nodes).await?;
     serve(&nodes, &mut counted).await?;

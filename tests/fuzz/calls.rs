@@ -72,8 +72,8 @@ pub(crate) fn with_node(work: impl FnOnce(&Node)) {
 /// Checks that each call has a decodable response, and each command exactly one reply.
 pub(crate) fn calls(input: &[u8]) {
     with_node(|node| {
-        // Allow for full replication queues: a flush is queued for the replicas of each slot, and
-        // nothing drains those queues here.
+        // The limit on allocated memory allows for full replication queues: a flush is queued for
+        // the replicas of each slot, and nothing drains those queues here.
         let allowed = 5 * LISTS + 4 * REPLICATION_QUEUE_MAX + 512 * input.len();
         let Some(answer) = within(allowed, || node.call(input)) else { return };
         let Some(response) = Response::decode(&answer) else { panic!("not an answer: {answer:?}") };
@@ -97,8 +97,8 @@ impl Node {
             copy.declare_in_sync();
             copy.take(NodeId(1), 0, Moment::default());
         }
-        // The first record makes the store allocate a mostly unused slab. Keep that out of the
-        // measurements.
+        // The first record makes the store allocate a mostly unused slab. Store one now, so that
+        // the slab does not count against the memory limit of an input.
         shared.store().lock(slot_of(b"k")).merge(slot_of(b"k"), record());
         let peers = MemoryNetwork::new().join(ME, Arc::new(Nobody));
         let cache = ClusterHandle::new(Arc::clone(&shared), peers);

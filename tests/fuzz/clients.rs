@@ -113,7 +113,7 @@ pub(crate) fn reply_seeds() -> Vec<Vec<u8>> {
 pub(crate) fn patterns(input: &[u8]) {
     let Some((length, rest)) = input.split_first() else { return };
     let (pattern, text) = rest.split_at(usize::from(*length).min(rest.len()));
-    // The check of `*` matches once for every suffix of the text, so keep it short.
+    // The check of `*` calls `glob::matches` on every suffix of the text, so keep the text short.
     let text = &text[..text.len().min(16)];
     let [_, behind @ ..] = text else { return };
     let matched = glob::matches(pattern, text);

@@ -33,18 +33,18 @@ fn node(fields: &[u8]) {
     let storage = MemoryStorage::default();
     let mut contents = [NODE_MARKER, fields].concat();
     contents.extend_from_slice(&xxh3_64(&contents).to_le_bytes());
-    storage.write(node_file::NAME, &contents).expect("memory takes it");
+    storage.write(node_file::NAME, &contents).expect("the write succeeds");
     let read = within(LISTS + 64 * fields.len(), || NodeFile::read(&storage));
     let Ok(file) = read else { return };
-    let file = file.expect("there is one");
-    file.write(&storage).expect("memory takes it");
+    let file = file.expect("the file exists");
+    file.write(&storage).expect("the write succeeds");
     assert_eq!(NodeFile::read(&storage).expect("it was written"), Some(file));
 }
 
-/// Checks that reading arbitrary bytes as a snapshot file terminates or fails.
+/// Checks that reading arbitrary bytes as a snapshot file terminates, with or without an error.
 fn damaged(contents: &[u8]) {
     let storage = MemoryStorage::default();
-    storage.write(SNAPSHOT, contents).expect("memory takes it");
+    storage.write(SNAPSHOT, contents).expect("the write succeeds");
     let Ok(Some(mut reader)) = SnapshotReader::open(&storage) else { return };
     while let Ok(Some(body)) = reader.next_body() {
         assert!(body.len() < contents.len());
@@ -59,13 +59,13 @@ fn snapshot(body: &[u8]) {
     }
     let storage = MemoryStorage::default();
     let head = SnapshotHead { node: NodeId(7), taken_at: WallMillis(1000), clock: 99 };
-    let mut writer = SnapshotWriter::begin(&storage, head).expect("memory takes it");
-    writer.put(body).expect("memory takes it");
-    writer.commit().expect("memory takes it");
-    let mut reader = SnapshotReader::open(&storage).expect("it is whole").expect("there is one");
+    let mut writer = SnapshotWriter::begin(&storage, head).expect("the write succeeds");
+    writer.put(body).expect("the write succeeds");
+    writer.commit().expect("the write succeeds");
+    let mut reader = SnapshotReader::open(&storage).expect("it is valid").expect("the file exists");
     assert_eq!(reader.head, head);
-    assert_eq!(reader.next_body().expect("it is whole").as_deref(), Some(body));
-    assert!(reader.next_body().expect("it is whole").is_none());
+    assert_eq!(reader.next_body().expect("it is valid").as_deref(), Some(body));
+    assert!(reader.next_body().expect("it is valid").is_none());
     crate::calls::with_node(|node| {
         if let Some(slot) = body.first_chunk().and_then(|slot| Slot::new(u16::from_le_bytes(*slot)))
         {
@@ -96,8 +96,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         members: vec![Seed { node: NodeId(5), peer: ([10, 0, 0, 1], 7401).into() }],
         level: 1,
     };
-    file.write(&storage).expect("memory takes it");
-    let file = storage.read(node_file::NAME).expect("memory has it").expect("it was written");
+    file.write(&storage).expect("the write succeeds");
+    let file = storage.read(node_file::NAME).expect("the read succeeds").expect("it was written");
     let fields = &file[NODE_MARKER.len()..file.len() - 8];
 
     let mut piece = Vec::new();
@@ -107,9 +107,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         node.shared.snapshot_piece(slot, 0, &mut piece);
     });
     let head = SnapshotHead { node: NodeId(7), taken_at: WallMillis(1000), clock: 99 };
-    let mut writer = SnapshotWriter::begin(&storage, head).expect("memory takes it");
-    writer.put(&piece).expect("memory takes it");
-    writer.commit().expect("memory takes it");
-    let snapshot = storage.read(SNAPSHOT).expect("memory has it").expect("it was written");
+    let mut writer = SnapshotWriter::begin(&storage, head).expect("the write succeeds");
+    writer.put(&piece).expect("the write succeeds");
+    writer.commit().expect("the write succeeds");
+    let snapshot = storage.read(SNAPSHOT).expect("the read succeeds").expect("it was written");
     vec![[&[0], fields].concat(), [&[1], &*snapshot].concat(), [&[2], &*piece].concat()]
 }

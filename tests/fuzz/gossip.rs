@@ -1,4 +1,5 @@
-//! Fuzzes gossip from a sender that has the key: packets in any order, and the time between them.
+//! Fuzzes gossip from a sender that has the gossip key. The input gives the packets, in any order,
+//! and the time between them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::{KIB, within};
 /// The largest number of packets sent in response to one. More would allow amplification attacks.
 const ANSWERS_MAX: usize = 16;
 
-/// The kinds of steps. The first byte of a step is its kind, the second the length of its body.
+/// The kinds of steps. The first byte of a step is its kind, the second the length of its body. A
+/// `TIME` step ignores its body, and advances the clock by 100 ms times that length.
 const PACKET: u8 = 0;
 const TIME: u8 = 1;
 const STATE: u8 = 2;
@@ -66,7 +68,7 @@ fn steps(input: &[u8]) {
         while node.poll_event().is_some() {}
         assert_eq!(node.identity().node, identity(1).node, "a node stays who it is");
         assert!(node.identity().generation >= generation, "a generation only grows");
-        assert!(node.member(identity(1).node).is_none(), "a node is not its own member");
+        assert!(node.member(identity(1).node).is_none(), "a node does not list itself");
     }
 }
 

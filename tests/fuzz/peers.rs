@@ -89,11 +89,12 @@ fn batch(mut bytes: &[u8]) {
         let again: Vec<_> = groups(&written).collect();
         let [Ok(again)] = again.as_slice() else { panic!("{group:?} is read as {again:?}") };
         assert_eq!((&*again.items, again.number), (&*group.items, group.number));
-        // The item that ends a sync has several valid encodings, so its bytes are not compared. Its
-        // numbers have variable length, and one of them may stand for the number of its group.
+        // A group with a `Synced` item has several valid encodings, so its bytes are not compared.
+        // The item's integers have variable length, and its field `writes` may serve as the group's
+        // number, in place of a separately encoded one.
         if group.items.iter().any(|item| matches!(item.op, ReplicationOp::Synced { .. })) {
             let is_whole = |end: &usize| matches!(groups(&bytes[..*end]).next(), Some(Ok(_)));
-            bytes = &bytes[(1..=bytes.len()).find(is_whole).expect("it was read")..];
+            bytes = &bytes[(1..=bytes.len()).find(is_whole).expect("it decoded above")..];
         } else {
             bytes = bytes.strip_prefix(&*written).unwrap_or_else(|| panic!("{group:?}"));
         }
@@ -138,7 +139,7 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Returns a batch with an item of every kind, except a part.
+/// Returns a batch with an item of every kind, except `ReplicationOp::Part`.
 pub(crate) fn replicated() -> Vec<u8> {
     let slot = Slot::from_hash(77);
     let term = Term { counter: 3, node: 9 };

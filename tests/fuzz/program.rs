@@ -1,5 +1,5 @@
-//! One program for all fuzz targets. `TARGET` names the target to run, and `SEEDS` a folder to
-//! write its initial inputs to.
+//! One program for all fuzz targets. The environment variable `TARGET` names the target to run, and
+//! `SEEDS` a folder to write that target's initial inputs to.
 //!
 //! A target accepts any bytes, and panics if an invariant is violated.
 
@@ -28,7 +28,7 @@ static MEMORY: PeakAlloc = PeakAlloc;
 struct Target {
     name: &'static str,
     run: fn(&[u8]),
-    /// The initial inputs, built with the program's own encoders.
+    /// The initial inputs, built with Chickadee's own encoders.
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
@@ -77,7 +77,8 @@ fn within<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
 
 const KIB: usize = 1024;
 
-/// The memory that serde may preallocate for the announced length of a list, plus the response.
+/// An allowance for the memory that serde preallocates for the announced length of a list, and for
+/// the response if the input is a request.
 const LISTS: usize = 2048 * KIB;
 
 fuzz_target!(init: write_seeds(), |input: &[u8]| (chosen().run)(input));

@@ -4,14 +4,16 @@ use chickadee::rdb::{FileReader, Payload, Record, Step, read_file, seal_payload}
 
 use crate::{KIB, within};
 
-/// The memory for each byte of input. A byte decompresses to 88, and each two of those can be a
-/// field of a stream entry, which takes some 200 bytes while the entry is read.
+/// The bytes of memory that the readers may use for each byte of input. One compressed byte can
+/// expand to 88 bytes. Every two of those can be a field of a stream entry, and each field takes
+/// about 200 bytes of memory while the entry is read.
 const EXPANSION: usize = 88 * 128;
 
 /// The length of the header of a file.
 const HEADER: usize = 9;
 
-/// Reads the input as a file, and what follows its header as a payload of each dialect.
+/// Reads the input as an RDB file. Then reads the bytes after the file's header as a `DUMP`
+/// payload, once with an RDB version of Redis and once with that of Valkey.
 pub(crate) fn rdb(input: &[u8]) {
     within(64 * KIB + EXPANSION * input.len(), || {
         let mut whole = 0;

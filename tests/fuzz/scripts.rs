@@ -6,7 +6,8 @@ use chickadee::resp::{Encoder, Proto, Reply};
 
 const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 
-/// A work budget for a script. Each command replies with its own arguments.
+/// A mock of the server, which holds the script's remaining work budget. It answers each command
+/// that the script calls with an array of that command's arguments.
 struct Work(usize);
 
 impl Commands for Work {
@@ -48,7 +49,7 @@ pub(crate) fn scripts(text: &[u8]) {
     }
 }
 
-/// Returns the scripts of the comparison with Redis.
+/// Returns the scripts that `tests/nodes/oracle` compares with Redis, and one function library.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let scripts = LINES.lines().filter_map(|line| line.split_once(' '));
     let library = "#!lua name=a\nredis.register_function{function_name='f',callback=function(k) return k end}";

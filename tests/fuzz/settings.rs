@@ -8,8 +8,9 @@ use chickadee::config::load::{ConfigError, FileText, Flag, Loaded, Machine, Sour
 use chickadee::config::settings::SETTINGS;
 use chickadee::types::ByteSize;
 
-/// Checks that accepted settings survive being printed and read again. The first byte of the input
-/// selects a setting that is also set by a variable, whose value is the first line.
+/// Checks that accepted settings survive being printed and read again. If the first byte of the
+/// input is an index into `SETTINGS`, the line after it is the value of that setting's environment
+/// variable. The rest of the input is the file.
 pub(crate) fn settings(input: &[u8]) {
     let Some((row, text)) = input.split_first() else { return };
     let Ok(text) = str::from_utf8(text) else { return };
@@ -60,7 +61,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         file("[memory]\nlimit = \"60%\"\n[log]\nlevel = \"info,chickadee=debug\"\n"),
     ];
     for (number, row) in SETTINGS.iter().enumerate() {
-        let number = u8::try_from(number).expect("there are fewer settings");
+        let number = u8::try_from(number).expect("there are at most 256 settings");
         seeds.push([&[number], row.default.as_bytes()].concat());
     }
     seeds

@@ -28,8 +28,9 @@ struct Language {
     interpreter: &'static [&'static str],
     /// A program that fails if the library is missing.
     probe: &'static str,
-    /// The rest of an application. For each line of its input, it writes that key once through
-    /// `cache`, and prints the host of its node or the error.
+    /// The code that is appended to the manual's example, which defines the client `cache`. For
+    /// each line of its input, it makes one attempt to write that key. It prints the IP address of
+    /// the node that the client is connected to, or the error.
     requests: &'static str,
 }
 
@@ -96,7 +97,7 @@ impl Language {
     }
 }
 
-/// Returns the page's first code block with this label after a heading.
+/// Returns the first code block with this label that follows `heading` in `PAGE`.
 fn block(heading: &str, label: &str) -> &'static str {
     let (_, section) = PAGE.split_once(&format!("# {heading}")).unwrap();
     let (_, rest) = section.split_once(&format!("```{label}\n")).unwrap();
@@ -178,7 +179,7 @@ impl Site {
         text.replace("10.0.0.", "127.0.1.")
     }
 
-    /// Starts the program under a heading of the page.
+    /// Starts the example program that follows `heading` in `PAGE`.
     fn run(&self, heading: &str, language: &Language) -> Application {
         let program = self.localize(block(heading, language.label)) + language.requests;
         let mut command = language.command(&program);
@@ -265,7 +266,8 @@ fn a_client_behind_haproxy_survives_kills_a_restart_and_a_silent_node() {
     site.cluster.nodes[node].start();
     site.cluster.wait_settled(NODES);
 
-    // This client has no timeout, so only HAProxy can end its wait for the silent node.
+    // This client never closes its connection by itself, so only HAProxy can disconnect it from the
+    // node that `SIGSTOP` has silenced.
     let front = SocketAddr::from(([127, 0, 0, 1], site.client_port));
     let connect_to = |node: usize| {
         let host = format!("127.0.1.{}", node + 1);

@@ -14,7 +14,8 @@ fn only_the_change_to_a_large_value_is_replicated() {
     let mut cluster = Cluster::started(2, &[]);
     cluster.wait_settled(2);
     let mut client = cluster.client(0);
-    // A node updates its traffic metric periodically, so only the next update is complete.
+    // A node updates its traffic metric periodically, so the current value may lack recent traffic.
+    // This waits for the next update.
     let next_sum = |node: &Node| {
         let sum = || node.metric("chickadee_quic_bytes_total", "sent");
         let last = sum();
@@ -83,7 +84,8 @@ fn a_replica_without_the_base_value_gets_the_full_value() {
     }
 }
 
-/// The command is short, but the coordinator has to wait for work on megabytes of value.
+/// The coordinator must wait long enough for a command that has only a few bytes itself, but makes
+/// the primary work on a value of many megabytes.
 #[test]
 fn a_large_value_is_changed_through_either_node() {
     let cluster = Cluster::started(2, &[]);

@@ -29,7 +29,8 @@ fn messages_reach_every_node_in_their_order() {
     let long = "x".repeat(100_000);
     for number in 0..3 {
         let mut publisher = cluster.client(number);
-        // Pipelined, because a long message takes a different path than its neighbours.
+        // A long message travels between nodes on a stream of its own. Pipeline the messages, to
+        // check that the short ones after it do not overtake it.
         let texts: Vec<String> =
             (0..50).map(|n| if n == 20 { format!("{n}{long}") } else { n.to_string() }).collect();
         for text in &texts {
@@ -91,7 +92,8 @@ fn a_publisher_that_skips_a_node_reaches_its_new_subscribers() {
     queuing.run(&words("SUBSCRIBE queued"));
     queuing.run(&["EXEC"]);
     assert_eq!(publisher.run(&words("PUBLISH queued heard")), Reply::Int(1));
-    // Enough channels to exhaust the budget of announcements.
+    // A node announces only a limited number of new channels to publishers by their exact names,
+    // and further ones by prefix. Subscribe to enough channels to exceed that number.
     for number in 0..200 {
         let channel = format!("reply:{number}");
         assert_eq!(listener.run(&["SUBSCRIBE", &channel]), confirmation("subscribe", &channel, 3));
@@ -167,7 +169,7 @@ fn no_message_follows_the_unsubscribe_reply() {
         is_over.store(true, Ordering::Relaxed);
         heard
     });
-    assert!(heard > 0, "nothing was published meanwhile");
+    assert!(heard > 0, "no message arrived during any subscription, so the test proves nothing");
 }
 
 #[test]

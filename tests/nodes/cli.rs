@@ -80,8 +80,8 @@ fn an_unknown_variable_is_refused_with_the_nearest_name() {
     assert!(err.contains("did you mean \"CHICKADEE_CLUSTER_REPLICAS\"?"), "{err}");
 }
 
-/// A node whose list of seeds is empty by accident must not form its own cluster. The test only
-/// checks the settings, so that a failure starts no node.
+/// A node whose list of seeds is empty by accident must not form its own cluster. The test runs
+/// `config` instead of `serve`, so that no node starts if an empty seed is wrongly accepted.
 #[test]
 fn an_empty_seed_is_refused_from_every_source() {
     let folder = tempfile::tempdir().unwrap();
@@ -104,7 +104,7 @@ fn an_empty_seed_is_refused_from_every_source() {
     assert_eq!(code, 2);
     assert!(err.contains(&format!("variable CHICKADEE_CLUSTER_JOIN: {refused}")), "{err}");
     std::fs::write(file, "[cluster]\njoin = []\n").unwrap();
-    assert_eq!(run(&["config", "check", file]).0, 0, "no seed is none");
+    assert_eq!(run(&["config", "check", file]).0, 0, "an empty list of seeds is valid");
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_node_without_an_address_to_advertise_warns_once() {
     let rest = "client.cluster_advertise, peer.advertise";
     assert!(found[0].contains(&format!("settings=\"{rest}\"")), "{found:#?}");
     let found = warnings(&[open.as_slice(), &["cluster.join=127.0.0.1:1"]].concat());
-    assert_eq!(found, [""; 0], "the route to a seed is found");
+    assert_eq!(found, [""; 0], "the route to a seed supplies the address to advertise");
 }
 
 // --- a fake node ---------------------------------------------------------------------------
@@ -260,7 +260,7 @@ struct FakeNode {
     leaving: AtomicBool,
 }
 
-/// The timeout for which the fake node refuses to leave.
+/// The fake node refuses a request to leave that has exactly this timeout.
 const REFUSED_TIMEOUT: Duration = Duration::from_secs(13);
 
 impl AdminSource for FakeNode {

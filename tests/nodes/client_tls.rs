@@ -159,7 +159,7 @@ fn a_reload_swaps_the_certificate_and_a_wrong_one_changes_nothing() {
     let after = connect(&stranger).unwrap().shown();
     assert_eq!(after, CertificateDer::from_pem_file(&second.certificate).unwrap());
     assert_ne!(after, first);
-    assert!(connect(&known).is_err(), "its authority is trusted no more");
+    assert!(connect(&known).is_err(), "the old client CA must no longer be trusted");
     assert_eq!(before.ask("PING").unwrap(), "+PONG", "old connections live");
     let end = node.metric("chickadee_tls_certificate_not_after_timestamp_seconds", "client");
     assert_eq!(end, 4_039_372_800.0, "2098-01-01");
@@ -168,7 +168,7 @@ fn a_reload_swaps_the_certificate_and_a_wrong_one_changes_nothing() {
     let other = authority.issue("other", 2097);
     fs::copy(&other.key, &second.key).unwrap();
     node.signal("HUP");
-    wait_for("the wrong key is named", || {
+    wait_for("the log reports the wrong key", || {
         node.log().contains("is not the key of the certificate in").then_some(())
     });
     assert_eq!(node.metric("chickadee_config_last_reload_successful", ""), 0.0);
@@ -222,9 +222,9 @@ fn stalled_handshakes_do_not_lock_clients_out() {
     for mut stream in &silent {
         stream.write_all(&client_hello(&authority.file)).unwrap();
     }
-    let _second = wait_for("a handshake has a place", || connect().ok());
+    let _second = wait_for("the node accepts another handshake", || connect().ok());
     let timed_out = cluster.nodes[0].metric("chickadee_client_rejections_total", "reason=\"tls\"");
-    assert_eq!(timed_out, 0.0, "the client did not wait for a stalled handshake to time out");
+    assert_eq!(timed_out, 0.0, "the client must be served before a stalled handshake times out");
 }
 
 #[test]

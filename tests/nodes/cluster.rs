@@ -178,9 +178,9 @@ fn total_client_buffer_memory_is_bounded() {
     let is_within = || (held() <= f64::from(16 << 20)).then_some(());
     wait_for("the others are within the limit", is_within);
     let taken = peak_memory(node) - before;
-    assert!(taken < 64, "{taken} MiB were taken at a time");
+    assert!(taken < 64, "the peak memory grew by {taken} MiB");
     drop(readers);
-    assert!((0..3).all(|_| spared.receive().unwrap() == bulk(&value)), "it is not closed");
+    assert!((0..3).all(|_| spared.receive().unwrap() == bulk(&value)), "NO-EVICT spares it");
     wait_for("what they held is given back", || (held() < f64::from(1 << 20)).then_some(()));
     // Incomplete requests.
     let before = closed();
@@ -223,7 +223,8 @@ fn a_large_value_evicts_many_small_ones() {
         assert!((0..1_000).all(|_| client.receive().unwrap() == ok()));
     }
     assert!(cluster.nodes[0].metric("chickadee_evictions_total", "memory") > 0.0);
-    // Memory that a failed attempt frees is available to the next one, so a few attempts suffice.
+    // A `SET` that fails may still have evicted entries. The next attempt can use their memory, so
+    // a few attempts suffice.
     for size in [300_000, 1_000_000] {
         let key = format!("large:{size}");
         let value = "x".repeat(size);
@@ -285,7 +286,7 @@ fn limits_are_checked_before_memory_is_allocated() {
         assert!(client.run(&request).is_error(), "several slots");
         let few = [&["MGET"], &request[request.len() - 50..]].concat();
         let Reply::Array(Some(values)) = client.run(&few) else {
-            panic!("50 MB may be asked for");
+            panic!("an MGET of 50 MB is within the limits, and must succeed");
         };
         assert!(values.iter().all(|found| *found == bulk(&value)));
         for _ in 0..50 {
@@ -579,8 +580,9 @@ fn a_node_with_another_secret_is_refused_and_both_sides_log_why() {
     assert_eq!(cluster.nodes[0].status().unwrap()["members"]["alive"], 1);
 }
 
-/// The node's name is still taken when it returns. It must be admitted without the help of failure
-/// detection, and must not form a cluster of its own, which would acknowledge writes.
+/// The node returns with a new id, while the others still list its old id as alive under the same
+/// name. It must be admitted without the help of failure detection, and must not form a cluster of
+/// its own, which would acknowledge writes.
 #[test]
 fn a_first_seed_that_lost_its_folder_comes_back_into_its_cluster() {
     let mut cluster = Cluster::new(&[SLOW_DETECTION]);
@@ -602,7 +604,7 @@ fn a_first_seed_that_lost_its_folder_comes_back_into_its_cluster() {
         cluster.nodes[0].log().contains("joined the cluster").then_some(())
     });
     cluster.wait_settled(3);
-    assert_eq!(formed(&cluster.nodes[0]), before, "it formed none");
+    assert_eq!(formed(&cluster.nodes[0]), before, "it must not form a second cluster");
     for number in 0..200 {
         assert_eq!(cluster.client(0).run(&["GET", &key(number)]), bulk("v"), "{number}");
     }
@@ -644,8 +646,8 @@ fn nodes_that_were_started_from_one_folder_say_so_and_form_no_clusters() {
     });
 }
 
-/// The gate of a rolling upgrade must check every member, even if none advertises a reachable admin
-/// address.
+/// `status --wait converged` must check every member, even if none advertises a reachable admin
+/// address. An operator may rely on it between the steps of a rolling upgrade.
 #[test]
 fn a_wait_for_all_members_asks_each_of_them_though_none_serves_http() {
     let settings = ["admin.listen=", "peer.sync_rate=64KiB"];
@@ -701,7 +703,7 @@ fn a_changed_fact_reaches_all_nodes_and_survives_a_restart() {
     cluster.nodes[2].terminate();
     cluster.nodes[2].start();
     cluster.wait_settled(3);
-    assert_eq!(shown(&cluster.nodes[2], "replicas"), Some(3.into()), "not what its settings say");
+    assert_eq!(shown(&cluster.nodes[2], "replicas"), Some(3.into()), "must keep the changed fact");
 }
 
 /// The ring grace is longer than the test, so that no timeout removes the member from the ring.
@@ -776,7 +778,7 @@ fn the_gossip_key_is_rotated_online_and_survives_restarts() {
     let listed = keys(0, &["list", "--format", "plain"]);
     assert!(listed.starts_with("1\tyes\t") && listed.lines().count() == 1, "{listed}");
     assert_eq!(keys(1, &["list", "--format", "plain"]), listed);
-    assert!(lost(&cluster.nodes) <= before, "no probe failed, every packet opened");
+    assert!(lost(&cluster.nodes) <= before, "a probe failed, or a packet was rejected");
 
     // Restart one node, then all at once, so that no running node can supply the key.
     cluster.nodes[0].terminate();
@@ -828,7 +830,7 @@ impl QueryLoop {
 
     fn stop(self) -> Vec<(Duration, String)> {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the watch ends")
+        self.thread.join().expect("the query thread does not panic")
     }
 }
 
@@ -886,8 +888,8 @@ fn a_node_that_stops_or_dies_leaves_the_map_and_no_gap_in_the_keys() {
         } else {
             let mut connected = Client::connect(cluster.nodes[2].address("cluster"));
             cluster.nodes[2].signal("TERM");
-            // A client that is redirected before its connection ends never waits for a node that is
-            // gone.
+            // The stopping node must answer `MOVED` before it closes the connection, so that the
+            // client does not wait for a node that is gone.
             let sent_on = std::iter::from_fn(|| connected.try_run(&["GET", "key:1"]).ok())
                 .any(|reply| matches!(reply, Reply::Error(text) if text.starts_with("MOVED ")));
             assert!(sent_on);

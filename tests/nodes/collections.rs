@@ -138,7 +138,8 @@ fn blocked_clients_are_served_in_order_and_unblocked_ones_take_nothing() {
 
 #[test]
 fn clients_go_on_waiting_when_the_primary_dies() {
-    // With `acks=one` no command waits for the dying replica, which would make its outcome unknown.
+    // With `acks=one`, no command waits for a replica. A command that waited for the killed node
+    // could end with an unknown outcome.
     let mut cluster = Cluster::started(3, &["cluster.acks=one"]);
     let keys: Vec<String> = (0..12).map(|number| format!("jobs:{number}")).collect();
     let waits: Vec<_> =
@@ -154,7 +155,7 @@ fn clients_go_on_waiting_when_the_primary_dies() {
     cluster.nodes[2].kill();
     let mut client = cluster.client(1);
     for key in &keys {
-        wait_for("it takes writes", || match client.try_run(&["rpush", key, "x"]) {
+        wait_for("the key accepts writes", || match client.try_run(&["rpush", key, "x"]) {
             Ok(Reply::Int(_)) => Some(()),
             _ => None,
         });
@@ -238,7 +239,7 @@ fn expired_fields_leave_no_key_behind() {
     assert_eq!(run(&mut client, "hgetall {h}c"), array(&["g", "2"]));
     assert_eq!(run(&mut client, "type {h}b"), Reply::Simple("none".to_owned()));
     let keys = || cluster.nodes.iter().map(|node| node.metric("chickadee_keys", "")).sum::<f64>();
-    wait_for("it takes no memory any more", || (keys() < 2.5).then_some(()));
+    wait_for("the expired hash is removed from both nodes", || (keys() < 2.5).then_some(()));
     assert_eq!(run(&mut client, "sadd {h}b member"), Reply::Int(1));
 }
 
@@ -262,15 +263,17 @@ fn a_single_node_frees_thousands_of_expired_hashes_without_tombstones() {
     });
 }
 
-/// Empty arguments have no payload, but the command must still count as large: it does not use the
-/// lane (the ordered connection for small calls).
+/// A command with many empty arguments must count as large, although their lengths add up to 0. Its
+/// encoding is too large for the lane (the ordered connection for small calls), so the next command
+/// could overtake it unless that one waits.
 #[test]
 fn a_command_with_many_empty_arguments_keeps_its_pipeline_order() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     let elements = "$0\r\n\r\n".repeat(70_000);
     for key in 'a'..='l' {
-        // From now on the node knows the primary's term.
+        // This read tells the coordinator the primary's term. Without the term, it would not send a
+        // command while an earlier one on the slot is in flight.
         assert_eq!(run(&mut client, &format!("LLEN {key}")), Reply::Int(0));
         let both = format!("*70002\r\n$5\r\nRPUSH\r\n$1\r\n{key}\r\n{elements}LLEN {key}\r\n");
         client.send_raw(both.as_bytes()).unwrap();

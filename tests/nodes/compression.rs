@@ -32,7 +32,7 @@ fn syncs_and_writes_are_compressed_between_zones() {
     write(&cluster, "replicated");
     let after_writes = saved_bytes(&cluster, 0) - after_sync;
     assert!(after_writes > 100_000.0, "{after_writes} bytes saved by the writes");
-    assert!(saved_bytes(&cluster, 1) < 1.0, "this node only receives compressed data");
+    assert!(saved_bytes(&cluster, 1) < 1.0, "with compression off, a node must not compress");
 
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
     let mut client = cluster.client(1);

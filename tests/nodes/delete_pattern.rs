@@ -21,7 +21,7 @@ fn size(client: &mut Client) -> i64 {
     wait_for("the keys are counted", || client.run(&["DBSIZE"]).int())
 }
 
-/// Returns the number that a successful verb printed.
+/// Returns the number that a successful `chickadee del` printed.
 fn count(output: &Output) -> u64 {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).trim().parse().unwrap()
@@ -32,7 +32,7 @@ fn only_the_matching_keys_of_one_database_are_deleted_from_all_copies() {
     let mut cluster = Cluster::started(3, &["client.op_timeout=20s"]);
     let mut client = cluster.client(0);
     fill(&mut client, "page:", 1_500);
-    // One slot with several pages of keys.
+    // One slot with more keys than its primary visits for one request.
     fill(&mut client, "page:{tag}", 700);
     fill(&mut client, "user:", 300);
     assert_eq!(client.run(&["HSET", "page:hash", "a", "b"]).int(), Some(1));

@@ -1,5 +1,5 @@
-//! Messages pushed to clients: invalidations and key events from any node, and redirects when a
-//! node stops or a slot map is stale.
+//! Messages pushed to clients: invalidations and key events from any node, and `MOVING` when a node
+//! stops. Also the `MOVED` reply to a client whose slot map is stale.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +15,12 @@ fn words(line: &str) -> Vec<&str> {
 fn tracking_clients(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
     let mut reader = cluster.client(node);
     let mut listener = cluster.client(node);
-    let id = listener.run(&words("CLIENT ID")).int().expect("a client has a number");
+    let id = listener.run(&words("CLIENT ID")).int().expect("`CLIENT ID` returns an integer");
     listener.run(&words("SUBSCRIBE __redis__:invalidate"));
     let switch = format!("CLIENT TRACKING ON REDIRECT {id}{options}");
     assert_eq!(reader.run(&words(&switch)), ok());
     let mut unheard: Vec<String> = (0..64).map(|number| format!("first{number}")).collect();
-    wait_for("changes at all nodes are told", || {
+    wait_for("invalidations arrive from all nodes", || {
         for name in &unheard {
             reader.run(&["GET", name]);
             reader.run(&["SET", name, "v"]);
@@ -58,11 +58,12 @@ fn expect_invalidation(listener: &mut Client, name: Option<&str>) {
         Some(name) => invalidates(message, name),
         None => *message == invalidation(NIL),
     };
-    while !is_wanted(&listener.receive().expect("something is to be forgotten")) {}
+    while !is_wanted(&listener.receive().expect("an invalidation arrives")) {}
 }
 
-/// Writes a key with `SET name rest` and makes the reader track it. The reader reads after the
-/// event of that write has arrived, because a late event would end the tracking of the key.
+/// Writes a key with `SET name rest` and makes the reader track it. An invalidation ends the
+/// tracking of its key, so the reader's final `GET` waits until the invalidation for that write has
+/// arrived.
 fn track_key(
     writer: &mut Client,
     reader: &mut Client,
@@ -108,7 +109,7 @@ fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
                 0 => writer.run(&["SET", &name, "new"]),
                 1 => writer.run(&["DEL", &name]),
                 2 => writer.run(&["APPEND", &name, "er"]),
-                // The only key that expires, among many that do not.
+                // Only this change gives the key an expiry. The keys of the other cases have none.
                 _ => writer.run(&["PEXPIRE", &name, "100"]),
             };
             expect_invalidation(&mut listener, Some(&name));
@@ -157,7 +158,7 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
     let mut writer = cluster.client(1);
     let mut first = (0..64).map(|n| format!("first{n}")).collect::<Vec<_>>();
     let mut known = 0;
-    wait_for("the events of all nodes are told", || {
+    wait_for("events arrive from all nodes", || {
         for name in &first {
             writer.run(&["SET", name, "v"]);
         }
@@ -192,7 +193,8 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
         assert_eq!(hear(&name), "set expire incrby persist incrbyfloat append del");
         writer.run(&["SET", &name, "v", "PX", "100"]);
         assert_eq!(hear(&name), "set expire expired");
-        // The command usually runs before the expiry sweep, which then finds nothing.
+        // The command usually runs before the background sweep has removed the expired key, so the
+        // sweep finds nothing. The event `expired` must still be published.
         for command in ["DEL _", "SET _ w"] {
             writer.run(&["SET", &name, "v", "PX", "1"]);
             wait_for("it has expired", || (writer.run(&["GET", &name]) == NIL).then_some(()));
@@ -204,7 +206,7 @@ fn events_of_keys_are_published_at_the_nodes_that_ask_for_them() {
     }
 }
 
-/// The events are several times the size of a node's event log.
+/// The events total several times the capacity of the log in which a primary buffers key events.
 #[test]
 fn every_key_of_a_mass_expiry_is_reported_once() {
     const KEYS: usize = 12_000;
@@ -256,7 +258,7 @@ fn by_default_a_node_that_stops_names_no_address() {
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
     let heard = without.rest();
     assert!(heard.ends_with(">4\r\n$6\r\nMOVING\r\n:1\r\n:30\r\n_\r\n"), "{heard}");
-    assert!(!with.rest().contains("MOVING"), "it expects an address in the message");
+    assert!(!with.rest().contains("MOVING"), "a client that requires an address gets no `MOVING`");
 }
 
 #[test]
@@ -294,10 +296,10 @@ fn a_cluster_client_with_a_stale_map_is_redirected_once() {
             value => assert_eq!(value, bulk("v")),
         }
     }
-    let [(number, text), rest @ ..] = &redirects[..] else { panic!("it keeps its old map") };
-    assert!(rest.len() < 3, "it is told all the time: {redirects:?}");
+    let [(number, text), rest @ ..] = &redirects[..] else { panic!("no `MOVED` was sent") };
+    assert!(rest.len() < 3, "too many redirects: {redirects:?}");
     let other = cluster.nodes[1].address("cluster");
     assert!(text.starts_with("MOVED ") && text.ends_with(&format!(" {other}")), "{text}");
-    assert_eq!(client.run(&["GET", &name(*number)]), bulk("v"), "it is answered all the same");
+    assert_eq!(client.run(&["GET", &name(*number)]), bulk("v"), "a retry is proxied");
     assert_eq!(Client::connect(other).run(&["GET", &name(*number)]), bulk("v"));
 }

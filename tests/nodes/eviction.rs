@@ -40,7 +40,8 @@ fn wait_verdict(node: &Node, part: &str, words: &str) {
     wait_for(words, || node.status()?["verdict"][part].as_str()?.contains(words).then_some(()));
 }
 
-/// Each value grows to twice the share of a shard while unread keys are written.
+/// Each value grows to twice one store shard's share of the memory budget. Meanwhile the test keeps
+/// the cache full with keys that it never reads.
 #[test]
 fn values_of_all_types_grow_in_a_full_cache_and_reach_their_replicas() {
     let mut cluster = Cluster::started(2, &["memory.limit=32MiB"]);
@@ -86,7 +87,7 @@ fn a_transaction_evicts_none_of_its_keys_and_a_value_can_take_most_of_the_budget
     assert!(!client.run(&["SET", "{t}large", &large]).is_error());
     assert!(!client.run(&["GET", "{t}oldest"]).is_error());
     assert_eq!(client.run(&["EXEC"]), Reply::Array(Some(vec![ok(), bulk("unread")])));
-    assert_eq!(client.run(&["SET", "{t}large", &large]), ok(), "it replaces itself");
+    assert_eq!(client.run(&["SET", "{t}large", &large]), ok(), "the old value makes room");
     let keys = client.run(&["DBSIZE"]);
     assert!(is_oom(&client.run(&["APPEND", "{t}large", &large])));
     assert_eq!(client.run(&["STRLEN", "{t}large"]), Reply::Int(10 << 20));

@@ -65,9 +65,9 @@ fn assert_survives_node_death(mut command: Command, probe: &[&str]) {
         first.contains("\"name\": \"user 7\"") || first.contains("\"name\":\"user 7\""),
         "{first}"
     );
-    assert!(slow >= Duration::from_secs(1), "it comes from the slow source");
+    assert!(slow >= Duration::from_secs(1), "the first request must miss the cache");
     let cached = |cluster: &Cluster| cluster.client(2).run(&["GET", "user:7"]).text();
-    assert_eq!(cached(&cluster).as_ref(), Some(&first), "another node has it");
+    assert_eq!(cached(&cluster).as_ref(), Some(&first), "the service must cache its response");
     cluster.nodes[0].kill();
     let (second, _) = request_user(port).unwrap();
     assert_eq!(second, first);

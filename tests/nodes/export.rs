@@ -34,7 +34,7 @@ const LONG_ENTRIES: &str = "
 const EXPIRING_FIELDS: &str =
     "HSET timed a 1 b 2 c 3; HEXPIRE timed 3600 FIELDS 1 a; HEXPIRE timed 7200 FIELDS 1 c";
 
-/// Settings under which a value of a megabyte exceeds a reply.
+/// Settings under which a value of a megabyte does not fit in one reply.
 const SHORT_REPLIES: &[&str] = &["client.max_value_size=1MiB", "client.output_buffer_limit=1MiB"];
 
 fn fill(client: &mut Client) {
@@ -99,8 +99,8 @@ fn finish(export: Child) -> Summary {
     Summary { code: output.status.code(), counts, notes: String::from_utf8(output.stderr).unwrap() }
 }
 
-/// Starts an export that the caller expects to stall, and waits until it has connected as the
-/// node's only client.
+/// Starts an export that the caller expects to wait for an unavailable node, and waits until it has
+/// connected as the node's only client.
 fn start_held_up(node: &Node, backup: &Backup) -> Child {
     let has_clients = || node.metric("chickadee_clients", "") > 0.0;
     wait_for("earlier clients have gone", || (!has_clients()).then_some(()));
@@ -140,7 +140,8 @@ fn payloads_travel_from_each_real_server_and_back() {
         let mut theirs = real.client();
         fill(&mut theirs);
         if server == Server::Redis7 {
-            // The newer servers frame a value of this size differently, and refuse the older form.
+            // Redis 8 and Valkey encode a listpack element of this size differently, and refuse the
+            // encoding of Redis 7.
             run(&mut theirs, &format!("XADD boundary 1-1 f {}", "x".repeat(16_378)));
         } else {
             run(&mut theirs, EXPIRING_FIELDS);
@@ -250,7 +251,7 @@ fn an_export_has_the_function_libraries() {
     loaded.assert_equals(&Contents::of(&mut client));
 }
 
-/// Stores a value of each type that exceeds [`SHORT_REPLIES`].
+/// Stores a value of each type that does not fit in one reply under [`SHORT_REPLIES`].
 fn fill_large(client: &mut Client) {
     let filler = "x".repeat(2_000);
     for n in 1..=600 {

@@ -3,11 +3,12 @@
 use crate::support::Cluster;
 use crate::support::resp::Reply;
 
-/// A node dies and restarts right after a handover to it. Its slots must fail over at once, without
-/// waiting out the handover.
+/// A node dies and restarts right after it has received slots by handover. These slots must fail
+/// over at once. The other nodes must not wait, as they do while a handover may still be under way.
 #[test]
 fn a_node_that_dies_with_new_roles_is_replaced_at_once() {
-    // With `acks=one` no command waits for the dying replica, which would make its outcome unknown.
+    // With `acks=one` no write waits for the killed replica. Such a wait could end with the error
+    // *outcome unknown*.
     let mut cluster = Cluster::started(3, &["cluster.acks=one"]);
     cluster.nodes[2].kill();
     cluster.nodes[2].start();

@@ -38,7 +38,7 @@ tls_key_file = "client.key"
 tls_client_ca_file = "clients.pem"
 "#;
 
-/// The exit code of a verb, and all that it printed.
+/// The exit code of a `chickadee` subcommand, and all that it printed.
 struct Exit {
     code: i32,
     output: String,
@@ -88,7 +88,7 @@ impl Setup {
         Exit { code: done.status.code().unwrap(), output }
     }
 
-    /// Asserts that all three verbs exit with 2 and print `cause`.
+    /// Asserts that `config check`, `doctor` and `serve` all exit with 2 and print `cause`.
     fn assert_refused(&self, cause: &str) {
         for verb in
             ["config check settings", "doctor --json --config settings", "serve --config settings"]
@@ -101,7 +101,7 @@ impl Setup {
         }
     }
 
-    /// Asserts that both checks pass and print `warning`.
+    /// Asserts that `config check` and `doctor` both succeed and print `warning`.
     fn assert_warned(&self, warning: &str) {
         for verb in ["config check settings", "doctor --json --config settings"] {
             let Exit { code, output } = self.run(verb);

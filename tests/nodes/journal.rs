@@ -85,7 +85,9 @@ fn without_a_journal_its_format_is_refused() {
     assert!(errors.contains("set it to auto"), "{errors}");
 }
 
-/// Returns a command that runs the program with `folder` mounted over the journal's folder.
+/// Returns a command that runs the program with `folder` mounted over the journal's folder, in a
+/// private mount namespace. If that is not possible, reports the test as skipped and returns
+/// `None`.
 fn with_journal(folder: &Path) -> Option<Command> {
     let script = "mount -t tmpfs none /run && mkdir -p /run/systemd/journal && \
                   mount --bind \"$0\" /run/systemd/journal && exec \"$@\"";

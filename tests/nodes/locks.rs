@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
-/// Moves all members of a sorted set to a list, with one token for each in a second list.
+/// Moves the members with score 0 from a sorted set to a list, and pushes a `1` to a second list
+/// for each of them.
 const RELEASE: &str = "local due = redis.call('zrangebyscore', KEYS[1], 0, 0)
     for _, job in ipairs(due) do
         redis.call('zrem', KEYS[1], job)
@@ -137,8 +138,9 @@ fn a_script_walks_over_all_keys_and_uses_each_that_it_finds() {
             std::iter::once("mset".to_owned()).chain((0..1_000).flat_map(pair)).collect();
         assert_eq!(client.run(&command), ok());
     }
-    // The script's addition fails on a missing value, so an attempt cannot continue past a key that
-    // is not locked yet.
+    // A script first sees an undeclared key as missing, and normally runs on to reveal the other
+    // keys that it needs. This script's addition fails on a missing value, so it stops at each key
+    // that is not locked yet.
     let flush = "local cursor, sum = '0', 0
         repeat
             local page = redis.call('scan', cursor, 'match', 'page:*')
@@ -198,8 +200,9 @@ fn a_transaction_that_does_not_fit_writes_nothing() {
     assert_eq!(["0", "large"].map(|key| client.run(&["exists", key])), [1, 0].map(Reply::Int));
 }
 
-/// Symfony's tag cache saves an item like this. If the tag's set lists the item before the item
-/// exists, an invalidation deletes nothing, and the item then survives without its tag.
+/// Symfony's tag cache saves an item with a pipeline: `SET` of the item, then `SADD` of its name to
+/// the tag's set. If the tag's set lists the item before the item exists, an invalidation deletes
+/// nothing, and the item then survives without its tag.
 #[test]
 fn a_pipelined_reference_waits_for_the_value_that_it_names() {
     let cluster = Cluster::started(2, &UNHURRIED);

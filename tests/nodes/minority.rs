@@ -76,7 +76,7 @@ fn orderly_stops_end_no_majority_and_a_crashed_half_can_be_forgotten() {
     wait_for("only the crashed node counts against the majority", || {
         last.http("/readyz")?.1.contains("sees 1 of 2 nodes, but not n1").then_some(())
     });
-    wait_for("it is forgotten", || last.cli(&["forget", "n1"]).status.success().then_some(()));
+    wait_for("`forget` succeeds", || last.cli(&["forget", "n1"]).status.success().then_some(()));
     wait_code(last, "/readyz?majority", 200);
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
 }

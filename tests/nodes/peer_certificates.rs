@@ -87,7 +87,7 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
         assert!(reload(&cluster.nodes[number]) > 0.5);
         assert!(
             certificate_expiry(&cluster.nodes[number]) > before,
-            "the metric is that of the new one"
+            "the metric shows the expiry of the new certificate"
         );
     }
     fs::copy(next.join("ca.pem"), folder.join("ca.pem")).unwrap();
@@ -121,7 +121,7 @@ fn a_node_with_a_certificate_of_another_authority_is_kept_out() {
     add(&mut cluster, &ours, "n0");
     cluster.wait_settled(1);
     add(&mut cluster, &theirs, "n1");
-    // Another node has only the certificate derived from the secret.
+    // A third node has no certificate files, so it uses the certificate derived from the secret.
     cluster.add(&[]);
     for stranger in [1, 2] {
         wait_for("the stranger says that it is refused", || {
@@ -149,11 +149,11 @@ fn a_node_with_another_secret_is_kept_out_despite_its_certificate() {
     let mut settings = settings(folder.path(), "n1");
     settings.push(format!("security.secret_file={}", other.secret().display()));
     cluster.add(&settings.iter().map(String::as_str).collect::<Vec<_>>());
-    wait_for("it says why", || {
+    wait_for("the refused node gives the reason", || {
         let (code, reasons) = cluster.nodes[1].http("/readyz")?;
         (code == 503 && reasons.contains("peer uses another cluster secret")).then_some(())
     });
-    wait_for("so does the other side", || {
+    wait_for("the refusing node logs the reason", || {
         cluster.nodes[0].log().contains("peer uses another cluster secret").then_some(())
     });
     assert_eq!(cluster.nodes[0].status().unwrap()["members"]["alive"], 1);
@@ -186,6 +186,6 @@ fn certificates_are_made_privately_never_overwritten_and_shown_with_their_end() 
     let names = ["db1.example.com", "10.0.0.1", "peer.prod.chickadee"];
     assert_eq!(shown[0]["names"], serde_json::json!(names));
     run_cert(&["issue", "n2", "--ca", at, "--out", at, "--valid", "0s"]);
-    assert_eq!(show("n2.pem").0, Some(1), "it has ended");
+    assert_eq!(show("n2.pem").0, Some(1), "the certificate has expired");
     assert_eq!(show("n2.key").0, Some(1), "no certificate");
 }

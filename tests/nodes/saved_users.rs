@@ -14,7 +14,8 @@ use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::servers::Server;
 use crate::support::{Cluster, free_port, wait_for};
 
-/// Users that every server accepts. One more is made for each category.
+/// Users that every server accepts. `Migration::start` adds two for each ACL category: one with
+/// only that category, and one with all but that category.
 const USERS: &str = "split on >pw ~a* +get +mget +multi +exec (~b* +set +mget) (%R~c* &ch +@read +publish -keys)
     shop on >pw ~* &* +@all -@dangerous +info +migrate +config|get -cluster|links -function -script|debug
     first on >pw +select|0 +select|3 +debug|sleep (+echo|hi) ()
@@ -25,7 +26,7 @@ const DATABASE_USERS: &str = "low on >pw ~* &* +@all db=0,1
     mixed on >pw ~* +select +multi +exec db=0,3 (db=0 ~a* +get) (db=3 ~* +set)
     nowhere on >pw ~* &* +@all resetdbs";
 
-/// Requests whose arguments matter.
+/// Requests for which the result of the ACL check depends on the arguments.
 const REQUESTS: &str = "get a1,get b1,get c1,set a1 x,set b1 x,mget a1 a2,mget a1 b1,mget b1 b2 z,\
     mget c1 z,publish ch x,publish other x,subscribe ch other,select 0,select 3,select 9,echo HI,\
     copy a1 b1,copy b1 a1,copy c1 c2,copy a1 c1,swap,get,config,config nope,auth x";
@@ -102,17 +103,18 @@ fn ask(clients: &mut [Client; 2], request: &str) -> [Reply; 2] {
     clients.each_mut().map(|client| client.run(&words(request)))
 }
 
-/// Returns the shortest request of a command. Each argument is a valid count and database.
+/// Returns the shortest request of a command. Every argument is `1`, which is valid both as a count
+/// and as a database number.
 fn shortest_request(row: &CommandSpec) -> String {
     let name = row.name.replace('|', " ");
     let missing = usize::from(row.arity.unsigned_abs()).saturating_sub(words(&name).len());
     name + &" 1".repeat(missing)
 }
 
-/// Returns whether a node refuses this request although some server allows it.
+/// Returns whether it is acceptable that a node refuses this request although the server allows it.
 fn may_be_stricter(user: &str, request: &str) -> bool {
     match words(request)[0] {
-        // The servers disagree about the category.
+        // These commands are in `@blocking` on Redis 8 and Valkey, but not on Redis 7.0.
         "wait" | "waitaof" => user.ends_with("-blocking"),
         // Redis 7.0 and Valkey do not check the target if there is no source.
         "pfmerge" => user == "copier",
@@ -143,7 +145,7 @@ fn assert_same_rights(server: Server) {
             requests.iter().map(|_| client.receive().unwrap()).collect::<Vec<_>>()
         });
         for (request, (ours, theirs)) in requests.iter().zip(ours.into_iter().zip(theirs)) {
-            // Redis 7.0 has an older text.
+            // Redis 7.0 says "This user" where later servers name the user.
             let subject = format!("User {user}");
             let renewed = theirs.text().unwrap().replace("This user", &subject);
             let text = ours.text().unwrap();

@@ -137,8 +137,8 @@ fn an_endless_script_is_stopped_and_stores_nothing() {
     assert_eq!(stored, Reply::Int(0), "nothing of it was stored");
 }
 
-/// Each script ends only when it is killed, after the writes. If a write had to wait for it, the
-/// script would reach its time limit instead.
+/// The test kills each script only after another client has completed its writes. If one of those
+/// writes had to wait for the script, the script would end at its time limit instead.
 #[test]
 fn an_endless_script_blocks_no_other_client() {
     let cluster = Cluster::started(2, &["script.time_limit=50s"]);
@@ -198,8 +198,8 @@ fn a_script_that_runs_is_stopped_by_a_command_at_any_node() {
     assert!(text(&reply).contains("killed by user"), "{reply:?}");
 }
 
-/// Symfony's tag cache does this. Restarting the script for each command would exceed its time
-/// limit.
+/// Symfony's tag cache uses such a script. The node must not run the script again from its start
+/// for each `DEL`, or the script would exceed its time limit.
 #[test]
 fn a_script_deletes_thousands_of_keys_of_any_slots_one_by_one() {
     const CLEAR: &str = "local deleted = 0

@@ -36,7 +36,7 @@ fn values_of<'a>(field: &str, mut words: impl Iterator<Item = &'a str>) -> BTree
         .collect()
 }
 
-/// Returns the ports of one kind of all nodes but `own`.
+/// Returns the port of the listener named `which` at each node except `own`.
 fn other_ports(cluster: &Cluster, own: usize, which: &str) -> BTreeSet<String> {
     let others = cluster.nodes.iter().enumerate().filter(|(number, _)| *number != own);
     others.map(|(_, node)| node.address(which).port().to_string()).collect()
@@ -85,7 +85,8 @@ fn each_node_names_itself_lists_the_others_and_announces_their_loss() {
     assert_eq!(ask(&mut cluster.client(0), "PUBLISH news today"), "1");
     assert_eq!(words(&application.receive().unwrap()), "pmessage * news today");
 
-    // A stopping node sends its own listeners away, and the other nodes announce it too.
+    // A stopping node publishes `+switch-master` to its own subscribers, naming another node as the
+    // master. The other nodes publish the same event.
     let mut own = cluster.client(1);
     wait_for("the first node answers", || {
         let listed = ask(&mut own, "SENTINEL sentinels shop");

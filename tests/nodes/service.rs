@@ -116,7 +116,7 @@ fn the_manager_is_notified_of_readiness_health_and_stopping() {
     let mut service = Service::start("", &[]);
     service.wait_notified("READY=1\n");
     let (_, after) = service.notifications.split_once("READY=1\n").unwrap();
-    assert!(!after.contains("EXTEND_TIMEOUT_USEC"), "that would put the watchdog off: {after}");
+    assert!(!after.contains("EXTEND_TIMEOUT_USEC"), "that extends the watchdog timeout: {after}");
     service.wait_notified("STATUS=serving: 1 alive, 0 suspect; preferred primary of 16384 slots");
     service.wait_notified("WATCHDOG=1\n");
     assert!(is_socket(&service.folder.path().join("admin.sock")), "in $RUNTIME_DIRECTORY");

@@ -30,8 +30,8 @@ fn a_cluster_is_scaled_down_to_one_node_by_sigterm() {
     check(&mut client, "kept");
 }
 
-/// The remaining node is too full to hold the stopping node's slots, so their newest copies exist
-/// only in a snapshot.
+/// Two of three nodes stop, one after the other. The remaining node is too full to take the slots
+/// of the second, so their newest copies exist only in that node's snapshot.
 #[test]
 fn a_full_node_evicts_nothing_for_a_stopping_one_and_the_newest_snapshot_wins() {
     let mut cluster = Cluster::started(3, &["memory.limit=32MiB"]);

@@ -133,7 +133,7 @@ fn every_wrong_password_is_counted_in_the_log() {
     for _guess in 0..8 {
         assert!(client.run(&["AUTH", "wrong"]).is_error());
     }
-    let log = wait_for("the others are told", || {
+    let log = wait_for("the further refusals are logged", || {
         let log = cluster.nodes[0].log();
         log.contains("more logins refused").then_some(log)
     });
@@ -142,7 +142,8 @@ fn every_wrong_password_is_counted_in_the_log() {
 }
 
 /// A write that creates a long string of zeros must not hold the thread and the shard lock while
-/// the kernel allocates its zeros. Many in a row would make both nodes lose their primary roles.
+/// the kernel allocates the zeroed memory. Otherwise many such writes in a row would stall both
+/// nodes, which would then fence themselves.
 #[test]
 fn many_long_values_of_zeros_do_not_stall_the_node() {
     let cluster = Cluster::started(2, &["memory.limit=256MiB"]);
@@ -165,8 +166,8 @@ fn many_long_values_of_zeros_do_not_stall_the_node() {
     }
 }
 
-/// A connection must not stay charged for its last reply, or the clients of an idle pool would be
-/// closed.
+/// A reply that has been sent must no longer count against `client.buffers_limit`, or the node
+/// would close the idle connections of a pool.
 #[test]
 fn replies_that_were_read_cost_no_client_its_connection() {
     let settings = ["client.max_value_size=1MiB", "client.buffers_limit=16MiB"];

@@ -197,7 +197,7 @@ fn watch_and_select_keep_to_their_databases() {
     assert_eq!(run(&mut client, "watch a\nincr a\nmulti\nselect 2\nexec"), Reply::Array(None));
     assert_eq!(run(&mut client, "get a"), bulk("3"));
     let flushed = run(&mut client, "watch a\nmulti\nflushdb\nset a 4\nselect 0\nexec");
-    assert_eq!(flushed, array([ok(), ok(), ok()]), "its own flush is no change by others");
+    assert_eq!(flushed, array([ok(), ok(), ok()]), "its own FLUSHDB must not abort EXEC");
     assert_eq!(run(&mut client, "mget a b"), array([NIL, bulk("1")]));
 }
 
@@ -247,7 +247,8 @@ fn a_transaction_that_only_reads_sees_its_slots_at_one_moment() {
     }
 }
 
-/// Clients retry on a null reply, but not on an error in place of the watched key's value.
+/// If a watched key changes during `EXEC`, the reply must be null, which makes clients retry. It
+/// must not be an array with an error in place of that key's value, on which they do not retry.
 #[test]
 fn a_transaction_that_only_reads_answers_null_if_a_watched_key_changes_meanwhile() {
     let cluster = Cluster::started(2, &["peer.call_timeout=1s"]);

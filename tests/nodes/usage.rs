@@ -57,7 +57,7 @@ fn usage_counts_each_key_once_and_hides_rare_names() {
         &mut client,
         ["topsecret", "rare:one"].iter().map(|name| format!("SET {name} {page}{page}")),
     );
-    let usage = wait_for("the reads are in the window", || {
+    let usage = wait_for("the usage report includes the reads", || {
         send(&mut client, (0..50).map(|n| format!("MGET page:{n} absent:{n}")));
         let usage = cluster.nodes[1].json("/v1/usage")?;
         (row(&usage, "absent:")["hit_ratio"] == 0.0 && row(&usage, "page:")["hit_ratio"] == 1.0)
@@ -134,7 +134,8 @@ fn a_full_cache_shows_its_evictions_and_what_more_memory_would_buy() {
     let cluster = Cluster::started(1, &["memory.limit=8MiB"]);
     let mut client = cluster.client(0);
     let value = "v".repeat(1_000);
-    // The keys need one and a half times the memory. `NX` makes each write a fill after a miss.
+    // The keys need one and a half times the memory. With `NX`, a key is written only if it is
+    // missing, as by an application that fills its cache after a miss.
     let usage = wait_for("twice the memory would help", || {
         let pair = |n| [format!("GET item:{n}"), format!("SET item:{n} {value} NX")];
         send(&mut client, (0..11_000).flat_map(pair));

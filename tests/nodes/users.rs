@@ -52,7 +52,7 @@ fn every_password_in_the_file_works_until_a_reload_removes_it() {
     reload(node);
     assert!(error(&log_in("old")).starts_with("WRONGPASS"));
     assert_eq!(log_in("new"), ok());
-    assert_eq!(before.run(&["SET", "a", "b"]), ok(), "who is in stays in");
+    assert_eq!(before.run(&["SET", "a", "b"]), ok(), "an existing login stays valid");
 
     // A file without a password, and one with too many, change nothing.
     for (text, why) in [("\n\n", "holds no password"), (&*"x\n".repeat(9), "more than 8 passwords")]
@@ -190,7 +190,7 @@ fn accepted_and_refused_logins_are_in_the_audit_log() {
     assert_eq!(log_in("default", "right-secret"), ok());
     wait_for("the login is logged", || (!lines("client logged in").is_empty()).then_some(()));
     let refused = lines("login refused");
-    let [line] = &*refused else { panic!("one line for two: {refused:?}") };
+    let [line] = &*refused else { panic!("expected exactly one line: {refused:?}") };
     assert!(line.contains("(unknown)"), "{line}");
     assert!(lines("client logged in")[0].contains("default"));
     let log = node.log();
@@ -214,7 +214,7 @@ fn a_script_has_the_rights_of_its_user_at_every_node() {
         let text = format!("{reply:?}");
         assert!(text.contains("The user executing the script") && text.contains(what), "{text}");
     };
-    // Both nodes are the primary of some of these tags.
+    // Each of the two nodes is the primary of some of these tags.
     for tag in 0..16 {
         let [own, shared, other] = ["own", "shared", "other"].map(|end| format!("{{{tag}}}:{end}"));
         assert_eq!(free.run(&["MSET", &shared, "kept", &other, "hidden"]), ok());
@@ -222,9 +222,9 @@ fn a_script_has_the_rights_of_its_user_at_every_node() {
             &["EVAL", call, "1", &own][..],
             &["EVALSHA", &sha, "1", &own],
             &["EVAL", &long, "1", &own],
-            // This script finds its slot when it first touches a key.
+            // This script declares no keys, so its slot is known only when it first touches a key.
             &["EVAL", call, "0"],
-            // This script runs command by command.
+            // This script has keys in two slots, so it runs as a transaction at the coordinator.
             &["EVAL", call, "2", &own, "elsewhere:own"],
         ] {
             let mut run = |command: &[&str]| app.run(&[start, command].concat());
@@ -267,7 +267,7 @@ fn a_script_is_bound_to_the_selectors_and_databases_of_its_user() {
     let mut app = cluster.client(0);
     assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
     let script = "redis.pcall('select', ARGV[1]) return redis.call(unpack(ARGV, 2))";
-    // Both nodes are the primary of some of these keys.
+    // Each of the two nodes is the primary of some of these keys.
     for number in 0..8 {
         let [a, b] = ["a", "b"].map(|end| format!("{number}{end}"));
         let mut run = |rest: &[&str]| app.run(&[&["EVAL", script, "0"], rest].concat());
@@ -316,7 +316,7 @@ fn a_function_is_bound_to_the_selectors_and_databases_of_its_user() {
         redis.register_function{function_name = 'read', flags = {'no-writes'}, callback = relay}";
     assert!(error(&app.run(&["FUNCTION", "LOAD", library])).starts_with("NOPERM"));
     assert_eq!(cluster.client(1).run(&["FUNCTION", "LOAD", library]), bulk("relay"));
-    // Both nodes are the primary of some of these keys.
+    // Each of the two nodes is the primary of some of these keys.
     for number in 0..8 {
         let [a, b] = ["a", "b"].map(|end| format!("{number}{end}"));
         assert_eq!(app.run(&["FCALL", "write", "1", &b, "1", "SET", &b, "v"]), ok());

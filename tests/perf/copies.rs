@@ -1,8 +1,8 @@
 //! Compares the CPU time of two nodes with that of a Redis or Valkey primary and its asynchronous
 //! replica: `cargo bench --bench copies [-- peers|proxy]`.
 //!
-//! All clients connect to one node, so half of their commands are proxied. The part `proxy`
-//! measures what that costs.
+//! All clients connect to one node, so half of their commands are proxied. The argument `peers`
+//! selects the comparison with Redis and Valkey, and `proxy` measures what proxying costs.
 
 mod harness;
 #[path = "../support/mod.rs"]

@@ -2,7 +2,8 @@
 //! `cargo bench --bench fleet [-- NODES…]`.
 //!
 //! The load is the same at every size, and all clients connect to one node. Traffic is counted at
-//! the loopback device, with its headers, since reading a node's metrics would make it work.
+//! the loopback device, including packet headers. The nodes' metrics are not used, since reading
+//! them would add work to an idle node.
 
 mod harness;
 #[path = "../support/mod.rs"]
@@ -57,7 +58,8 @@ fn check_loopback() {
     }
 }
 
-/// Measures an empty cluster without clients. The full run covers a whole round of repair.
+/// Measures an empty cluster without clients. Unless `options.is_short` is set, the measurement
+/// lasts a whole `cluster.repair_interval`, so it includes the periodic repair.
 fn measure_idle(cluster: &Deployment, nodes: u32, options: &Options) -> [Figure; 4] {
     // The work that follows the last join is not idle work.
     sleep(Duration::from_secs(if options.is_short { 8 } else { 30 }));

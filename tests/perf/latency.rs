@@ -4,6 +4,8 @@
 //! The load is an open loop: each command has a time at which it is due, whether or not earlier
 //! ones were answered, and its latency counts from that time. A stall therefore shows in every
 //! command that it delays. The client polls without sleeping, and so takes one core.
+//!
+//! A *side* is one of the compared deployments. A *round* runs the load once on each side.
 
 mod harness;
 #[path = "../support/mod.rs"]
@@ -26,7 +28,8 @@ use harness::{alternate, median, peers};
 use support::{WAIT_TIMEOUT, now};
 
 const DEFAULT_RATE: u32 = 5_000;
-/// The highest rate. The commands of a round are encoded in advance.
+/// The highest rate. It bounds the memory for the commands of a round, which are encoded in
+/// advance.
 const RATE_MAX: u32 = 1_000_000;
 const CONNECTIONS: usize = 16;
 

@@ -13,7 +13,7 @@ use harness::load::{GET, Load, SET, fill, require_generator};
 use harness::options::{self, Options};
 use harness::peers;
 
-/// Commands on values of one size.
+/// Commands on collections of one size. In a command, `#` stands for a number below 200,000.
 struct Collections {
     title: &'static str,
     /// The commands that create the values.

@@ -1,5 +1,5 @@
-//! Measures the longest single calls of the local store: `cargo bench --bench stalls`. Times are
-//! the CPU time of the thread, so other load on the machine does not count.
+//! Measures how long a single call to a node's store can take: `cargo bench --bench stalls`. Times
+//! are the CPU time of the thread, so other load on the machine does not count.
 //!
 //! There are four workloads, and each call holds one lock:
 //!
@@ -87,7 +87,8 @@ fn store(limit: u64) -> Store {
     store
 }
 
-/// Writes as a node does: first a share of the eviction, then the record.
+/// Writes as a node does: under memory pressure, first does this write's share of the eviction, and
+/// then stores the entry.
 fn write(store: &Store, name: &str, clock: u64, value: &[u8], expires_at: Option<WallMillis>) {
     put(store, name, clock, BodyRef::String(value), expires_at);
 }

@@ -1,8 +1,9 @@
 //! Microbenchmarks of the local store: `cargo bench --bench store`. The figures are for comparing
-//! two versions on one machine. They are not limits.
+//! two versions on one machine. They are not checked against any threshold.
 //!
-//! Each group works on a store of 64 shards with 200,000 entries of 20-byte keys and 100-byte
-//! values; the evicting ones on a store that holds a quarter of the keys that are written.
+//! The benchmarks use a store of 64 shards with 200,000 entries of 20-byte keys and 100-byte
+//! values. The benchmark of eviction instead writes new keys to a store with room for about a
+//! quarter as many entries.
 
 #![expect(clippy::missing_docs_in_private_items, clippy::unwrap_used, reason = "a benchmark")]
 
@@ -39,7 +40,8 @@ fn store(limit: u64) -> Store {
     store
 }
 
-/// Writes as a node does: evicts ahead, reserves memory, then stores the record.
+/// Writes as a node does: evicts some entries if memory is short, reserves memory, then stores the
+/// record.
 fn write(store: &Store, number: u64, clock: u64, expires_at: Option<WallMillis>) {
     let place = place(store, number);
     let version = Version { term: 1, clock, origin: 1 };
@@ -138,7 +140,7 @@ fn chores(criterion: &mut Criterion) {
                     || store.lock_shard(index).sweep(later, 512, &mut |_| Remains::Nothing);
                 while sweep_some() > 0 {}
             }
-            assert_eq!(store.totals(later).keys, 0, "all are gone");
+            assert_eq!(store.totals(later).keys, 0, "the sweep must remove every key");
         };
         bench.iter_batched(expired, sweep, BatchSize::PerIteration);
     });

@@ -13,7 +13,7 @@ use crate::release::{
 use crate::replay::{self, with_answers};
 use crate::support::{PROGRAM, program, wait_for};
 
-/// Verbs that only read admin HTTP.
+/// Verbs that use only admin HTTP, and change nothing.
 const READING_VERBS: &[&str] = &[
     "status",
     "status --wait ready",

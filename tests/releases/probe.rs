@@ -37,7 +37,8 @@ const JSON_ROUTES: &[&str] = &[
 /// The routes that return other content.
 const OTHER_ROUTES: &[&str] = &["/", "/metrics", "/healthz", "/readyz", "/v1/events"];
 
-/// The routes that change state. Over TCP, a node refuses those that it has with 403.
+/// The routes that change state. A node serves them only on its Unix socket. Over TCP it answers
+/// 403, which shows that the release has the route.
 const ACTIONS: &[&str] =
     &["leave", "form", "forget", "cluster", "keys/add", "keys/use", "keys/remove"];
 
@@ -60,7 +61,8 @@ const JSON_VERBS: &[&str] = &[
     "del bird",
 ];
 
-/// The labels whose values depend on the members, the build, or the log.
+/// The metric labels of which only the name is recorded, because their values depend on the
+/// members, the build, or the levels of the lines logged so far.
 const OPEN_LABELS: &[&str] =
     &["peer", "node", "addr", "zone", "version", "revision", "protocol", "placement_id", "level"];
 
@@ -106,7 +108,8 @@ impl Surface {
                 }
                 "array"
             }
-            // Its fields are node names, and their values appear only over time.
+            // The fields of this object are node names, and their values appear only over time. So
+            // record only its type.
             Value::Object(_) if name.ends_with("past.nodes") => "object",
             Value::Object(fields) => {
                 for (field, value) in fields {
@@ -128,7 +131,8 @@ impl Surface {
         for (key, setting) in shown.as_object().unwrap() {
             self.add(format!("setting {key}"));
             self.add_json("output config show $.*", setting);
-            // Where a setting has a short flag, the completions leave out its long one.
+            // If a setting has a shorter flag, such as `--replicas`, the completions omit its full
+            // flag, `--cluster-replicas`. So test whether `serve` accepts the full flag.
             let flag = format!("--{}", key.replace(['.', '_'], "-"));
             let mut help = program_at(program);
             help.args(["serve", &format!("{flag}=true"), "--help"]);
@@ -170,8 +174,8 @@ impl Surface {
         self.add_output("cert show", &shown);
     }
 
-    /// Adds the commands and the fields of their reports. Some series appear only once they are
-    /// counted, so this also reads and writes keys of both nodes.
+    /// Adds the commands and the fields of their reports. Some metric series appear only after
+    /// their first event, so this also reads and writes keys of both nodes.
     fn add_commands(&mut self, cluster: &Cluster) {
         let mut client = cluster.client(0);
         let mut run = |line: &str| {

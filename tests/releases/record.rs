@@ -1,4 +1,5 @@
-//! Records the fixtures of a release with its real program: `tests/releases/record` runs this.
+//! Records the fixtures of a release by running that release's executable. The shell script
+//! `tests/releases/record` runs these tests.
 
 use std::fs;
 use std::path::PathBuf;
@@ -69,7 +70,7 @@ fn script() -> Vec<(String, String)> {
     plain.chain(made).map(|(write, read)| (write, read.to_owned())).collect()
 }
 
-/// Runs the commands of the script that the release supports, and returns the node's contents.
+/// Runs those commands of `script` that the release supports, and returns the node's contents.
 fn fill(node: &Node) -> Contents {
     let client = &mut Client::connect(node.address("client"));
     let commands = read(client, "COMMAND LIST").to_uppercase();

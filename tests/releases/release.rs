@@ -10,7 +10,7 @@ use crate::support::{Cluster, Node, program_at, wait_for};
 /// Settings under which a slow write on a busy machine does not count as a failed one.
 pub(crate) const LONG_TIMEOUTS: &[&str] = &["client.op_timeout=30s", "peer.call_timeout=10s"];
 
-/// Returns the program of the release under test, which `tests/releases/build` has built.
+/// Returns the program of the previous release, which `tests/releases/build` has built.
 pub(crate) fn released_program() -> PathBuf {
     std::env::var_os("RELEASE_PROGRAM").expect("tests/releases/run sets RELEASE_PROGRAM").into()
 }
@@ -41,7 +41,8 @@ pub(crate) fn cluster_of(program: &Path, count: usize) -> Cluster {
     for _ in 0..count {
         cluster.add(&[]);
     }
-    // Use the same release's command line, because it knows the field names of that release.
+    // Run `status` with the program that the nodes run, because another release may expect other
+    // field names in their answers.
     let goal = if count == 1 { "ready" } else { "replicated" };
     for node in cluster.nodes.iter().rev() {
         ask(program, node, &format!("status --wait {goal}"));

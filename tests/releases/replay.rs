@@ -41,7 +41,8 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Runs `test` with the path of a socket that serves `answers`, and 404 for other routes.
+/// Runs `test` with the path of a socket that serves `answers`. Of the routes without an answer,
+/// `/readyz` and `/metrics` get an empty 200, and the others 404.
 pub(crate) fn with_answers(answers: &Value, test: impl FnOnce(&Path)) {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("admin.sock");

@@ -14,7 +14,8 @@ use crate::workload::Writer;
 
 const NODES: usize = 3;
 
-/// Rounds that each writer completes in each stage of a node's restart.
+/// The rounds (calls of `Writer::write_round`) that each writer completes before a node stops,
+/// while it is down, and after it has returned.
 const ROUNDS: usize = 24;
 
 fn connect(address: SocketAddr) -> Client {

@@ -54,7 +54,8 @@ pub(crate) fn read(client: &mut Client, line: &str) -> String {
     words.join(" ")
 }
 
-/// Returns the contents of the node file and the key ring.
+/// Returns what the admin API reports of the node file and the key ring: the node id, two cluster
+/// facts, and the gossip keys.
 pub(crate) fn identity(node: &Node) -> Value {
     let facts = node.json("/v1/cluster").unwrap();
     let key = |key: &Value| format!("{} {} {}", key["id"], key["primary"], key["fingerprint"]);
@@ -79,7 +80,7 @@ fn install(from: &Path, to: &Path) {
     fs::set_permissions(to, fs::Permissions::from_mode(0o600)).unwrap();
 }
 
-/// Starts a node of this release on a copy of the data folder of `release`.
+/// Starts a node of the current build on a copy of the data folder of `release`.
 fn opened(release: &str) -> Cluster {
     let mut cluster = cluster_of(Path::new(PROGRAM), 1);
     install(&fixtures(release).join("secret"), &cluster.secret());

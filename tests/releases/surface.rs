@@ -1,4 +1,5 @@
-//! Every setting, verb, flag, route, JSON field, metric and command of a release is still there.
+//! The current program still offers the *surface* of each earlier release: every setting,
+//! subcommand, flag, route, JSON field, metric and command.
 
 use std::fs;
 use std::path::Path;
@@ -7,17 +8,21 @@ use crate::probe::Surface;
 use crate::release::{cluster_of, fixtures, recorded_releases, released_program};
 use crate::support::{PROGRAM, wait_for};
 
-/// The names of cc93d0a that conflict with 83c2581. The upgrade page of the manual lists them.
+/// Names that may be missing. The first build of 0.1.0 (commit cc93d0a) had them, but they conflict
+/// with the behaviour of the release 0.1.0 (commit 83c2581). The upgrade page of the manual lists
+/// them.
 const SUPERSEDED: &[&str] = &[
     // If both the old and the new label value existed, a sum over the label would count each
     // handover twice.
     "series chickadee_handovers_total{result=released}",
     "series chickadee_slots{role=owner}",
-    // Other names need `admin.hosts`, which protects the page from DNS rebinding.
+    // The status page is served under a foreign host name only if `admin.hosts` lists that name.
+    // This protects the page from DNS rebinding.
     "route GET cache1.example.com/",
 ];
 
-/// The name of the fixture: a name on each line, and after a tab its type if it has one.
+/// The fixture file with a release's surface. Each line has one name, followed by a tab and its
+/// type if it has one.
 pub(crate) const FILE: &str = "surface.txt";
 
 fn recorded(release: &str) -> Surface {
@@ -69,7 +74,8 @@ fn a_field_that_is_removed_or_changes_its_type_is_reported() {
     assert_eq!(lost(&old, &new), [field]);
 }
 
-/// 83c2581 did rename fields, so the probes of the two real programs must differ in them.
+/// Tests the comparison itself: 83c2581 renamed fields of cc93d0a, so comparing the recorded
+/// surfaces of these two builds must report the old names.
 #[test]
 fn the_names_that_83c2581_dropped_are_reported() {
     let old = recorded("cc93d0a");

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::stored::read;
 use crate::support::resp::Client;
 
-/// Keys of each type for one writer. They fall into slots of all nodes.
+/// The number of key groups that a writer uses in turn, one per round. A group has one key of each
+/// type. There are enough groups for the keys to fall into slots of all nodes.
 const GROUPS: usize = 12;
 
 /// A client that writes in rounds, to keys of its own.

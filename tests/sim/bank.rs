@@ -6,7 +6,8 @@
 //! - Every element is in exactly one queue.
 //! - While all running nodes are connected, every read observes both of these invariants.
 //!
-//! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run beside them.
+//! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run concurrently
+//! with the transactions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,7 +25,8 @@ const ACCOUNTS: usize = 4;
 const CLIENTS: usize = 4;
 const QUEUES: [&str; 3] = ["ready", "active", "delayed"];
 const ELEMENTS: usize = 5;
-/// The width of a journal entry. A journal soon has more blocks than are sent with a lock.
+/// The width to which the number in a journal entry is padded. A journal, the list of an account's
+/// entries, is thus soon too large for its primary to return in full when a transaction locks it.
 const PADDING: usize = 150;
 /// Longer than a transaction may take.
 const TIMEOUT: Duration = Duration::from_secs(14);
@@ -43,10 +45,10 @@ enum Outcome {
     Unknown,
 }
 
-/// The outcomes that were reported to the clients.
+/// The outcomes that were reported to the clients. Unrelated to the ledger of a slot's intents.
 #[derive(Default)]
 struct Ledger {
-    /// The outcome of each entry, and the number of journals that it belongs in, by its text.
+    /// Maps the text of each entry to its outcome and the number of journals that it belongs in.
     entries: BTreeMap<String, (Outcome, usize)>,
     has_elements: bool,
 }
@@ -79,7 +81,7 @@ fn outcome(reply: &io::Result<Reply>) -> Outcome {
 fn text(reply: &Reply) -> String {
     match reply {
         Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
-        other => panic!("a string is {other:?}"),
+        other => panic!("expected a string, got {other:?}"),
     }
 }
 
@@ -88,7 +90,7 @@ fn number(reply: &Reply) -> i64 {
 }
 
 fn elements(reply: &Reply) -> &[Reply] {
-    let Reply::Array(elements) = reply else { panic!("an array is {reply:?}") };
+    let Reply::Array(elements) = reply else { panic!("expected an array, got {reply:?}") };
     elements
 }
 
@@ -107,7 +109,8 @@ fn check_queues(queues: &[Reply]) {
     assert_eq!(found, expected, "an element is lost or doubled");
 }
 
-/// Runs transactions until `over` returns true, then checks the ledger through the `settled` node.
+/// Runs transactions until `over` returns true, then checks the stored data against the recorded
+/// outcomes. `settled` yields the node to read from, once the cluster has settled.
 pub(crate) async fn trade(
     seed: u64,
     nodes: Vec<SocketAddr>,

@@ -9,10 +9,12 @@ use chickadee::resp::Reply;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// The timeout for one reply. It is longer than the deadline of a command.
+/// The timeout for one reply. It is longer than the time after which a node gives up on a command
+/// and replies with an error.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The timeout for connecting. An absent node does not refuse connections.
+/// The timeout for connecting. A simulated node that is down does not refuse a connection: it does
+/// not answer at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A connection to one of several nodes. After an error, the next node is tried.
@@ -27,7 +29,8 @@ impl Client {
         Self { addresses, stream: None }
     }
 
-    /// Runs a command. After an error its outcome is unknown, unless the connection was refused.
+    /// Runs a command. After an error the command may have been executed, unless the error is
+    /// `ConnectionRefused`.
     pub(crate) async fn run(&mut self, args: &[&str]) -> io::Result<Reply> {
         self.run_within(REPLY_TIMEOUT, args).await
     }

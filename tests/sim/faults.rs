@@ -1,4 +1,4 @@
-//! The faults of a world, drawn from its seed.
+//! The faults of a world (one simulated run of a cluster and its clients), drawn from its seed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -57,11 +57,12 @@ pub(crate) enum Kind {
     /// Traffic between the node and its peers is held for 200 ms in every 500 ms.
     Lag,
     /// Like `Lag`, but for 800 ms in every second, which exceeds the timeouts of rounds and pings.
-    /// Only `stories` use this.
+    /// Never drawn at random: only the fixed scripts in `stories` use this.
     Crawl,
     /// Datagrams of all nodes are dropped and duplicated at random.
     Noise,
-    /// The link to the node is throttled from now on. Only `stories` use this.
+    /// The link to the node is throttled, and stays so after the fault ends. Never drawn at random:
+    /// only the fixed scripts in `stories` use this.
     Narrow,
     /// The wall clock of the node's host is off by an hour, then corrected.
     Skew,
@@ -123,7 +124,7 @@ pub(crate) struct Script {
     /// Whether each disk operation takes over a second.
     #[serde(default)]
     pub(crate) slow_disks: bool,
-    /// Whether clients only write pairs of keys.
+    /// Whether every write of the clients is an `MSET` of two keys of one slot.
     #[serde(default)]
     pub(crate) only_pairs: bool,
     /// The episodes, in order. Each starts after the world has settled.
@@ -164,7 +165,7 @@ impl Script {
             lopsided: rng.random_bool(0.25),
             saving: rng.random_bool(0.3),
             quorum: copies == 3 && rng.random_bool(0.5),
-            // New draws go last, so that existing seeds keep their earlier values.
+            // New draws go last, so that existing seeds keep their values for the fields above.
             slow_disks: rng.random_bool(0.2),
             only_pairs: false,
             troubles,
@@ -176,8 +177,8 @@ impl Script {
         self.troubles.iter().flat_map(|trouble| &trouble.faults)
     }
 
-    /// Returns whether all running nodes stay connected, so that only one side can acknowledge
-    /// writes.
+    /// Returns whether all running nodes stay connected, so that the cluster never splits into
+    /// sides that each acknowledge writes.
     pub(crate) fn stays_connected(&self) -> bool {
         self.faults().all(|fault| fault.kind.stays_connected())
     }
@@ -227,7 +228,7 @@ fn harsh_kind(rng: &mut StdRng) -> Kind {
 
 fn any_of(rng: &mut StdRng, nodes: &BTreeSet<usize>) -> usize {
     let chosen = rng.random_range(0..nodes.len());
-    nodes.iter().copied().nth(chosen).expect("one of them")
+    nodes.iter().copied().nth(chosen).expect("the index is in range")
 }
 
 fn without(nodes: &BTreeSet<usize>, one: usize) -> BTreeSet<usize> {
@@ -317,7 +318,8 @@ impl Fault {
     }
 }
 
-/// Drops the large datagrams to `host` that exceed [`THROTTLED_BYTES`] in a period.
+/// Limits the datagrams to `host` to [`THROTTLED_BYTES`] per 50 ms, and drops the excess. Datagrams
+/// of less than 1,000 bytes always pass, and are not counted.
 fn throttle(host: IpAddr) {
     let mut period = 0;
     let mut sent = 0;

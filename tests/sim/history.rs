@@ -1,8 +1,9 @@
 //! The history of a client's commands and replies, and the final values that it allows.
 //!
 //! A client has its own keys and runs one command at a time, so its history is totally ordered. A
-//! key holds the last acknowledged value, or that of a later write of unknown outcome. Claims (`SET
-//! NX`) are shared by all clients: each may be granted only once.
+//! key holds the last acknowledged value, or that of a later write of unknown outcome. A *claim*
+//! here is a key that all clients try to set with `SET NX`: it may be granted only once. A *log* is
+//! a string that a client extends with `APPEND`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,7 +17,7 @@ use super::client::Client;
 
 /// The number of hash tags. With so few slots, each is written to during every fault.
 const TAGS: u64 = 24;
-/// A TTL in seconds that outlasts any world.
+/// A TTL in seconds that outlasts any world (one run of the simulation).
 const LONG_TTL: &str = "900";
 /// The number of hash tags for logs. With so few, logs grow long enough to be replicated as
 /// changes.
@@ -67,7 +68,7 @@ pub(crate) enum CommandOutcome {
 pub(crate) struct Counts {
     /// Acknowledged.
     pub(crate) acknowledged: usize,
-    /// Refused for certain.
+    /// Certainly not executed.
     pub(crate) not_executed: usize,
     /// Of unknown outcome.
     pub(crate) unknown: usize,

@@ -1,4 +1,4 @@
-//! Node logs with simulated timestamps, for debugging a seed.
+//! Node logs with simulated timestamps, for debugging the simulation of one random seed.
 
 use std::fmt;
 

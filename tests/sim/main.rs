@@ -10,14 +10,15 @@
 //! - dropped and duplicated datagrams;
 //! - nodes that join or leave.
 //!
-//! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed script
-//! (`stories`). Each world runs in its own process (`subprocess`), with seeded entropy (`entropy`).
-//! `scale` counts the traffic of larger clusters.
+//! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed
+//! *script*, which is a predefined sequence of faults (`stories`). Each world runs in its own
+//! process (`subprocess`), with seeded entropy (`entropy`). `scale` counts the traffic of larger
+//! clusters.
 //!
 //! The invariants:
 //!
-//! - no acknowledged write is lost, no claim is granted twice, and no write that was reported as
-//!   not executed is visible (`history`);
+//! - no acknowledged write is lost, no two clients succeed with `SET NX` on the same key, and no
+//!   write that was reported as not executed is visible (`history`);
 //! - pipelined commands run in order (`pipeline`);
 //! - a client with a local cache receives every invalidation (`tracking`);
 //! - blocked workers pop each element of a queue once, in order (`workers`);
@@ -68,10 +69,10 @@ use faults::Kind;
 use subprocess::WorldSpec;
 use world::{Outcome, SETTLING_MAX};
 
-/// The number of seeds within which each disabled rule must cause a failure.
+/// With any one protocol rule disabled, at least one of this many seeds must fail.
 const BROKEN_RULE_SEEDS: u64 = 50;
 
-/// The default number of seeds. The gate runs 200.
+/// The default number of seeds. The full CI run, `.ci/run`, uses 200.
 const SEEDS: u64 = 40;
 
 /// Returns the seeds that the environment selects: one seed, a count, or a range.

@@ -29,7 +29,7 @@ use super::client::Client;
 use super::world::{CLIENT_PORT, EPOCH, GOSSIP_PORT, TICK, default_config, name, unsettled_roles};
 use super::{entropy, log};
 
-/// The sizes that the gate runs.
+/// The sizes if `SIM_NODES` is not set, as in the full CI run (the *gate*).
 const DEFAULT_SIZES: &str = "3,6";
 const SEED: u64 = 1;
 /// The longest wait for a condition.
@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time for the work that follows the last join.
 const REST: Duration = Duration::from_secs(30);
-/// The time for which the idle cluster is observed: one round of repair.
+/// The time for which the idle cluster is observed: the default `cluster.repair_interval`.
 const IDLE_WINDOW: Duration = Duration::from_mins(1);
 /// The time for which the cluster is observed after a crash. The dead node stays on the ring for
 /// longer than that, so no slot is synced.
@@ -231,7 +231,8 @@ struct Measurement {
 }
 
 fn measure(nodes: usize) -> Measurement {
-    // The test's thread has already drawn entropy, so use a new thread.
+    // Use a new thread: the test's thread already has random state, such as the keys of hash maps,
+    // that does not come from the seed.
     let simulation = std::thread::spawn(move || {
         entropy::seed(SEED);
         let mut fleet = Fleet::start(nodes);

@@ -11,15 +11,17 @@ use tokio::time::sleep;
 use super::client::Client;
 
 const SLEEPERS: usize = 6;
-/// The time within which all must wake. It is less than the two seconds after which a coordinator
-/// asks the primary again.
+/// The time within which all clients must wake. Without a wake-up, a coordinator asks the primary
+/// for data again after two seconds. This timeout is shorter, so that such a request cannot hide a
+/// lost wake-up.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn key(sleeper: usize) -> String {
     format!("bell:{sleeper}")
 }
 
-/// Blocks the clients until the world has settled, then wakes them through the `settled` node.
+/// Keeps the clients blocked until `settled` yields the address of a node, which it does once the
+/// cluster has settled after the faults. Then pushes their elements through that node.
 pub(crate) async fn wait(nodes: Vec<SocketAddr>, settled: impl Future<Output = SocketAddr>) {
     let sleepers = (0..SLEEPERS).map(|sleeper| {
         let mut own = nodes.clone();

@@ -1,8 +1,9 @@
 //! Worlds whose only faults are graceful stops. They overlap, in any number and order, among up to
 //! seven nodes.
 //!
-//! No acknowledged write may be lost while one node stays or all come back in time. Writes are
-//! accepted with one copy, so a stopping node often has the only one.
+//! No acknowledged write may be lost as long as one node keeps running, or all nodes restart before
+//! they are removed from the ring. Writes are accepted with one copy, so a stopping node often has
+//! the only one.
 
 use chickadee::cluster::fault_injection::Rule;
 use rand::rngs::StdRng;
@@ -15,7 +16,8 @@ use super::{in_parallel, seeds};
 
 /// The largest number of nodes in a world.
 const NODES_MAX: usize = 7;
-/// Seeds that are multiples of this get such a world.
+/// Only seeds that are multiples of this get a world of overlapping stops. A seed that is selected
+/// alone always gets one.
 const EVERY: u64 = 8;
 
 const fn stop(node: usize, after: u64, lasts: u64) -> Fault {
@@ -48,7 +50,8 @@ fn draw(seed: u64) -> Script {
     // The nodes stop either all at once, as a shell script would stop them, or one after the other.
     let spread = if rng.random_bool(0.3) { 200 } else { 5_000 };
     let first_level = rng.random_bool(0.25);
-    // A node that is away for longer than the ring's grace period needs a custodian for its slots.
+    // With a short grace period, stopped nodes are removed from the ring before they return. A slot
+    // whose whole replica set stops then survives only at a custodian, so one node must stay.
     let short_grace = !first_level && stopping.len() < nodes && rng.random_bool(0.5);
     let mut fault = |node| stop(node, rng.random_range(0..spread), rng.random_range(2_000..9_000));
     let faults = stopping.into_iter().map(&mut fault).collect();
@@ -59,7 +62,7 @@ fn draw(seed: u64) -> Script {
 /// Returns the world in which breaking a rule about stops loses data.
 pub(crate) fn script_for_rule(rule: Rule) -> Script {
     if rule == Rule::Custody {
-        // Two nodes are scaled away and removed from the ring.
+        // Two nodes stop, as in a scale-down, and stay away until they are removed from the ring.
         let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
         return Script { short_grace: true, ..world(3, faults) };
     }

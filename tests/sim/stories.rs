@@ -1,5 +1,6 @@
-//! Regression tests: worlds with a fixed script. A seed alone would not do, since it gives a
-//! different world whenever the generator changes.
+//! Regression tests, called *stories*: simulated runs (worlds) with a fixed `Script` of settings
+//! and faults. A seed alone would not do, since it gives different faults whenever `Script::draw`
+//! changes.
 
 use super::faults::{Episode, Fault, INITIAL_NODES, Kind, Script};
 use super::in_parallel;
@@ -96,8 +97,9 @@ fn a_cluster_that_was_slow_for_a_minute_recovers_by_itself() {
     run_story_with(&Script { nodes: slow.len(), short_grace: false, ..strict(&[&slow]) }, 0..2);
 }
 
-/// Ten nodes join at once, so each syncs only its final share. Then a joining node dies, which
-/// changes the shares of the others, or a node dies from which they sync.
+/// Ten nodes join at once, so each syncs only its final share: the slots that it will hold once all
+/// ten are on the ring. Then a joining node dies, which changes the shares of the others, or a node
+/// dies from which they sync.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_mass_join_loses_no_write() {
@@ -120,9 +122,9 @@ fn run_story_with(script: &Script, seeds: std::ops::Range<u64>) {
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
-/// A node whose traffic is dropped for nine seconds is removed from the ring, and takes the primary
-/// role of all slots on its own side. When it returns, the others must not drop their copies
-/// because of its claims, or lose acknowledged writes to its higher term.
+/// A node whose outgoing traffic is dropped for nine seconds is removed from the ring, and takes
+/// the primary role of all slots on its own side. When it returns, the others must not drop their
+/// copies because of the roles that it took, or lose acknowledged writes to its higher term.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_that_was_declared_dead_reverts_no_write() {
@@ -145,8 +147,8 @@ fn a_node_that_lost_its_folder_is_replaced_by_itself() {
 
 /// A node joins while another is mute (its outgoing traffic is dropped), so the mute node does not
 /// learn the new node's address. A call that cannot be made must not count as unanswered. Otherwise
-/// the mute node considers the new one unreachable, lifts its fence without asking any node, and
-/// deposes all primaries.
+/// the mute node considers the new one unreachable, ends its fence (becomes eligible for primary
+/// roles again) without asking any node, and deposes all primaries.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_member_that_cannot_be_called_still_counts_as_reachable() {
@@ -178,8 +180,8 @@ fn after_a_split_into_single_nodes_both_copies_count() {
 }
 
 /// Two of three copies are enough for an acknowledgement. The replica that takes over from a dead
-/// primary may have missed a write, even if it was proved equal earlier. It must ask the third
-/// node, which acknowledged that write.
+/// primary may have missed a write, even if its copy was earlier proved equal to the primary's. It
+/// must ask the third node, which acknowledged that write.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_new_primary_asks_all_replicas_where_fewer_acknowledge() {
@@ -198,9 +200,9 @@ fn quorum_of_three(quiet: u64, faults: &[Fault]) -> Script {
 }
 
 /// One of three nodes is mute for ten seconds. It considers one peer dead and the other
-/// unreachable. If it lifted its fence without any answer, it would take all primary roles. Its
-/// queued messages would later depose the other node, and lose writes that two nodes have
-/// acknowledged.
+/// unreachable. If it ended its fence although no peer has answered, it would take all primary
+/// roles. Its queued messages would later depose the primaries on the other side, and lose writes
+/// that two nodes have acknowledged.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_without_any_answer_stays_fenced() {
@@ -253,8 +255,8 @@ fn a_fenced_node_takes_no_primary_role() {
 }
 
 /// A partitioned node suspects the others, which cannot refute the suspicion. It must not declare
-/// them dead when it returns: they would be fenced, and slots would have no primary, seconds after
-/// the cluster has settled.
+/// them dead when it returns: on learning of that they would fence themselves, and slots would have
+/// no primary, seconds after the cluster has settled.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_back_from_a_partition_considers_the_others_alive() {
@@ -304,8 +306,9 @@ fn a_command_from_before_a_stall_is_not_executed() {
 }
 
 /// A node is partitioned for longer than tombstones are kept. It has keys that were written after
-/// its sync, never covered by a repair, and deleted meanwhile. They must not come back with it,
-/// even if it becomes the primary of their slot.
+/// its sync, and that no repair has compared, so its watermark does not cover them. These keys are
+/// deleted during the partition. They must not come back with it, even if it becomes the primary of
+/// their slot.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
@@ -340,9 +343,9 @@ fn a_former_replica_keeps_its_copy_until_every_write_has_arrived() {
     }
 }
 
-/// A node returns and dies again before it has its copies. The dead node must still count, so that
-/// a former replica keeps the only copy besides the primary's. Otherwise writes are lost when the
-/// primary dies too.
+/// A node returns, and is partitioned and declared dead again before it has its copies. It must
+/// still count as a member of the replica set that is not in sync, so that a former replica keeps
+/// the only copy besides the primary's. Otherwise writes are lost when the primary dies too.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_former_replica_is_needed_while_a_member_of_the_set_is_dead() {
@@ -400,8 +403,9 @@ fn a_slow_disk_fences_nobody() {
     }
 }
 
-/// A sync must not put the final records of all slots into the replication queues at once. On a
-/// slow link they arrive late, and their retries queue behind them until nothing arrives in time.
+/// A sync ends each slot with a `Synced` item. It must not put those of all slots into the
+/// replication queues at once. On a slow link they arrive late, and their retries queue behind them
+/// until nothing arrives in time.
 #[test]
 #[ignore = "slow: the gate runs it"]
 fn a_node_joins_over_a_slow_link() {

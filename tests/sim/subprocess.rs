@@ -1,4 +1,5 @@
-//! Runs each world in a process of its own.
+//! Runs each *world* (one run of a simulated cluster, with its clients and faults) in a process of
+//! its own.
 //!
 //! Process-wide state in libraries would make a world depend on those that run beside it. For
 //! example, tokio seeds each runtime from the number of earlier runtimes, so a seed could fail
@@ -85,7 +86,8 @@ fn the_world_of_an_order() {
     log::start();
     let spec = std::env::var(SPEC_VARIABLE).expect("CHICKADEE_WORLD is set");
     let spec: WorldSpec = serde_json::from_str(&spec).expect("a valid specification");
-    // The test's thread has already drawn entropy, so use a new thread.
+    // Use a new thread: the test's thread already has random state, such as the keys of hash maps,
+    // that does not come from the seed.
     let world = thread::Builder::new().name(format!("seed {}", spec.seed));
     let world = world.spawn(move || spec.run_here()).expect("a thread can be started");
     let outcome = world.join().expect("every invariant holds");

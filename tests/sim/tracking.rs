@@ -14,8 +14,9 @@ use tokio::time::timeout;
 
 use super::client::{Client, next_reply};
 
-/// The number of keys in a generation. They are written for a while and then never again, so a
-/// missed invalidation leaves a stale value for ever.
+/// The number of keys in a *generation*: a group of keys that is written for a while and then never
+/// again. If the last invalidation of such a key is missed, no later write hides that, and the
+/// stale value stays until the final check.
 const KEYS: usize = 8;
 /// The number of writes to each generation of keys.
 const WRITES_PER_GENERATION: usize = 40;
@@ -139,7 +140,8 @@ impl CachingClient {
         tokio::time::sleep(Duration::from_millis(self.rng.random_range(1..25))).await;
     }
 
-    /// Waits for all invalidations, then compares the cache with the values at `node`.
+    /// Waits for all invalidations, then compares the cache with the values at `node`. Checks
+    /// nothing if the connection is lost, because a client then drops its cache.
     pub(crate) async fn check(mut self, node: SocketAddr) {
         let Some(mut cache) = self.cache.take() else { return };
         let drain = async {

@@ -25,7 +25,7 @@ struct QueueHistory {
     taken: BTreeSet<u64>,
     /// The number of pops of unknown outcome, each of which may have removed an element.
     perhaps_taken: usize,
-    /// The number of acknowledged increments of the `done` hash.
+    /// The number of acknowledged increments in the hash `done`, where each worker counts its pops.
     counted: i64,
     /// The number of such increments of unknown outcome.
     perhaps_counted: i64,
@@ -62,8 +62,9 @@ pub(crate) fn queue(number: usize) -> String {
     format!("queue:{number}")
 }
 
-/// Pushes and pops elements until `over` returns true. Then checks the remaining elements through
-/// the `settled` node.
+/// Pushes and pops elements until `over` returns true. Then awaits `settled`, which gives the
+/// address of a node once the cluster has settled, and checks the remaining elements through that
+/// node.
 pub(crate) async fn work(
     seed: u64,
     nodes: Vec<SocketAddr>,
@@ -174,7 +175,7 @@ impl QueueHistory {
         assert!(never_pushed.is_none(), "{never_pushed:?} was never pushed");
         let lost = self.pushed.iter().filter(|(element, _)| !self.taken.contains(element));
         let lost: Vec<_> = lost.filter(|(_, certain)| **certain).collect();
-        assert!(lost.len() <= self.perhaps_taken, "{lost:?} are lost: {}", self.perhaps_taken);
+        assert!(lost.len() <= self.perhaps_taken, "lost {lost:?}, allowed {}", self.perhaps_taken);
         let Ok(Reply::Array(counts)) = client.run(&["HVALS", "done"]).await else {
             panic!("the counts cannot be read");
         };

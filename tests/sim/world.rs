@@ -1,5 +1,5 @@
-//! One simulated world: its nodes and clients, the loop that injects faults, and the checks of the
-//! cluster's state.
+//! A *world*, which is one simulated run of a cluster: its nodes and clients, the loop that injects
+//! faults, and the checks of the cluster's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -153,7 +153,7 @@ impl WorldState {
 type SharedWorldState = Arc<Mutex<WorldState>>;
 
 fn locked(state: &SharedWorldState) -> MutexGuard<'_, WorldState> {
-    state.lock().expect("a panic ends the world")
+    state.lock().expect("the lock is not poisoned")
 }
 
 /// The phase of a world.
@@ -263,8 +263,8 @@ impl World {
         }
         for client in 0..CLIENTS {
             let seed = self.seed.wrapping_mul(37).wrapping_add(client as u64);
-            // Only every second world has scripts: bugs in commands are easier to diagnose without
-            // them.
+            // Clients run Lua scripts only in every second world: bugs in commands are easier to
+            // diagnose without them.
             let has_scripts = self.seed % 2 == 1;
             let client_history = History::new(client, self.script.only_pairs, has_scripts);
             sim.client(
@@ -365,8 +365,9 @@ impl World {
         Phase::Faulty { began, faults }
     }
 
-    /// Returns whether a fault may end now. A stopping node is not killed during a `Kind::Stop`, or
-    /// if it has the only copy.
+    /// Returns whether a fault may end now. The end of a fault that stops a node kills the process
+    /// if it is still running. So a `Kind::Stop` lasts until the node has stopped, and so does a
+    /// `Kind::Restart` if each slot has only one copy.
     fn may_end(&self, fault: &Fault) -> bool {
         let awaits_stop =
             fault.kind == Kind::Stop || self.script.copies == 1 && fault.kind == Kind::Restart;
@@ -553,7 +554,7 @@ pub(crate) fn unsettled_roles(
     None
 }
 
-/// Describes a few slots that lack exactly one primary or have a copy out of sync.
+/// Describes a few slots that have no primary, several primaries, or a copy out of sync.
 fn describe_unsettled_slots(running: &BTreeMap<usize, Arc<ClusterState>>) -> String {
     let mut states: BTreeMap<u16, Vec<(usize, SlotFacts)>> = BTreeMap::new();
     for (node, shared) in running {
@@ -596,7 +597,8 @@ fn check_contents(running: &BTreeMap<usize, Arc<ClusterState>>, slots: impl Iter
     }
 }
 
-/// Returns the slots of the values that are replicated as changes.
+/// Returns the slots of the values whose writes are replicated as changes rather than as full
+/// values.
 fn changing_slots() -> impl Iterator<Item = Slot> {
     let logs = (0..history::LOG_TAGS).map(|tag| tag.to_string());
     let keys =
@@ -624,7 +626,8 @@ fn describe_missing_entries(
     lines.concat()
 }
 
-/// Returns the slots that lack exactly one primary or `wanted` equal copies.
+/// Returns the slots that are not consistent. A slot is consistent if its replica set has exactly
+/// `wanted` copies, all equal, of which exactly one is the primary.
 fn differing_slots(running: &BTreeMap<usize, Arc<ClusterState>>, wanted: usize) -> DifferingSlots {
     let mut by_slot = vec![Vec::with_capacity(wanted); usize::from(SLOTS)];
     for node in running.values() {
@@ -859,8 +862,8 @@ async fn settled_node(state: &SharedWorldState) -> SocketAddr {
 struct Pipelines {
     rng: StdRng,
     client: usize,
-    /// The generation of the key names. It changes when a connection is lost, since commands sent
-    /// over it may still be in flight.
+    /// A number that is part of every key name. It is raised when a connection is lost, since
+    /// commands sent over that connection may still change the old keys.
     names: usize,
     model: Model,
     steps: usize,

@@ -79,7 +79,8 @@ pub(crate) fn program() -> Command {
 /// The path of the program under test.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_chickadee");
 
-/// Returns a command that runs the program at `path`, without the caller's settings.
+/// Returns a command that runs the program at `path`, without the `CHICKADEE_*` environment
+/// variables of this process.
 pub(crate) fn program_at(path: &Path) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("CHICKADEE_")) {
@@ -165,7 +166,8 @@ impl Cluster {
         self.add_at(free_port(), &seeds, settings)
     }
 
-    /// Starts a node that listens on `seeds[own]` and joins `seeds`. Returns its number.
+    /// Starts a node whose peer port is `seeds[own]`, with all the ports in `seeds` as its seeds.
+    /// Returns its number.
     pub(crate) fn add_with_seeds(&mut self, seeds: &[u16], own: usize) -> usize {
         self.add_at(seeds[own], seeds, &[])
     }
@@ -234,7 +236,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until all `count` nodes agree.
+    /// Like `wait_agreed`, for the first `count` nodes and a ring of `count` members.
     pub(crate) fn wait_settled(&self, count: usize) {
         self.wait_agreed(&(0..count).collect::<Vec<_>>(), count as u64);
     }
@@ -351,7 +353,7 @@ impl Node {
             .sum()
     }
 
-    /// Runs the command line against this node's admin socket.
+    /// Runs `chickadee` with `args` against this node's admin socket.
     pub(crate) fn cli(&self, args: &[&str]) -> std::process::Output {
         let mut command = program();
         command.args(args).arg("--socket").arg(self.socket());

@@ -1,7 +1,7 @@
 //! A private network for one test, in which datagrams can be dropped.
 //!
-//! The test runs itself again in new network and PID namespaces. However it ends, its processes,
-//! its network and its firewall rules disappear with it.
+//! The test runs itself again in new network and PID namespaces. Its processes, its network and its
+//! firewall rules therefore disappear when it ends, even if it fails or is killed.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -103,7 +103,7 @@ pub(crate) fn dropped() -> u64 {
     let text = listed.output().expect("nft runs").stdout;
     let text = String::from_utf8_lossy(&text);
     let mut words = text.split_whitespace().skip_while(|word| *word != "packets");
-    words.nth(1).and_then(|word| word.parse().ok()).expect("nft tells the packets")
+    words.nth(1).and_then(|word| word.parse().ok()).expect("nft prints a packet count")
 }
 
 fn nft(rules: &str) {

@@ -128,7 +128,7 @@ impl Model {
         }
         let wrong =
             |it: &Self| Err(format!("{reply:?} to {step:?}; possible were {:?}", it.possible));
-        let reply = reply.expect("a failure was told above");
+        let reply = reply.expect("a missing reply was handled above");
         let before = self.clone();
         let right = match step {
             Step::Transaction(steps) => match reply {

@@ -8,7 +8,7 @@ use super::skip::skip;
 /// A real server. `.ci/install` installs all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Server {
-    /// The `redis-server` in the path: Redis 7.0 on Debian 12.
+    /// The `redis-server` in `PATH`: Redis 7.0 on Debian 12.
     Redis7,
     /// Redis 8.8, from conda-forge.
     Redis8,
@@ -17,7 +17,8 @@ pub(crate) enum Server {
 }
 
 impl Server {
-    /// Returns the path of the server's program. Skips the calling test if it is not installed.
+    /// Returns the path of the server's program. If the program is not installed, reports the
+    /// calling test as skipped and returns `None`.
     #[track_caller]
     pub(crate) fn program(self) -> Option<PathBuf> {
         let program = self.find();

@@ -1,4 +1,4 @@
-//! The one way to skip a check that this machine cannot run. `skip.sh` is the same for scripts.
+//! The one way to skip a check that this machine cannot run. Shell scripts use `skip.sh`.
 
 use std::io::Write;
 

@@ -41,7 +41,7 @@ impl Authority {
     /// Creates an authority and writes its certificate to `folder`.
     pub(crate) fn new(folder: &Path, name: &str) -> Self {
         let key = KeyPair::generate().expect("a key can be made");
-        let mut params = CertificateParams::new(Vec::new()).expect("no names are good names");
+        let mut params = CertificateParams::new(Vec::new()).expect("an empty list is valid");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
         let file = folder.join(format!("{name}.pem"));
@@ -65,7 +65,7 @@ impl Authority {
         let files = Files { certificate: file("crt"), key: file("key") };
         fs::write(&files.certificate, certificate.pem()).expect("a file can be written");
         fs::write(&files.key, key.serialize_pem()).expect("a file can be written");
-        fs::set_permissions(&files.key, fs::Permissions::from_mode(0o600)).expect("own file");
+        fs::set_permissions(&files.key, fs::Permissions::from_mode(0o600)).expect("chmod works");
         files
     }
 }
@@ -79,7 +79,7 @@ fn client_config(
     roots.add(CertificateDer::from_pem_file(trusted).expect("PEM")).expect("an authority");
     ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(versions)
-        .expect("ring knows them")
+        .expect("the provider supports these TLS versions")
         .with_root_certificates(roots)
 }
 
@@ -97,7 +97,8 @@ pub(crate) fn client_hello(trusted: &Path) -> Vec<u8> {
 pub(crate) struct TlsClient(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl TlsClient {
-    /// Connects and completes the handshake. `trusted` is the authority of the node's certificate.
+    /// Connects and completes the handshake. `trusted` is the certificate file of the authority
+    /// that signed the node's certificate. `own` is the client's certificate, if it presents one.
     pub(crate) fn connect(
         address: SocketAddr,
         trusted: &Path,
@@ -111,7 +112,7 @@ impl TlsClient {
                 let chain = CertificateDer::pem_file_iter(&files.certificate).expect("PEM");
                 let chain = chain.collect::<Result<Vec<_>, _>>().expect("certificates");
                 let key = PrivateKeyDer::from_pem_file(&files.key).expect("a key");
-                builder.with_client_auth_cert(chain, key).expect("they belong together")
+                builder.with_client_auth_cert(chain, key).expect("the key fits the certificate")
             }
         };
         let name = ServerName::from(address.ip());

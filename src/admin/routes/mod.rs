@@ -13,6 +13,8 @@
 //!   `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` · `/v1/settings` ·
 //!   `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix socket
 //!
+//! The routes under `/v1/keys` manage the key ring that encrypts gossip, not cache keys.
+//!
 //! An error response has a status code and the body `{"error": …}`. The names of cache keys in a
 //! query are percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.
 

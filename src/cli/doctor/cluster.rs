@@ -135,7 +135,8 @@ pub(super) fn transactions(facts: &Facts) -> Vec<Finding> {
     )]
 }
 
-/// Checks that the node's settings agree with the cluster facts, which take precedence.
+/// Checks that the settings agree with the cluster facts, which take precedence. Settings left at
+/// their defaults are not compared, and a node on another machine is not checked.
 pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "cluster facts";
     let Some(node) = facts.node_here() else { return Vec::new() };
@@ -171,8 +172,9 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// Checks the clock offsets to the peers. A running node keeps its own time when the system clock
-/// is set, but a restarted one begins with the system clock.
+/// Checks the clock offsets to the peers. These are offsets between system clocks. They matter
+/// although a running node keeps its own time when its system clock jumps, because a restarted node
+/// begins with the system clock.
 pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "clock";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -370,7 +372,7 @@ mod tests {
         assert_eq!(found[0].level, Fail);
         assert!(found[0].found.contains("fenced: alone"), "{found:?}");
         assert_eq!(node(&with(|_| {}))[0].level, Ok);
-        assert_eq!(node(&good())[0].level, Ok, "there need not be one yet");
+        assert_eq!(node(&good())[0].level, Ok, "no node needs to be running yet");
         assert!(members(&good()).is_empty() && clocks(&good()).is_empty());
     }
 
@@ -398,7 +400,7 @@ mod tests {
     #[test]
     fn settings_that_the_cluster_does_not_follow_are_named() {
         let mut other = with(|node| node.ring.replicas = 3);
-        assert_eq!(facts(&other)[0].level, Ok, "nobody asked for another number");
+        assert_eq!(facts(&other)[0].level, Ok, "a default value is not compared");
         other.loaded.origins.insert(keys::REPLICAS, Origin::Variable("X".to_owned()));
         assert_eq!(facts(&other)[0].level, Warn);
         other.loaded.origins.insert(keys::CLUSTER_NAME, Origin::Variable("X".to_owned()));
@@ -506,6 +508,6 @@ mod tests {
             node.members[1].version = Some("0.2.0".to_owned());
             node.members[1].state = MemberState::Dead;
         });
-        assert_eq!(versions(&gone)[0].level, Ok, "who is gone does not count");
+        assert_eq!(versions(&gone)[0].level, Ok, "a dead member's version is ignored");
     }
 }

@@ -1,4 +1,5 @@
-//! The input of the checks, gathered by `probe` and `query`.
+//! The input of the checks of `chickadee doctor`. The module `probe` gathers it from this machine,
+//! and the module `query` from a node's admin API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,7 +20,8 @@ pub(super) struct Facts {
     pub(super) machine: MachineFacts,
     /// The folder for data.
     pub(super) folder: Folder,
-    /// The snapshot files in the data folder that a node has set aside instead of deleting them.
+    /// The snapshot files in the data folder that a node has set aside (renamed) instead of
+    /// deleting them.
     pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
     pub(super) secret: Option<SecretFileState>,
@@ -55,7 +57,8 @@ impl Facts {
     }
 }
 
-/// The resources that this machine grants to a process that is started like this one.
+/// The resources that this machine grants to the `doctor` process. A node that is started as
+/// another user, or with other limits, may get different ones.
 #[derive(Clone, Debug)]
 pub(super) struct MachineFacts {
     /// Memory of the machine, or of the control group.
@@ -126,7 +129,7 @@ pub(super) enum Validity {
     Bad(String),
 }
 
-/// A port of the settings.
+/// A port that the settings tell a node to bind.
 #[derive(Clone, Debug)]
 pub(super) struct Port {
     /// Its setting.
@@ -148,7 +151,7 @@ pub(super) enum PortState {
     Refused(String),
 }
 
-/// A seed of the settings.
+/// A seed that the settings name.
 #[derive(Clone, Debug)]
 pub(super) struct Seed {
     /// `host:port`.

@@ -85,7 +85,8 @@ pub(super) fn memory(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Checks transparent huge pages. With `always`, a process occupies more memory than it uses.
+/// Checks transparent huge pages. In the mode `always`, the kernel allocates memory in pages of 2
+/// MiB, so a process's resident memory can exceed what it uses.
 pub(super) fn huge_pages(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "huge pages";
     let Some(mode) = &facts.machine.huge_pages else { return Vec::new() };
@@ -216,7 +217,7 @@ mod tests {
         facts.node.as_mut().unwrap().figures.insert("udp_receive_buffer_bytes".into(), 212_992.0);
         assert!(receive_buffer(&facts)[0].found.contains("n1 has 208KiB"));
         (facts.node, facts.machine.receive_buffer) = (None, None);
-        assert!(receive_buffer(&facts).is_empty(), "what was not tried is not judged");
+        assert!(receive_buffer(&facts).is_empty(), "no finding if the size is unknown");
     }
 
     #[test]
@@ -232,7 +233,7 @@ mod tests {
         }
         facts.machine.open_files = Some(1024);
         facts.node = Some(good_node());
-        assert_eq!(level(&open_files(&facts)), Ok, "the node was started otherwise");
+        assert_eq!(level(&open_files(&facts)), Ok, "the running node's own limit counts");
     }
 
     #[test]
@@ -245,7 +246,7 @@ mod tests {
         facts.node = Some(good_node());
         assert_eq!(level(&memory(&facts)), Ok, "the node's own limit counts");
         facts.node.as_mut().unwrap().is_here = false;
-        assert_eq!(level(&memory(&facts)), Fail, "of another machine's node nothing follows");
+        assert_eq!(level(&memory(&facts)), Fail, "a remote node's limit is ignored");
     }
 
     #[test]
@@ -271,7 +272,7 @@ mod tests {
         let mut node = good_node();
         node.is_here = false;
         facts.node = Some(node.clone());
-        assert!(snapshot_files(&facts).is_empty(), "the folder is not that node's");
+        assert!(snapshot_files(&facts).is_empty(), "local files are ignored for a remote node");
         node.figures.insert("snapshot_files_unused".to_owned(), 3.0);
         facts.node = Some(node);
         assert_eq!(level(&snapshot_files(&facts)), Fail);
@@ -311,7 +312,7 @@ mod tests {
             assert_eq!(level(&data_folder(&facts)), expected, "{:?}", facts.folder);
         }
         (facts.node, facts.machine.is_root) = (Some(good_node()), false);
-        assert_eq!(level(&data_folder(&facts)), Warn, "the node is another user's");
+        assert_eq!(level(&data_folder(&facts)), Warn, "the node may run as another user");
         facts.loaded.config.snapshot.enabled = false;
         facts.folder = Folder::Writable(small);
         assert_eq!(level(&data_folder(&facts)), Ok);

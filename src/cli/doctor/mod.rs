@@ -5,9 +5,10 @@
 //!                              (settings, host, trust, certificates, files, reach, cluster)
 //! ```
 //!
-//! Probes have no side effects: they write nothing, keep no port bound, and change no node. A check
-//! is a pure function of the gathered `Facts`, and skips anything that is unknown. For a node on
-//! another machine, the checks examine only what that node reports about itself and its cluster.
+//! `probe` gathers the `Facts` from this machine, and `query` from a node's admin API. Probes have
+//! no side effects: they write nothing, keep no port bound, and change no node. A check is a pure
+//! function of the gathered `Facts`, and skips anything that is unknown. For a node on another
+//! machine, the checks examine only what that node reports about itself and its cluster.
 
 mod certificates;
 mod cluster;

@@ -1,5 +1,5 @@
-//! Probes this machine: its limits, and the files and ports that the settings name. Leaves nothing
-//! behind.
+//! Probes this machine: its limits, and the files and ports that the settings name. It creates no
+//! files, and closes every socket that it opens.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -285,7 +285,7 @@ mod tests {
     async fn a_port_is_free_or_taken() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut config = Config::on_loopback("n1".parse().unwrap(), "/data");
-        assert!(ports(&config).is_empty(), "any port is free");
+        assert!(ports(&config).is_empty(), "addresses with port 0 are left out");
         config.client.listen = vec![taken.local_addr().unwrap()];
         config.admin.listen = vec!["192.0.2.1:1".parse().unwrap()];
         let found = ports(&config);

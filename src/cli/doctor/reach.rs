@@ -61,8 +61,9 @@ fn listens(node: &NodeFacts, port: &Port) -> bool {
     listed.is_some_and(|listed| listed.split(',').any(|one| one.parse() == Ok(port.address)))
 }
 
-/// Returns whether the local node holds the ports of a setting. The node reports only the first of
-/// several ports. If that port matches, the node is assumed to hold the others too.
+/// Returns whether the local node holds the ports of a setting. A setting can list several ports,
+/// but the node's status reports only the first. If the reported port is one of the setting's
+/// ports, the node is assumed to hold all of them.
 fn holds(node: &NodeFacts, facts: &Facts, key: &str) -> bool {
     let addresses = &node.status.addresses;
     let own: Option<SocketAddr> = match key {

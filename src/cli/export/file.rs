@@ -32,7 +32,7 @@ pub(super) struct ExportFile {
 pub(super) struct ReservedCount(u64);
 
 impl ExportFile {
-    /// Starts a file that will replace `path`, or the file that a link at `path` names.
+    /// Starts a file that will replace `path`, or its target if `path` is a symbolic link.
     pub(super) fn create(path: &Path) -> Result<Self, Failure> {
         let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         // A rename would replace a device or a pipe instead of writing to it.
@@ -89,7 +89,7 @@ impl ExportFile {
         put_string(out, name);
     }
 
-    /// Appends a count that is not known yet.
+    /// Appends a placeholder for a count that is not known yet. `fill_in` overwrites it.
     pub(super) fn reserve_count(&mut self) -> ReservedCount {
         let reserved = ReservedCount(self.position());
         self.buffer.extend_from_slice(&wide_length(0));

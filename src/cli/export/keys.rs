@@ -136,7 +136,8 @@ impl Export {
             converted = convert_level_one(bytes).ok_or_else(source::unexpected)?;
             Payload::open(&converted).map_err(damaged)?
         };
-        // A later release may write types that the header of this file does not announce.
+        // A node of a later release may send types that do not exist in the RDB version declared in
+        // the export file's header.
         if payload.version() > Dialect::Redis.version() {
             let text = "the node is newer than this program: export with the node's release";
             return Err(Failure::Failed(text.to_owned()).into());

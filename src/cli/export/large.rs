@@ -2,7 +2,9 @@
 //!
 //! If a string changes while it is read, the read fails with `Changed`, and the caller reads it
 //! again, a limited number of times. A collection may change while it is read. The result then
-//! contains, exactly once, every item that existed during the whole read.
+//! contains, exactly once, every item that existed during the whole read. The read of a collection
+//! can fail with `Changed` too, for example if a set has become empty, or if a list has shifted so
+//! far that the position to continue at is lost.
 
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
@@ -14,7 +16,8 @@ use super::Export;
 use super::pages::{ItemScan, LargeKey, PAGE_BYTES, PageSize};
 use super::source::{self, ReadError};
 
-/// The number of elements by which the reader of a list recognizes its position.
+/// The maximum length of an *anchor*: the last elements of a list that were written to the file.
+/// The next read searches for them to find where to continue.
 const ANCHOR_LEN: usize = 8;
 /// The farthest that a list may shift between two pages, in elements. A *page* is the part of a
 /// collection that one reply contains.

@@ -3,7 +3,7 @@
 //! The consumer groups are read first, then the stream's counters, which include its last id, and
 //! then the entries up to that id. So no group's last delivered id exceeds the exported last id,
 //! and the read ends however fast entries are added. The groups' lists of pending entries are held
-//! in memory until the entries are written.
+//! in memory until the stream's own entries are written to the file.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `keys` | walks the databases, and writes each key from its `DUMP` payload |
-//! | `large`, `large_stream` | read a value in pieces if it exceeds a reply |
+//! | `large`, `large_stream` | read a value in pieces if it is too large for one reply |
 //! | `pages` | sizes and fetches those pieces |
 //! | `source` | sends commands, and retries them during a failover |
 //! | `recent` | removes the duplicates of a scan |

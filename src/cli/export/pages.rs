@@ -46,7 +46,8 @@ impl PageSize {
         self.0
     }
 
-    /// Returns the page, or `None` if it was too long and the caller must request a shorter one.
+    /// Adapts the number of items to the result of reading a page. Returns the page, or `None` if
+    /// it was too long and the caller must request it again with the reduced number.
     pub(super) fn accept(
         &mut self,
         page: Result<Reply, ReadError>,

@@ -1,8 +1,8 @@
 //! Removes the duplicates of a scan, in bounded memory.
 //!
 //! Redis refuses a file that has a key or a member twice. A scan visits names in ascending order of
-//! their hash values, and repeats names only from the most recent *pages*. A page is the reply to
-//! one step of the scan.
+//! their hash values, so a name that it returns again is from one of the most recent *pages*, and
+//! older names need not be remembered. A page is the reply to one step of the scan.
 
 use std::collections::HashSet;
 use std::mem;
@@ -33,7 +33,8 @@ impl RecentNames {
         true
     }
 
-    /// Forgets old names. Call this between pages, so that a whole page is always remembered.
+    /// If the current generation is full, forgets the previous one and begins a new one. Call this
+    /// between pages, so that a whole page is always remembered.
     pub(super) fn end_page(&mut self) {
         if self.bytes >= GENERATION_BYTES {
             mem::swap(&mut self.current, &mut self.previous);

@@ -51,11 +51,11 @@ pub(super) fn database(number: u64) -> Option<Db> {
 /// What a write does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Replaces a key with its whole value. It can be repeated.
+    /// Replaces a key with its whole value. It is safe to retry.
     Value(ValueKind),
     /// Stores a piece of a large value. The first piece replaces the key.
     Piece { kind: ValueKind, is_first: bool, is_last: bool },
-    /// Deletes a key, or moves it to another database. It can be repeated.
+    /// Deletes a key, or moves it to another database. It is safe to retry.
     Deletion,
     /// Loads a function library.
     Library,

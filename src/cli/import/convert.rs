@@ -1,5 +1,6 @@
 //! Turns the RDB data of the source (the Redis or the file that is imported) into *writes*. A write
-//! is one or more commands for the cluster that count as one success or failure. It does no I/O.
+//! is one or more commands for the cluster that count as one success or failure. This module does
+//! no I/O.
 //!
 //! A string becomes a `SET`. A small collection becomes a `RESTORE` of the source's own bytes,
 //! which is atomic and can be repeated. Restoring a large collection would block its node, so it is
@@ -14,31 +15,31 @@ use crate::cli::import::report::{Count, Report};
 use crate::rdb::{self, Item, KeyHead, Payload, Record, ValueKind, seal_payload};
 use crate::types::{Db, WallMillis};
 
-/// The size of its commands at which a piece is full. A stream that may still become a `RESTORE`
-/// uses `WHOLE_STREAM_BYTES` instead.
+/// A piece is full when its commands reach this many bytes. A stream that may still become a
+/// `RESTORE` uses `WHOLE_STREAM_BYTES` instead.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The maximum size of a stream that is sent as one `RESTORE`. Only `RESTORE` keeps the idle times
 /// of consumers, and the pending entries that were deleted from the stream.
 const WHOLE_STREAM_BYTES: usize = 4 * 1024 * 1024;
 
-/// The maximum total size of the field names that one parsing step of a stream may yield. In RDB
-/// data, the entries of a stream node share their field names, so a small stream node can expand
-/// without bound.
+/// The maximum total size of the field names that a stream may yield in one *step*, that is one
+/// call of the RDB parser. In RDB data, the entries of a stream node share their field names, so a
+/// small stream node can expand without bound.
 const STEP_NAME_BYTES: usize = 64 * 1024 * 1024;
 
 /// The additional bytes of field names that are allowed per byte of a `DUMP` payload, because a
 /// payload is converted in a single step.
 const DUMP_NAME_FACTOR: usize = 100;
 
-/// The bytes that `seal_payload` adds.
+/// The length of the RDB version and the checksum, which `seal_payload` appends to a payload.
 const SEAL_BYTES: usize = 10;
 
 /// The reported reason why a key in a database above 15 is not copied.
 pub(super) const NO_SUCH_DATABASE: &str = "Chickadee has only the databases 0 to 15";
 
-/// The converter of one source. Pass it each record and, after each step of the RDB parser, the
-/// bytes that the step consumed.
+/// The converter of one source. Pass it each `Record` that the RDB parser yields and, after each
+/// step of the parser, the bytes that the step consumed.
 pub(super) struct Converter<'a> {
     report: &'a Report,
     /// The longest argument that the cluster takes.

@@ -60,8 +60,9 @@ pub(super) struct Follower<'a> {
     /// The keys that the queued commands modify without overwriting them. If such a key has already
     /// expired in the cluster, its command may create it again, without an expiry.
     modified: BTreeSet<SourceKey>,
-    /// The modified keys that had no expiry in the cluster after their command. Each must still be
-    /// checked: it is correct only if it has no expiry at the source either.
+    /// The modified keys for which `PTTL` in the cluster reported no expiry after their command, or
+    /// failed. `confirm_persistent` checks them: a key without an expiry in the cluster is correct
+    /// only if it has no expiry at the source either.
     persistent: Vec<SourceKey>,
     /// Whether the import has reached a sampled offset of the source. Until then, the age of the
     /// writes is unknown.
@@ -117,8 +118,8 @@ impl<'a> Follower<'a> {
         let mut heard_at = clock.now();
         loop {
             if clock.now() >= next_tick {
-                // If this process has stalled, the waiting commands are old, although no sample
-                // shows a lag.
+                // A tick that is this late means that this process has stalled. The commands that
+                // arrived meanwhile are old, but no sample was taken that would show the lag.
                 self.is_behind |= clock.now() > next_tick + TICK;
                 next_tick = clock.now() + TICK;
                 self.acknowledge().await?;
@@ -245,8 +246,8 @@ impl<'a> Follower<'a> {
                 return Ok(());
             }
             Action::Apply { keys, .. } if self.stale.absorb(&keys, self.link.offset()) => {}
-            // A key that the command reads may have expired in the cluster meanwhile, which would
-            // silently give a wrong result.
+            // The import lags, so a key that the command read at the source may since have expired
+            // in the cluster. Replaying the command would silently give a wrong result.
             Action::Apply { keys, reads_other_keys: true, .. } if self.is_behind => {
                 self.stale.mark(&keys);
             }
@@ -317,7 +318,8 @@ impl<'a> Follower<'a> {
             }
         }
         // A command also counts as failed if an earlier failed command of this batch affected one
-        // of its keys. Keys that became stale after the command was queued do not matter here.
+        // of its keys. This uses a separate set, not `self.stale`: a key that became stale only
+        // after a command was queued does not make that command's result wrong.
         let mut wrong = StaleKeys::default();
         for (QueuedCommand { keys, check }, outcome) in self.queued.drain(..).zip(outcomes) {
             let is_done = matches!(&outcome, Outcome::Done(replies) if replies.iter().all(|it| check.accepts(it)));
@@ -329,7 +331,8 @@ impl<'a> Follower<'a> {
     }
 
     /// Marks a key as stale if it has no expiry in the cluster, but has an expiry or no longer
-    /// exists at the source. The source's own `DEL` of an expired key may come much later.
+    /// exists at the source. The source does replicate a `DEL` for an expired key, but possibly
+    /// much later, and until then the cluster would serve the wrong value.
     async fn confirm_persistent(&mut self) -> Result<(), Failure> {
         let keys = std::mem::take(&mut self.persistent);
         let replies = match self.source.call_each(&[b"PTTL"], &keys).await {

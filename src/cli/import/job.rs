@@ -28,8 +28,9 @@ pub(super) struct Job<'a> {
     pub(super) nodes: &'a Nodes,
     pub(super) report: &'a Report,
     pub(super) clock: &'a dyn Clock,
-    /// Opens when the process receives its first signal to stop, such as Ctrl-C, or when the import
-    /// from one of the source's masters has failed.
+    /// The signal to stop the import. The latch opens, and stays open, when the process receives
+    /// its first signal to stop, such as Ctrl-C, or when the import from one of the source's
+    /// masters has failed.
     pub(super) stop: &'a Latch,
 }
 

@@ -21,15 +21,15 @@ use crate::cli::output::printable;
 use crate::rdb::STRING_MAX;
 use crate::resp::{ParseOutcome, RequestLimits, RequestParser};
 
-/// The version that the import announces. Valkey sends hash fields with an expiry only to a replica
-/// whose version supports them.
+/// The Valkey version that the import announces as its own. Valkey sends hash fields with an expiry
+/// only to a replica whose version supports them.
 const VALKEY_VERSION: &[u8] = b"9.1.0";
 
 /// The maximum length in bytes of a line that the source sends before the snapshot.
 const LINE_MAX: usize = 4096;
 
-/// The prefixes of errors that do not mean that the source forbids `PSYNC`: it only requires a
-/// login, or is not ready.
+/// The prefixes of errors by which the source says that it requires a login or is not ready. Any
+/// other refusal of the handshake is taken to mean that the source forbids `PSYNC`.
 const NOT_READY: [&str; 5] = ["NOAUTH", "LOADING", "NOMASTERLINK", "MASTERDOWN", "BUSY"];
 
 /// The answer to a request for a snapshot.
@@ -54,7 +54,7 @@ pub(super) struct Link {
     parser: RequestParser,
     /// The source's replication id.
     id: String,
-    /// The offset of the last byte that was consumed.
+    /// The replication offset of the last byte that was consumed.
     offset: u64,
 }
 
@@ -66,7 +66,7 @@ impl Link {
         if refusal.is_none() {
             if !follows {
                 // With this option, the source does not buffer later writes. Redis 5 does not
-                // support it.
+                // support the option, so an error reply is ignored.
                 connection.call(&[b"REPLCONF", b"rdb-only", b"1"]).await?;
             }
             connection.send(&[b"PSYNC", b"?", b"-1"]).await?;
@@ -177,7 +177,7 @@ impl Link {
 
 /// Announces the capabilities of this replica. Returns the source's error if it refuses them.
 async fn announce(connection: &mut Connection) -> io::Result<Option<String>> {
-    // Only Valkey knows this option. Redis answers it with an error.
+    // Only Valkey knows this option. Redis answers it with an error, which is ignored.
     connection.call(&[b"REPLCONF", b"version", VALKEY_VERSION]).await?;
     Ok(error_text(&connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?))
 }

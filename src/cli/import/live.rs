@@ -71,8 +71,8 @@ async fn copy_master(job: Job<'_>, master: &Master, follows: bool) -> Result<(),
             }
         };
     if follows {
-        // Following needs the permission for `INFO`. Detect its absence before the master's RDB
-        // data is copied, not afterwards.
+        // `--follow` needs the permission to run `INFO` at the source. Detect a missing permission
+        // before the master's RDB data is copied, not afterwards.
         Source::new(endpoint).offset().await?;
     }
     let framing = job.unless_stopped(link.await_snapshot()).await?.map_err(failure)?;

@@ -20,7 +20,7 @@
 //! | `target`, `nodes` | sending writes to the cluster |
 //! | `live`, `link`, `source`, `scan` | reading a running server |
 //! | `follow`, `translate`, `stale`, `databases` | applying that server's later writes |
-//! | `url`, `replies` | the address of a source, and what servers say of themselves |
+//! | `url`, `replies` | parsing the address of a source, and replies such as `INFO` and `HELLO` |
 
 mod batch;
 mod convert;

@@ -23,12 +23,13 @@ use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::types::SLOTS;
 
-/// How long a node may stay silent before the import turns to another.
+/// How long the import waits for a node that sends nothing, before it tries another node.
 pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 const EVICTIONS_UNKNOWN: &str = "evictions are unknown, because INFO could not be read";
 
-/// The default of `client.max_value_size`, for a user who may not read the setting.
+/// The default of `client.max_value_size`, assumed if the setting cannot be read, as when the
+/// import's ACL user is denied `CONFIG GET`.
 const ARGUMENT_MAX_DEFAULT: usize = 64 << 20;
 
 /// The nodes of the cluster, as they were when the import began.
@@ -47,7 +48,7 @@ struct Node {
     name: String,
     endpoint: Endpoint,
     cluster_address: Option<SocketAddr>,
-    /// The node's statistics before the import, if the user may read them.
+    /// The node's statistics before the import, or `None` if `INFO` could not be read.
     stats: Option<Stats>,
 }
 
@@ -227,7 +228,8 @@ fn address(field: Field<'_>) -> Option<SocketAddr> {
     field.text()?.parse().ok()
 }
 
-/// Connects to a member with the credentials of `own`. The error is the member's name.
+/// Connects to a member with the credentials of `own`, the endpoint of the node whose admin API the
+/// import uses. If the member cannot be reached, returns its name as the error.
 async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
     let name = member.at("name").to_string();
     let Some(client) = address(member.at("client")) else { return Err(name) };

@@ -12,15 +12,17 @@ use serde_json::json;
 use crate::cli::output::{self, Page};
 use crate::rdb::ValueKind;
 
-/// The number of names that a terminal shows for each cause. A file or a pipe gets them all.
+/// The maximum number of failures or warnings with the same *cause* (reason text) that are printed
+/// if stderr is a terminal. Each is one line that names its subject, such as a key. If stderr is a
+/// file or a pipe, all are printed.
 const NAMES_ON_TERMINAL: u64 = 20;
 
 /// The maximum number of causes that are counted separately. An error may quote its key, so the
 /// number of distinct causes is unbounded.
 const CAUSES_MAX: usize = 100;
 
-/// The number of names that are remembered, so that a key that is written repeatedly is reported
-/// only once.
+/// The maximum number of failure lines, and of warning lines, that are remembered, so that a key
+/// that is written repeatedly is reported only once.
 const NAMES_REMEMBERED: usize = 10_000;
 
 /// The types by which copied keys are counted, each with its field name in the JSON summary.
@@ -66,8 +68,8 @@ struct Causes {
 }
 
 impl Causes {
-    /// Counts one failure or warning. Returns the number of those with the same cause, or `None` if
-    /// this line was already counted.
+    /// Counts one failure or warning. Returns how many have been counted for its cause, including
+    /// this one, or `None` if this line was already counted.
     fn add(&mut self, line: &str, cause: &str) -> Option<u64> {
         if self.named.contains(line) {
             return None;

@@ -22,8 +22,8 @@ use crate::rdb::Payload;
 use crate::resp::Reply;
 use crate::runtime::clock::within;
 
-/// The maximum number of databases that are tried. A source that accepts this many is assumed to
-/// accept any database number.
+/// The maximum number of databases that are scanned. The scan normally ends at the first database
+/// number that the source refuses. This limit ends it for a source that accepts any number.
 const DATABASES_MAX: u64 = 65_536;
 
 /// The maximum number of times that the scan of one database restarts after a reconnection.
@@ -62,7 +62,9 @@ impl<'a> Scanner<'a> {
             loop {
                 let scan = [b"SCAN".as_slice(), &cursor, b"COUNT", b"1000"];
                 let reply = self.job.unless_stopped(self.source.call_in(db, &scan)).await??;
-                // A cursor is valid only in the process that returned it.
+                // A cursor is valid only in the server process that returned it. After a
+                // reconnection the server may be another process, so the scan of this database
+                // starts again.
                 let previous = std::mem::replace(&mut connection, self.source.connections());
                 if previous != connection && cursor != b"0" {
                     restarts += 1;

@@ -1,6 +1,7 @@
 //! Streams RDB data from a file or a replication link into the cluster.
 //!
-//! The next batch is read while the cluster stores the previous one.
+//! The data is converted into batches of commands for the cluster. The next batch is read while the
+//! cluster stores the previous one.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -96,7 +97,8 @@ impl FileFeed {
         self.expect_end(snapshot.length()).await
     }
 
-    /// Fails if bytes follow the RDB data, as the commands of an append-only file do.
+    /// Fails if bytes follow the RDB data. That happens in an append-only file, where commands
+    /// follow an RDB preamble.
     async fn expect_end(&mut self, offset: u64) -> Result<(), Failure> {
         let why = match self.read_more().await {
             Ok(_) if self.buffer.is_empty() => return Ok(()),

@@ -73,7 +73,8 @@ pub(super) struct Source<'a> {
     connection: Option<Connection>,
     /// The number of connections that were opened.
     connections: u64,
-    /// Whether the server has `PEXPIRETIME`, once that is known. `PTTL` is less exact.
+    /// Whether the server has `PEXPIRETIME`, once that is known. The fallback, `PTTL`, is less
+    /// exact, because its reply is relative to the moment at which the server runs it.
     has_expire_time: Option<bool>,
 }
 
@@ -92,8 +93,9 @@ impl<'a> Source<'a> {
         source_failure(self.endpoint, why)
     }
 
-    /// Sends a pipeline, which must leave database 0 selected, and returns its replies. Reconnects
-    /// once, since a server may close an idle connection.
+    /// Sends a pipeline, which must leave database 0 selected, and returns its replies. If that
+    /// fails on a connection that was already open, retries once on a new one, since a server may
+    /// close an idle connection.
     async fn exchange(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>, Failure> {
         let was_open = self.connection.is_some();
         let mut result = self.exchange_once(pipeline).await;
@@ -181,7 +183,8 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Returns the keys of a command that Chickadee does not know.
+    /// Asks the source for the keys of a command, which Chickadee may not know. Returns no keys if
+    /// the source replies with an error.
     pub(super) async fn keys_of(&mut self, args: &[&[u8]]) -> Result<Vec<Vec<u8>>, Failure> {
         let reply = self.call(&[&[b"COMMAND".as_slice(), b"GETKEYS"], args].concat()).await?;
         Ok(if let Reply::Array(keys) = reply { strings(keys) } else { Vec::new() })
@@ -283,7 +286,8 @@ impl<'a> Source<'a> {
 
 const OFFSET_FIELD: &str = "master_repl_offset";
 
-/// Splits keys by their replies to `MEMORY USAGE`.
+/// Splits keys into consecutive groups within the limits `count_max` and `FETCH_BYTES`. `sizes` has
+/// each key's reply to `MEMORY USAGE`.
 fn split_by_size<'k, K>(keys: &'k [K], sizes: &[Reply], count_max: usize) -> Vec<&'k [K]> {
     let mut portions = Vec::new();
     let mut start = 0;
@@ -332,7 +336,7 @@ fn read_group(keys: &[SourceKey], replies: Vec<Reply>, origin: WallMillis) -> Fe
     FetchedGroup { values, offset: replies.next().and_then(|info| info_field(&info, OFFSET_FIELD)) }
 }
 
-/// Encoded commands, which begin in database 0.
+/// Encoded commands for a connection on which database 0 is selected when they are sent.
 #[derive(Default)]
 struct Pipeline {
     bytes: Vec<u8>,

@@ -1,5 +1,5 @@
-//! Tracks the keys whose whole value is fetched from the source, instead of replaying the source's
-//! commands on them.
+//! Tracks the keys whose whole value is fetched from the source (the Redis being imported), instead
+//! of replaying the source's commands on them.
 //!
 //! In an import, a key is *stale* once a command on it cannot be replayed in the cluster (this is
 //! unrelated to a stale copy of a slot). It is then fetched together with the source's replication

@@ -1,4 +1,5 @@
-//! Decides what a command of the replication stream means for the cluster. It does no I/O.
+//! Decides what a command in the replication stream of the source (the Redis being imported) means
+//! for the cluster. It does no I/O.
 //!
 //! A Redis replica never expires a key by itself, but the Chickadee cluster, which takes a
 //! replica's place here, does. So a command that the source ran just before a key's expiry can
@@ -98,7 +99,8 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
         }
         (b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT", [_, _, ..]) => {
             // The source sends only commands that took effect, so the command's original condition
-            // is no longer needed.
+            // is no longer needed. `XX` replaces it, so that the reply shows whether the key still
+            // has an expiry in the cluster.
             command.truncate(3);
             command.push(b"XX".to_vec());
             check = Check::TookEffect;
@@ -112,8 +114,8 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
             command.insert(3, b"XX".to_vec());
             check = Check::FieldsChanged;
         }
-        // The source may include fields for which the command's condition failed, so the condition
-        // must be kept.
+        // The replicated command may also list fields for which its condition failed at the source,
+        // so the condition must be kept.
         (b"HPEXPIREAT", [_, _, word, ..]) if is(word, "XX") || is(word, "GT") => {
             check = Check::FieldsChanged;
         }

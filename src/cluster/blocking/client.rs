@@ -100,7 +100,9 @@ impl ClusterHandle {
                 StartResult::Done if !is_over && out.get(from..).is_some_and(is_null) => {
                     out.truncate(from);
                 }
-                // `XREADGROUP` creates its consumer even if there is nothing to read.
+                // `XREADGROUP` creates its consumer even if there is nothing to read. So a null
+                // reply can come with a write, whose acknowledgements are awaited before the
+                // command blocks.
                 started @ StartResult::Written(_) if out.get(from..).is_some_and(is_null) => {
                     let (cache, reply, proto) = (self.clone(), out.split_off(from), call.proto);
                     first =
@@ -369,7 +371,7 @@ impl BlockingCommand {
     }
 
     /// Asks another node to answer when there is data. Returns no bytes if the call fails, or if
-    /// the node is no longer the believed primary.
+    /// after a change of the view this node routes the slot to a node other than `node`.
     async fn wait_remotely(&self, node: NodeId, slot: Slot, keys: &[(&[u8], &[u8])]) -> Bytes {
         let cache = &self.cache;
         let options = &self.cache.shared.options;

@@ -1,13 +1,14 @@
 //! The primary's queues of clients that are blocked on keys.
 //!
-//! A waiter is *woken* when one of its keys receives data, and then runs its command again like any
-//! other. Waiters are woken in the order in which their commands reached the cluster, one at a time
-//! for each key. If the key still has data, the next is woken when the previous one has taken an
-//! item, has left, or has not run its command in time. A waiter that finds no data returns to its
-//! place in the queue.
+//! Such a client is a *waiter*. It is *woken* when one of its keys receives data, and then runs its
+//! command again as an ordinary operation. Waiters are woken in the order in which their commands
+//! reached the cluster, one at a time for each key. If the key still has data, the next is woken
+//! when the previous one has taken an item, has left, or has not run its command in time. A waiter
+//! that finds no data returns to its place in the queue.
 //!
 //! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
-//! non-blocking pop waits in the slot's lock queue, so that it does not take the waiter's item.
+//! non-blocking pop waits, so that it does not take the waiter's item. It waits in the slot's queue
+//! for key locks. At cluster level 1 it does not wait.
 //!
 //! Stream readers without a consumer group do not consume entries, so they are woken together. The
 //! consumers of a group are woken one at a time. When this node loses a primary role, it wakes all
@@ -84,7 +85,8 @@ impl WaitCondition {
 
 pub(in crate::cluster) struct WaitQueues {
     clock: SharedClock,
-    /// The number of queues with a waiting or woken client. If it is 0, writes skip the lock.
+    /// The number of queues with a waiting or woken client. If it is 0, writes do not lock
+    /// `queues`.
     count: AtomicUsize,
     queues: Mutex<Queues>,
     /// The number of commands of this node's clients that ever had to wait.
@@ -233,7 +235,7 @@ impl WaitQueues {
         Some(receiver)
     }
 
-    /// Handles a removal of a stored key that no command caused. Call this under the shard lock.
+    /// Handles the expiry or eviction of a stored key. Call this under the shard lock.
     pub(in crate::cluster) fn key_removed(&self, key: &[u8]) {
         if self.has_waiters() {
             self.key_changed(key, None, false);
@@ -353,7 +355,7 @@ impl Queues {
         }
     }
 
-    /// Stops expecting a woken waiter, and wakes the next.
+    /// If it is this waiter's turn in the queue, ends that turn and wakes the next waiter.
     fn give_up(&mut self, name: &QueueName, ticket: Ticket, now: Instant) {
         let Some(queue) = self.by_name.get_mut(name) else { return };
         if queue.woken.take_if(|turn| turn.ticket == ticket).is_some() {
@@ -473,7 +475,7 @@ mod tests {
         let mut second = join(&waits, 2, &["a"]);
         waits.key_changed(&stored("a"), LIST, false);
         drop(first);
-        assert!(is_woken(&mut second), "the first was called and has gone");
+        assert!(is_woken(&mut second), "the first was woken and then dropped");
         let mut others = [3, 4].map(|at| join(&waits, at, &["c"]));
         let slot = slot_of(b"x");
         waits.wake_for_lost_slots(slot..=slot);
@@ -492,7 +494,7 @@ mod tests {
         let mut one = join("a");
         let mut other = join("b");
         waits.key_changed(b"\0a", LIST, false);
-        assert!(is_woken(&mut one) && !is_woken(&mut other), "it waits there still");
+        assert!(is_woken(&mut one) && !is_woken(&mut other), "it still waits at `b`");
         drop(other);
         waits.key_changed(b"\0a", None, true);
         let queues = lock(&waits.queues);

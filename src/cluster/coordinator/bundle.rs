@@ -28,8 +28,8 @@ use super::outcome::not_sent;
 use super::retry::AttemptResult;
 use super::route::Target;
 
-/// The first byte of each part of an answer: it says whether a reply for the client or a protocol
-/// `Response` follows.
+/// The answer to a bundle has one part for each command. The first byte of a part says whether a
+/// reply for the client or a protocol `Response` follows.
 pub(in crate::cluster) const REPLY: u8 = 0;
 pub(in crate::cluster) const RESPONSE: u8 = 1;
 

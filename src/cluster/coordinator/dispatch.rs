@@ -23,7 +23,8 @@ impl ClusterHandle {
         }
         let may_join_bundle = matches!(call.row.runs, Runs::Slot | Runs::FanOut(_));
         if let Some(bundles) = call.bundles.filter(|_| !may_join_bundle) {
-            // This command's parts must not overtake earlier commands that are still in a bundle.
+            // This command cannot join a bundle. Send the open bundles first, so that its requests
+            // do not overtake the earlier commands in them.
             self.send_open(bundles);
         }
         if let Some(kind) = blocking::awaited_kind(call.row) {
@@ -50,8 +51,9 @@ impl ClusterHandle {
         }
     }
 
-    /// Prefetches the entries of commands that are about to start, and appends the store locations
-    /// of their first keys to `places`. See [`Store::warm`].
+    /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has
+    /// each command's first key, if any; the store locations of these keys are appended to
+    /// `places`. See [`Store::warm`].
     ///
     /// [`Store::warm`]: crate::store::Store::warm
     pub fn warm<'k>(

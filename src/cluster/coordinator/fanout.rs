@@ -1,4 +1,5 @@
-//! Commands over many slots, split by slot and merged again.
+//! Runs a command over many slots: splits it into parts, and merges their replies. A *part* is the
+//! command with only keys of one slot.
 
 use std::sync::Arc;
 
@@ -74,7 +75,8 @@ impl ClusterHandle {
             && !can_skip_rest(call.row, &merged)
             && let Some(part) = parts.next(arg)
         {
-            // The command and the sampling of usage both need the location of the part's key.
+            // Compute the store location of the part's first key once, because both the command and
+            // the sampling of usage need it.
             let store = &self.shared.store;
             let place = part.args.get(1).map(|name| store.place_in(part.slot, call.db, name));
             let call = CommandCall {
@@ -119,7 +121,8 @@ impl ClusterHandle {
             .is_some_and(|(began, age)| may_be_torn(&self.shared.clock, began, age))
     }
 
-    /// Starts the remaining parts as earlier ones finish, and waits for all.
+    /// Starts the remaining parts as earlier ones finish, and waits for all. If the command is a
+    /// read that may have seen only some of a transaction's writes, runs it again as a transaction.
     fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
         let FanOut { mut parts, guards, mut merged, mut in_flight, written, row, began } = fan_out;
         let (cache, CommandCall { row: whole, db, proto, port, reply_limit: room, .. }) =

@@ -23,8 +23,9 @@ const FLUSH_PAUSE: Duration = Duration::from_millis(100);
 const FLUSH_TRIES: u32 = 4;
 
 impl ClusterHandle {
-    /// Deletes all keys of `db`, or of all databases. Retries the slots that were not flushed: a
-    /// slot briefly has no primary during a handover, or just after its primary has died.
+    /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
+    /// slots of which this node is the primary. Retries the slots that were not flushed: a slot
+    /// briefly has no primary during a handover, or just after its primary has died.
     pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
         let clock = &self.shared.clock;
         let budget = self.shared.options.op_timeout;
@@ -119,6 +120,10 @@ impl ClusterHandle {
     /// Skips slots that this node is not the primary of, and slots that refuse writes because too
     /// few copies are available. Adds the slots that need no acknowledgement to `flushed`, and
     /// returns the pending writes of the others.
+    ///
+    /// `is_whole` says that every member is alive, active and in sync. In that case a slot gets no
+    /// new floor if it has no write above its floor, no locks and no ledger, and its replicas
+    /// report it as in sync.
     fn raise_floors(
         &self,
         db: Option<Db>,
@@ -132,7 +137,8 @@ impl ClusterHandle {
         let mut waiting = Vec::new();
         let Some(first) = slots.first() else { return waiting };
         let mut shard = shared.store.lock(*first);
-        // Load the view under the lock, as every write does.
+        // Load the view under the lock, as every write does, so that the floor is also queued for
+        // replicas that were added just before the lock was taken.
         let view = shared.view.load();
         for slot in slots.iter().copied() {
             let header = shard.header(slot);

@@ -12,7 +12,8 @@ use super::call::operation_of;
 impl ClusterHandle {
     /// Starts a command that does not fan out. It is normally a single operation if its keys share
     /// a slot. It is a transaction if they do not, or if it reads keys that its arguments do not
-    /// name.
+    /// name (`SORT` with patterns), provided that it came from the client port and the cluster
+    /// level has transactions.
     pub(in crate::cluster) fn resolve_slot(
         &self,
         call: &CommandCall<'_>,
@@ -33,7 +34,8 @@ impl ClusterHandle {
         }
         if is_spread {
             // Transactions over several slots do not exist at cluster level 1, and are not allowed
-            // on the cluster port.
+            // on the cluster port. A read on the client port can still run here on values fetched
+            // from the primaries, unless it has too many keys. Anything else is refused.
             return self
                 .start_gathered(call)
                 .unwrap_or_else(|| call.refuse(errors::CROSSSLOT, out));

@@ -6,9 +6,9 @@
 //! |---|---|---|
 //! | `start` | `dispatch` | chooses the kind of execution by the command table |
 //! | `resolve_slot` | `key_slots` | hashes the key to its slot |
-//! | `route_operation` | `send` | finds the slot's primary (`ordering`, `route`) |
+//! | `route_operation` | `send` | finds the slot's primary, using `ordering` and `route` |
 //! | `execute_locally` | `primary::local` | runs it, if this node is the primary |
-//! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone (`retry`) |
+//! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone through `retry` |
 //!
 //! The module `primary` continues the path. If a command has keys in several slots, `resolve_slot`
 //! passes it to the module `transaction` instead, provided that it came from the client port and

@@ -4,11 +4,10 @@
 //! A command for a slot that this node serves runs immediately, unless an earlier command of the
 //! connection on that slot is still in flight.
 //!
-//! A command for another node is queued behind the connection's
-//! earlier commands on the same slot. It may be sent while those are still in flight on one
-//! condition: it goes to the same node, in the same lane, under the same term. A node never regains
-//! a term that it has lost, so if that node refuses the first command, it also refuses the later
-//! ones.
+//! A command for another node is queued behind the connection's earlier commands on the same slot.
+//! It may be sent while those are still in flight on one condition: it goes to the same node, in
+//! the same lane, under the same term. A node never regains a term that it has lost, so if that
+//! node refuses the first command, it also refuses the later ones.
 //!
 //! In every other case, and before any retry, a command waits for its *turn*: until all earlier
 //! commands on the slot have finished.
@@ -239,8 +238,9 @@ impl CommandOrder {
         if waited < LOCK_WAIT_MIN {
             return;
         }
-        // Log the name from the command table, because `args[0]` may carry a user's ACL rights in
-        // addition to the name. Omit the arguments of `EXEC`, which are encoded commands.
+        // Log the name from the command table, because `args[0]` is not always the name: for a
+        // script of a user with limited ACL rights, it holds those rights. Omit the arguments of
+        // `EXEC`, which are encoded commands.
         let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| row.id != Id::Exec);
         let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
         let mut waits = lock(&self.lock_waits);
@@ -557,7 +557,7 @@ mod tests {
         let behind = order.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
         assert_eq!(may_as(&behind, Effect::Overwrites, false), None);
-        assert_eq!(may_as(&lost, Effect::Reads, false), Some(GO), "nobody executed the other one");
+        assert_eq!(may_as(&lost, Effect::Reads, false), Some(GO), "the later command has not run");
         assert_eq!(may_as(&behind, Effect::Overwrites, true), None);
         assert_eq!(may_as(&lost, Effect::Reads, false), Some(SendDecision::Overtaken));
         assert_eq!(may_as(&lost, Effect::Changes, false), Some(SendDecision::Overtaken));

@@ -61,7 +61,8 @@ impl ClusterHandle {
         // The request occupies this memory until it is answered.
         let permit = shared.transient_memory.charge(args_len(call.args));
         let args: Vec<Bytes> = match command {
-            // The reply needs only the number of receivers, not the arguments.
+            // The reply needs only the number of receivers, so the message is not copied. Three
+            // empty arguments suffice to parse the command again below.
             ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],
             _ => call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
         };

@@ -100,8 +100,8 @@ impl AttemptResult {
 }
 
 impl ClusterHandle {
-    /// Prepares an operation for sending and retrying. `take_turn` receives the size of the
-    /// request.
+    /// Prepares an operation for sending and retrying. `take_turn` receives the size of the encoded
+    /// request, and returns the command's position in the connection's command order.
     pub(in crate::cluster) fn proxied_command(
         &self,
         row: &'static CommandSpec,
@@ -272,9 +272,10 @@ impl ProxiedCommand {
         ControlFlow::Continue(None)
     }
 
-    /// Returns whether only the primary may answer. A replica may lack the version of a key that
-    /// the connection has recorded with `WATCH` or, with `acks = quorum`, a write that was just
-    /// acknowledged to the client.
+    /// Returns whether the command is a read that only the primary may answer. There are two cases.
+    /// If the connection watches keys, a replica may lack the version that `WATCH` recorded. If the
+    /// read follows an answered write on its slot and `acks` is `quorum`, a replica may lack that
+    /// write.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
         !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
@@ -448,8 +449,8 @@ impl ProxiedCommand {
         }
     }
 
-    /// Returns whether the deadline has passed. Checked before each attempt, because this node may
-    /// have stalled.
+    /// Returns whether the deadline has passed. Checked just before each attempt, so that a node
+    /// that has stalled does not send a command long after its timeout.
     fn has_timed_out(&self) -> bool {
         self.cache.shared.clock.now() >= self.deadline
     }
@@ -501,8 +502,9 @@ mod tests {
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
     }
 
-    /// If a replica answered, `EXEC` could find the watched version although the client had read an
-    /// older value.
+    /// A replica could return a value older than the version that `WATCH` recorded at the primary.
+    /// `EXEC` would then find that version unchanged and succeed, although the client had read a
+    /// stale value.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
         let network = MemoryNetwork::new();

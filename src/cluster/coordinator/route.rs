@@ -16,8 +16,8 @@ pub(in crate::cluster) struct Target {
     pub(in crate::cluster) node: Option<NodeId>,
     /// The counter of the term under which that node is the primary; 0 if it is not known.
     pub(in crate::cluster) term: u16,
-    /// Whether the node is asked in place of an unresponsive primary, which may make it start a
-    /// failover.
+    /// Whether the node is asked in place of an unresponsive primary. Such a request may make the
+    /// asked node start a failover.
     pub(in crate::cluster) failover: bool,
 }
 
@@ -67,11 +67,14 @@ impl ClusterHandle {
         next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
     }
 
-    /// Returns the peer that will take over a slot from a stopping node.
+    /// Returns the member that will take over a slot from `node`: the first active and responsive
+    /// member of the replica set, provided that it is reported to be in sync. Returns `None` unless
+    /// `node` is another node that is stopping (paused or leaving).
     ///
-    /// That peer is tried first, because a write that reaches the stopping node just before it
-    /// exits would have an unknown outcome. Until the handover, the peer answers that the stopping
-    /// node is still the primary.
+    /// The successor is tried before the stopping node, because a write that reaches the stopping
+    /// node just before it exits would have an unknown outcome. Until the handover, the successor
+    /// answers that the stopping node is still the primary, and the coordinator then sends the
+    /// command there.
     fn successor_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
         if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {
             return None;

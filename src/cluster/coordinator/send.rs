@@ -92,8 +92,9 @@ impl ClusterHandle {
         }
         let mut goes_now = before == Predecessors::Nothing;
         let command = self.proxied_command(row, run, |largest| {
-            // A large request bypasses the lane, or may be refused for lack of capacity. So it is
-            // not pipelined behind another command, and none is pipelined behind it.
+            // A large request travels on a stream of its own instead of the ordered lane, and may
+            // be refused for lack of capacity. Either could reorder commands. So it is not
+            // pipelined behind another command, and none is pipelined behind it.
             let route = target.route().filter(|_| largest <= LANE_PAYLOAD_MAX);
             goes_now |= route.is_some();
             call.order.join(slot, route)

@@ -84,6 +84,6 @@ mod tests {
         assert_eq!([taken(40), taken(40), taken(100)], [Some(b'a'), Some(b'b'), None]);
         assert_eq!(lock(&ends.0).bytes, 0);
         ends.schedule(&vec![0; FIELD_EXPIRY_INDEX_BYTES + 1], WallMillis(1));
-        assert_eq!(ends.pop_due(WallMillis(1)), None, "the walk finds it");
+        assert_eq!(ends.pop_due(WallMillis(1)), None, "a key that does not fit is not indexed");
     }
 }

@@ -46,7 +46,7 @@ struct FieldScan {
 
 impl ClusterHandle {
     /// Removes expired fields from hashes whose primary is this node. `walk` is the position of the
-    /// background scan: a slot, and a key hash in it.
+    /// background scan: a slot, and the hash code of the key at which to resume in that slot.
     pub(in crate::cluster) async fn remove_expired_fields(&self, walk: &mut (u16, u64)) {
         let shared = &self.shared;
         let (slot, from) = *walk;
@@ -107,7 +107,7 @@ impl ClusterHandle {
         let now = self.shared.clock.wall();
         let mut out = Vec::new();
         let operation = Operation { row: &DROP_EXPIRED_FIELDS, run: &run, now, place: None };
-        // The acknowledgements are not awaited.
+        // The sweep does not wait for the replicas to acknowledge the removal.
         drop(self.execute_locally(operation, (&mut out).into()));
     }
 }

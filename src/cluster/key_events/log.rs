@@ -171,8 +171,8 @@ impl EventLog {
         self.withheld.swap(0, Ordering::Relaxed)
     }
 
-    /// Records that this node became the primary of a slot. Call this under the lock of the slot's
-    /// store shard.
+    /// Records that this node became the primary of a slot, and tells the readers that any key may
+    /// have changed. Call this under the lock of the slot's store shard.
     pub(in crate::cluster) fn note_taken(&self, slot: Slot, now: WallMillis) {
         self.taken_at[slot.index()].store(now.0, Ordering::Relaxed);
         self.note_all();
@@ -210,7 +210,9 @@ impl EventLog {
         self.filled.notify_waiters();
     }
 
-    /// Returns the events from position `from` on, and records the reader's progress.
+    /// Returns the events from position `from` on, and records the reader's progress. If `from`
+    /// belongs to another log, or events after it were dropped, returns an empty batch that reports
+    /// the gap and resumes at the log's end.
     pub(in crate::cluster) fn read(
         &self,
         reader: NodeId,
@@ -291,7 +293,7 @@ mod tests {
         let (events, now) = log();
         events.note(Event::Set, b"\0early");
         let first = events.read(READER, EventCursor::default(), now);
-        assert!(!first.is_whole && first.events.is_empty(), "it did not hear the beginning");
+        assert!(!first.is_whole && first.events.is_empty(), "a new reader has missed events");
         events.note(Event::Set, b"\0a");
         events.note(Event::Del, b"\0b");
         let batch = events.read(READER, first.next, now);
@@ -318,7 +320,7 @@ mod tests {
         events.note(Event::Set, b"\0unheard");
         assert!(
             !events.read(READER, place, now + IDLE_TIMEOUT).is_whole,
-            "nobody was there to hear it"
+            "an idle log records nothing"
         );
     }
 

@@ -1,9 +1,9 @@
 //! Collects key events from all nodes while clients of this node need them, for client-side caching
 //! or for keyspace notifications.
 //!
-//! Each node is long-polled for new entries in its event log (`log`). If events are missing, or a
-//! node does not answer, caching clients are told to drop their whole cache. Subscribers to
-//! notifications cannot be told of a gap, so it is logged as a warning.
+//! Each node is long-polled for new entries in its event log (see the module `log`). If events are
+//! missing, or a node does not answer, caching clients are told to drop their whole cache.
+//! Subscribers to notifications cannot be told of a gap, so it is logged as a warning.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -144,7 +144,8 @@ fn count_gap(
     warnings: &mut LogThrottle,
 ) {
     if from == EventCursor::default() {
-        // The first request only finds the end of the log.
+        // The first request to a node has no position yet, and only finds the end of its log. Its
+        // answer always reports a gap, which is not counted.
         return;
     }
     // If the cursors belong to different logs, `node` has begun a new log. The length of the old

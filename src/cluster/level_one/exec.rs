@@ -44,8 +44,9 @@ struct SlotPart {
     slot: Slot,
     /// The arguments of its operation.
     args: Vec<Bytes>,
-    /// For each of its commands: the position in the transaction, and, if the command spans several
-    /// slots, the positions of this slot's values in the command's merged reply.
+    /// One pair for each of its commands. The first element is the command's position in the
+    /// transaction. The second is empty unless the command spans several slots: then it has the
+    /// positions of this slot's values in the command's merged reply.
     positions: Vec<(usize, Vec<usize>)>,
 }
 
@@ -124,15 +125,15 @@ impl Execution {
         }
         let mut commands = commands.into_iter().peekable();
         loop {
-            // Take the commands up to the next one that covers the whole keyspace.
+            // Take the commands up to the next one that `splits` the transaction: a script, or a
+            // command over the whole keyspace or all nodes. It runs after their parts.
             while let Some(command) = commands.next_if(|it| !it.row().is_some_and(splits)) {
                 self.add_command(command);
                 self.maybe_yield().await;
             }
             let wide = commands.next();
             // `is_alone` means that a single operation both compares the watched keys and runs all
-            // commands (or all before the first one over the whole keyspace). If that operation
-            // fails, no other part has run.
+            // commands (or all before `wide`). If that operation fails, no other part has run.
             let is_alone = !self.has_begun
                 && self.parts.len() <= 1
                 && self.watched.keys().all(|slot| self.part_of.contains_key(slot));
@@ -155,8 +156,9 @@ impl Execution {
         self.reply()
     }
 
-    /// Runs a transaction with scripts as one operation, if it stays within one slot. Otherwise
-    /// returns `None`, and nothing has run.
+    /// Runs a transaction with scripts as one operation. Returns `None`, with nothing changed,
+    /// unless the transaction stays within one slot and has no command over the whole keyspace or
+    /// all nodes (other than publishing a message).
     async fn run_with_scripts(&mut self, commands: &[Queued]) -> Option<Bytes> {
         let slot = self.slots(commands).next().filter(|_| are_equal(self.slots(commands)))?;
         let mut rows = commands.iter().filter_map(Queued::row);
@@ -199,7 +201,8 @@ impl Execution {
         }
     }
 
-    /// Publishes the messages that were deferred until the parts collected with them had run.
+    /// Publishes the deferred pub/sub messages. Called after the parts that were collected together
+    /// with these messages have run.
     async fn publish(&mut self) {
         for (place, row, args) in std::mem::take(&mut self.messages) {
             let reply = self.run_keyspace_command(row, Db::default(), &args).await;
@@ -283,8 +286,13 @@ impl Execution {
         false
     }
 
-    /// Runs the parts in order. Returns the whole transaction's reply if it ends early: a watched
-    /// key has changed, or the only part has failed.
+    /// Runs the parts in order. Returns the whole transaction's reply if it ends early, in two
+    /// cases:
+    ///
+    /// - A watched key has changed, and either no part has run or `read` is set.
+    /// - `is_alone` is set, and the only part has failed.
+    ///
+    /// In any other case, the commands of a failed part get an error, and the later parts run.
     async fn run_parts(&mut self, is_alone: bool) -> Option<Bytes> {
         self.part_of.clear();
         let mut read = self.read_snapshot().await.into_iter();
@@ -303,7 +311,8 @@ impl Execution {
                     self.watched.remove(&part.slot);
                     continue;
                 }
-                // A read-only transaction has no effects, however far it got.
+                // A null reply tells the client that the transaction had no effect. For a read-only
+                // transaction, that is true even if some parts have run.
                 PartOutcome::Changed if !self.has_begun || self.read.is_some() => {
                     return Some(null_reply(self.proto));
                 }
@@ -371,7 +380,8 @@ impl Execution {
         elements(&reply).map_or(PartOutcome::Failed(reply), PartOutcome::Replies)
     }
 
-    /// Runs a command over the whole keyspace.
+    /// Runs a command outside any part, as if a client had sent it: a command over the whole
+    /// keyspace or all nodes, a script, or the publication of a message.
     async fn run_keyspace_command(
         &self,
         row: &'static CommandSpec,

@@ -30,8 +30,8 @@ struct PendingFetch {
 }
 
 impl ClusterHandle {
-    /// Starts a read-only command whose keys are in several slots. Returns `None` if the command
-    /// cannot run this way.
+    /// Starts a read-only command whose keys are in several slots. Returns `None` if the command is
+    /// a write, has more than `FAN_OUT_STEP` distinct keys, or did not come from the client port.
     pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<StartResult> {
         let names: BTreeSet<&[u8]> = keys(call.row, call.args).collect();
         if call.port != Port::Client || call.row.is_write() || names.len() > FAN_OUT_STEP {
@@ -41,7 +41,8 @@ impl ClusterHandle {
             // The reads must not overtake earlier commands that are still in a bundle.
             self.send_open(bundles);
         }
-        // All values may arrive before the first is read, so they share the memory limit.
+        // All values may arrive before the first is processed, so each gets an equal share of the
+        // limit of transient memory.
         let room = self.shared.transient_memory.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
             let key = Bytes::copy_from_slice(name);

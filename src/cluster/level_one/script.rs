@@ -1,11 +1,12 @@
 //! Scripts at cluster level 1 that access keys of several slots, or the whole keyspace with
 //! commands such as `KEYS` or `SCAN`.
 //!
-//! Their data is on several nodes, so they cannot run atomically at one slot like other scripts.
-//! Each command runs as if the client had sent it, and other clients may write in between. However,
-//! the keys that a script has read before its first write must be unchanged at that write, or the
-//! script restarts. The comparison and the write are atomic only within one slot. A script that is
-//! stopped keeps its earlier writes.
+//! Their data is on several nodes, so, unlike other scripts, they cannot run atomically at one
+//! slot. Each command runs as if the client had sent it, and other clients may write in between.
+//! However, the keys that a script has read before its first write must be unchanged at that write,
+//! or the script restarts. That comparison is atomic with the write only for the keys in the
+//! written slot, and only if the write has a single slot. All other keys are compared just before
+//! the write. A script that is stopped keeps its earlier writes.
 //!
 //! A script does not hold its thread while a command is in flight. Instead it is *replayed* after
 //! each reply: it runs again from its start, and its earlier commands get their recorded replies.
@@ -86,7 +87,8 @@ struct Replayer<'s> {
     is_reply_pending: bool,
     limits: ScriptLimits,
     work: usize,
-    /// The bytes available for the arguments of the next command.
+    /// The memory that the script's commands may still use, in bytes. The arguments and reply of
+    /// each command reduce it. The script is stopped if a command's arguments exceed it.
     left: usize,
 }
 
@@ -104,8 +106,9 @@ fn may_scan_keyspace(text: &[u8]) -> bool {
     quoted.any(|word| names().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// Waits until a script may run. Concurrency is limited, because many concurrent scripts over all
-/// keys would not finish in time.
+/// Waits until a script may run, and returns `None` if that takes longer than the time limit of
+/// scripts. Concurrency is limited, because many concurrent scripts over all keys would not finish
+/// in time.
 async fn wait_for_permit<'s>(
     scripts: &'s Scripts,
     call: &OwnedCall,
@@ -312,8 +315,8 @@ struct Replay<'s> {
 }
 
 impl ClusterState {
-    /// Replays a script and returns its reply, or `None` if it reached a command whose reply it
-    /// does not wait for.
+    /// Replays a script and returns its reply. Returns `None` if the script issued a new command
+    /// and did not get the reply in this run, because it did not wait or the wait failed.
     fn replay_script(
         &self,
         script: &OwnedCall,

@@ -55,7 +55,7 @@ impl Ownership {
         lock(&self.pacing).stretch()
     }
 
-    /// Returns the result of the last round.
+    /// Returns the slot counts of the last round, such as how many assigned slots are in sync.
     pub(in crate::cluster) fn progress(&self) -> Progress {
         *lock(&self.progress)
     }

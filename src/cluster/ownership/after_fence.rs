@@ -16,12 +16,13 @@ use crate::types::{NodeId, Slot, SlotSet, Term};
 use super::terms::overruling;
 
 impl Ownership {
-    /// Lifts the fence. `count` is the number of fences that this node had had when it asked the
-    /// other members. `slots` were in sync here when the fence began, and `terms` describes each
-    /// member's copies of them.
+    /// Lifts the fence. `count` is the value of this node's fence counter at the time when it asked
+    /// the other members for their terms. `slots` were in sync here when the fence began, and
+    /// `terms` describes each member's copies of them.
     ///
     /// The node stays fenced if no member answered although some are neither gone nor paused, or if
-    /// it was fenced again in the meantime. The next round takes the slots that have no primary.
+    /// it was fenced again in the meantime. Lifting the fence restores no role: it requests another
+    /// round, in which the slots without a primary are claimed.
     pub(super) fn lift_fence(
         &self,
         store: &Store,
@@ -57,8 +58,9 @@ fn end_fence_of(
 ) -> bool {
     let mut shard = store.lock(slot);
     let copy = &mut shard.header_mut(slot).copy;
-    // The same primary may have started a new term. A copy that has all of that primary's writes is
-    // not stale.
+    // The primary of this copy's term may have started a new term since. Another copy counts as
+    // following this copy's term if both have the same primary and the same number of writes from
+    // it, so that the new term alone does not make this copy stale.
     let same = |other: &CopyDescription| copy.goes_on_as(other.term, other.writes);
     let term_of = |other: CopyDescription| if same(&other) { copy.term() } else { other.term };
     let in_sync = others.filter(|other| !other.is_stale);

@@ -14,6 +14,7 @@ use crate::store::Moment;
 /// claims afterwards, and for all slots if this node is fenced afterwards.
 #[derive(Debug)]
 pub(in crate::cluster) struct ClaimAttempt {
+    /// The value of `ClaimCounter` at the start. A claim with a higher number arrived afterwards.
     pub(super) since: Moment,
     fences: u64,
     /// The replication queues in which the attempt has queued notices of its new terms. The code

@@ -33,8 +33,9 @@ impl ClusterState {
     }
 
     /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this
-    /// node's clock and figures. The report itself is omitted if the peer already has the current
-    /// one.
+    /// node's clock and figures. The report itself is omitted if `known`, the generation and
+    /// revision of the report that the peer has, is current. `heard` is the fingerprint of the
+    /// peer's list of live members. If this node's list differs, the answer includes it.
     pub(in crate::cluster) fn answer_report(
         &self,
         known: Option<(Generation, u64)>,
@@ -66,8 +67,8 @@ mod tests {
     use crate::cluster::tests::{node, table};
     use crate::types::Phase::Active;
 
-    /// Without a new report, the primary would keep seeing an old placement in a leaving node's
-    /// report, and never tell that node to drop its copies.
+    /// A slot's primary tells a leaving node to drop its copy only if that node's report shows the
+    /// same placement as the primary's. If the report were not resent, that would never happen.
     #[test]
     fn a_report_is_resent_when_only_the_placement_has_changed() {
         let shared = node(table(&[(0, Active), (1, Active)]));

@@ -7,7 +7,8 @@
 //! 2. That replica marks the primary as unresponsive, so the replica's next round pings the
 //!    primary.
 //! 3. The replica waits for the result. Either the replica becomes the primary, or the existing
-//!    primary is healthy and the coordinator is told to use that node.
+//!    primary is healthy and the coordinator is told to use that node. The wait also ends if the
+//!    replica is out of sync, or after a timeout.
 //!
 //! If the primary answers that it is too busy for the write, the coordinator requests no failover.
 

@@ -8,7 +8,7 @@
 //!
 //! A fenced node drops its roles before it executes anything else, and abandons all attempts to
 //! take new ones. The outcome of its writes in flight is unknown, because other nodes may take the
-//! slots over before the writes arrive. A starting node has no roles to drop.
+//! slots over before the writes reach the replicas. A starting node has no roles to drop.
 //!
 //! `after_fence` then determines which copies are still valid.
 
@@ -71,8 +71,8 @@ pub(in crate::cluster) struct Fence {
 struct FenceState {
     /// The reason for the current fence, if any.
     reason: Option<FenceReason>,
-    /// The number of fences so far. A fence can only be lifted by answers to requests that were
-    /// sent after it was set.
+    /// The number of fences so far. It identifies the latest fence, so that this fence is not
+    /// lifted by answers to requests that were sent before it was set.
     count: u64,
     /// The number of threads that are dropping roles. A fence must not be lifted before all are
     /// done.
@@ -204,8 +204,8 @@ impl ClusterState {
             debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
         });
         self.ownership.fence.finish_dropping();
-        // Once a role is dropped, every write made under it is already in a replication queue, so
-        // this call misses none of them.
+        // This call marks the outcome of all queued writes as unknown. It misses none: once a role
+        // is dropped, every write made under it is already in a replication queue.
         self.replication.disown_queued_writes();
         self.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
         self.metrics.cluster.fences.increment(1);

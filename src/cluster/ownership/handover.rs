@@ -81,8 +81,9 @@ impl ClusterHandle {
                     .drain_followers(&shared.clock, &shared.options, &mut handed_over, &queues)
                     .await;
             }
-            // The requester may lack writes of a slot that has become dirty in the meantime, or
-            // that is being repaired.
+            // A slot is handed over only if the requester has all its writes. Even after the queues
+            // have drained, it may lack some if the slot has become dirty in the meantime, or is
+            // being repaired. This node takes such slots back.
             let has_all =
                 |handover: &SlotHandover| drained && !link.dirty_slots().contains(handover.slot);
             let (mut handover, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
@@ -162,10 +163,12 @@ impl ClusterState {
     /// returns their number. `from` is the node that handed them over.
     ///
     /// If this node's copy already has the term under which `from` was the primary, it has every
-    /// write of that term, which proves the copies equal. Otherwise the copies are repaired. A
-    /// repair is needed after a partition, or if nothing was written under the term. From its first
-    /// write on, this node replicates to every node that `from` replicated to, so no in-sync member
-    /// misses a write.
+    /// write of that term, which proves the copies of the two nodes equal. Otherwise the slot is
+    /// marked as dirty for `from`, so that they are repaired. That happens after a partition, or if
+    /// nothing was written under the term, so that this node never adopted it.
+    ///
+    /// From its first write on, this node replicates to every node that `from` replicated to, so no
+    /// in-sync member misses a write.
     pub(in crate::cluster) fn accept(
         &self,
         from: NodeId,
@@ -191,8 +194,8 @@ impl ClusterState {
                 if !header.copy.is_primary() {
                     header.followers.clear();
                 }
-                // Skip a follower that is not yet a known member, because there is no link to it.
-                // That follower's copy is repaired later.
+                // Skip a follower that this node does not yet know as a member, because there is no
+                // link to it. That follower's copy is repaired later.
                 let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
                 for node in handover.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
@@ -256,7 +259,8 @@ impl Replication {
 }
 
 /// Returns whether a slot that was handed to `requester` is still handed over. This node may have
-/// taken it back, because an earlier request from `requester` failed.
+/// taken it back meanwhile, because an earlier request from `requester` for the same slot was still
+/// being served, and then failed.
 pub(in crate::cluster) fn is_handed_over(
     store: &Store,
     handover: &SlotHandover,
@@ -268,7 +272,8 @@ pub(in crate::cluster) fn is_handed_over(
 }
 
 /// Returns the nodes other than `requester` to which the next primary must replicate the slot: this
-/// node's replicas and followers, and this node until it has dropped its copy.
+/// node's replicas and followers, and this node itself, which needs the writes until it drops its
+/// copy.
 ///
 /// Each node comes with a flag that says whether it has all writes. At this point, that is known
 /// only for this node.
@@ -289,7 +294,7 @@ fn followers(
 
 /// Returns whether `requester` is entitled to the role in this node's view: it is in the replica
 /// set and not gone, and this node comes later in the set or is not in it. If this node is paused,
-/// the members that follow it in the replica set are entitled too.
+/// the members that come after it in the replica set are entitled too.
 fn comes_before(view: &View, requester: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
     match set.find(|placed| placed.node == requester || placed.node == view.me) {

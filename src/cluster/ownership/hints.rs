@@ -10,8 +10,8 @@ use crate::types::{NodeId, SLOTS, Slot, SlotSet};
 /// The last known primary of each slot and its term, readable with one atomic load.
 #[derive(Debug)]
 pub(in crate::cluster) struct Hints {
-    /// For each slot, the index into `nodes` plus 1 in the upper half, and the term's counter in
-    /// the lower half. In both, 0 means unknown.
+    /// For each slot, the upper 16 bits hold the primary's index in `nodes` plus 1, and the lower
+    /// 16 bits hold the counter of its term. In both, 0 means unknown.
     slots: Box<[AtomicU32]>,
     /// This node, followed by every other node that was ever named as a primary. Only grows.
     nodes: ArcSwap<Vec<NodeId>>,

@@ -24,11 +24,13 @@ const LITTLE_DATA: u64 = 16 << 20;
 
 impl ClusterState {
     /// Makes this joining node sync all slots that it would hold if it were the only joining node.
-    /// It does so only if the cluster holds more than [`LITTLE_DATA`] bytes. Returns whether that
-    /// changed the view.
+    /// The slots to sync come from `View::target`, the placement that this node expects after its
+    /// join. This method removes the other joining nodes from that placement, if it has any and the
+    /// cluster holds more than [`LITTLE_DATA`] bytes. Returns whether the view changed.
     ///
-    /// Long syncs end at different times. The first node to become active would otherwise lack most
-    /// of its slots for a long time, and their writes would reach too few copies.
+    /// Long syncs end at different times, and the first node to become active holds far more slots
+    /// than its final share. If it had synced only that share, it would lack most of its slots for
+    /// a long time, and their writes would reach too few copies.
     pub(super) fn widen_target(&self, view: &View) -> bool {
         let used = view.placement.members().iter().map(|it| self.figures.used_bytes(it.node));
         if !view.counts_on_other_joiners() || used.fold(0, u64::saturating_add) <= LITTLE_DATA {
@@ -42,9 +44,10 @@ impl ClusterState {
     }
 }
 
-/// Returns the members that this round does not ask for a report. A round that skips members claims
-/// no slot, so no member is skipped if a slot has no primary, or if this node has copies from
-/// before a restart.
+/// Returns the members that this round does not ask for a report: the other joining members, if
+/// this node is joining a large cluster (see `View::fellow_joiners`). A round that skips members
+/// claims no slot, so no member is skipped if a slot has no primary, or if this node has
+/// unconfirmed copies from before a restart.
 pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<NodeId> {
     let joiners = view.fellow_joiners();
     let is_spared = !joiners.is_empty()
@@ -53,7 +56,8 @@ pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<Nod
     if is_spared { joiners } else { BTreeSet::new() }
 }
 
-/// Returns whether a joining node that is in sync should wait for other joining nodes.
+/// Returns whether a joining node that is in sync should wait for other joining nodes before it
+/// becomes active. It waits only if there are at least `SMALL_CLUSTER` of them.
 ///
 /// Nodes that become active together change the placement once. Otherwise the nodes that become
 /// active first would move slots that later ones move again. The wait counts from the arrival of
@@ -75,9 +79,9 @@ pub(super) fn awaits_other_joiners(view: &View, now: WallMillis) -> bool {
 /// If many members are unresponsive (`silent`), exempts from pings those that gossip considers
 /// alive and that have never sent this node a slot report.
 ///
-/// Such members are most likely still being dialled. Pinging them would make each witness dial
-/// further lanes, and could cause false failovers. A member that has really failed soon becomes
-/// suspect, and is then pinged.
+/// Most likely, the connections to such members are still being set up. Pinging them would make
+/// each witness open further lanes, and could cause false failovers. A member that has really
+/// failed soon becomes suspect, and is then pinged.
 pub(super) fn skip_strangers(
     silent: &mut Vec<SilentMember>,
     view: &View,
@@ -139,7 +143,7 @@ mod tests {
         assert!(!widens_at(LITTLE_DATA));
         assert!(widens_at(LITTLE_DATA + 1));
         shared.publish(members);
-        assert!(!widens_at(LITTLE_DATA + 1), "later views keep the wide target");
+        assert!(!widens_at(LITTLE_DATA + 1), "later views also omit the other joiners");
         assert_eq!(shared.view().target.slots_of(NodeId(0)).len(), 16_384);
     }
 

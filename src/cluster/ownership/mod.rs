@@ -1,7 +1,7 @@
 //! Ownership: decides which node is the primary of each slot.
 //!
 //! The rules are in the manual's `protocol.md`. A slot's copy changes state only through the
-//! methods of `store::SlotCopy`.
+//! methods of `store::SlotCopy`. The diagram shows the flow of data among the steps and modules.
 //!
 //! ```text
 //!  table ─► view                    the nodes that should hold a slot
@@ -9,7 +9,7 @@
 //!  pings ───────────────┴─► plan    the next moves; a pure function
 //!                            │
 //!                            └─► reconcile ─► handover          the slot has a primary
-//!                                        ├──► terms ─► take     it has none
+//!                                        ├──► terms ─► take     the slot has no primary
 //!                                        └──► sync · drop
 //!  fence ─► after_fence             this node may have been absent
 //! ```
@@ -97,11 +97,11 @@ pub(super) struct Ownership {
     /// with the current placement, and starts a new term for each slot of which this node is the
     /// primary and whose replica set has lost a node.
     term_placement: Mutex<Arc<Placement>>,
-    /// The result of the last round. The *reconciler* is the task that runs the rounds.
+    /// The result of the last round.
     progress: Mutex<Progress>,
     pacing: Mutex<Pacing>,
     schedule: Mutex<RoundSchedule>,
-    /// Wakes the reconciler for a round.
+    /// Wakes the reconciler, the task that runs the rounds, so that it starts a round.
     round_request: Notify,
     /// The number of rounds that have ended.
     rounds: watch::Sender<u64>,

@@ -4,7 +4,7 @@
 //! of nodes. Two rules bound that cost:
 //!
 //! - A node spaces its rounds so that it sends a limited number of requests per second. It may
-//!   exceed the rate briefly, so that a failover in a quiet cluster never waits.
+//!   exceed the rate briefly, so that a failover in an otherwise idle cluster never waits.
 //! - If many members answer late in the same round, the likely cause is load and not their failure.
 //!   The node then stretches its timeouts, and lowers its rate by the same factor.
 //!
@@ -20,7 +20,8 @@ use crate::types::Instant;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that each member adds to the sustained interval between rounds.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(10);
-/// The maximum credit, in unused time, that a node may accumulate for a burst of rounds.
+/// How far `used_until` may run ahead of the current time before a round must wait. This allows a
+/// burst of rounds above the sustained rate.
 const BURST_TIME: Duration = Duration::from_secs(2);
 /// The number of rounds that a burst may always have, even if they cost more than [`BURST_TIME`].
 const BURST_ROUNDS: u32 = 4;
@@ -36,7 +37,8 @@ const STRETCH_MAX: u32 = 8;
 pub(super) struct Pacing {
     /// The number of members that the last round asked.
     peers: u32,
-    /// The time until which past rounds have used up the allowed rate.
+    /// The time until which past rounds have used up the allowed rate. Each round moves it to one
+    /// `sustained_interval` after its previous value or the current time, whichever is later.
     used_until: Instant,
     stretch: u32,
 }
@@ -70,7 +72,8 @@ impl Pacing {
     pub(super) fn record(&mut self, now: Instant, peers: usize, late: usize) {
         let tolerated = LATE_TOLERATED.max(peers / 4);
         if late > tolerated.max(peers / 2) {
-            // This node is overloaded or cut off. In neither case is a quick failover of use.
+            // More than half of the peers are late, so this node is overloaded or cut off. In both
+            // cases, a quick failover by this node would not help.
             self.stretch = STRETCH_MAX;
         } else if late > tolerated {
             self.stretch = (self.stretch * 2).min(STRETCH_MAX);

@@ -44,7 +44,8 @@ impl ClusterState {
     }
 
     /// Ends the warm restart once all copies are in sync. Returns whether this node should now
-    /// announce itself as active.
+    /// announce itself as active. A joining node that is in sync may still have to sync more slots
+    /// (`widen_target`), or wait for other joining nodes.
     pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> bool {
         if self.widen_target(view) {
             return false;

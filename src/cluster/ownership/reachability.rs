@@ -22,9 +22,10 @@ use crate::runtime::rng::Randomness;
 use crate::types::{NodeId, Phase};
 
 impl ClusterState {
-    /// Records whether a peer answered. A refusal proves nothing, nor does a request that was not
-    /// sent because it was too large or the lane was full. A failure to connect counts as a missed
-    /// call. So does an incompatible release, because such a peer will never answer.
+    /// Records whether a peer answered. `CallError::Refused`, such as a rejected connection, counts
+    /// as neither an answer nor a missed call. Nor does a request that was not sent because it was
+    /// too large or the lane was full. A failure to connect counts as a missed call. So does an
+    /// incompatible release, because such a peer will never answer.
     pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
         let links = self.replication.links();
         let Some(link) = links.get(&node) else { return };

@@ -83,11 +83,11 @@ struct RoundResult {
     /// round.
     is_idle: bool,
     /// The number of members that were asked for their slot report, and sent none within half of
-    /// the timeout.
+    /// the timeout. A quiet round counts only the calls that failed.
     late: usize,
 }
 
-/// A completed operation that a round was waiting for.
+/// The result of a call or a pull that a round was waiting for.
 enum RoundInput {
     Answer(NodeId, Subject, Answer),
     Pulled(SlotSet),

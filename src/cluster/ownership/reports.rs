@@ -85,9 +85,9 @@ impl SlotReports {
     /// about the node as a whole are left blank.
     ///
     /// If `has_kept` is set, the report lists the copies that this node restored after a restart.
-    /// Empty copies are listed too, because an older copy must not undo a flush or an expiry. A
-    /// partly synced copy is not listed: it has no `as_of`, the clock up to which a restored copy
-    /// has every write.
+    /// Empty copies are listed too, because a flush or an expiry may have emptied them: promoting
+    /// another node's older copy would bring the keys back. A partly synced copy is not listed: it
+    /// has no `as_of`, the clock up to which a restored copy has every write.
     pub(in crate::cluster) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
         let mut cached = lock(&self.own);
         // Read the revision before the headers, so that the next call notices a change in between.
@@ -148,8 +148,9 @@ impl SlotReports {
         }
     }
 
-    /// Returns whether a peer's last report shows neither a fence nor a clock from before a restart
-    /// (`kept`). This concerns one peer; it does not say that the cluster is settled.
+    /// Returns whether a peer's last report shows that the peer is not fenced, and is not
+    /// recovering from a restart (`kept` is 0). This concerns one peer; it does not say that the
+    /// cluster is settled.
     pub(in crate::cluster) fn is_settled(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
         peers.get(&node).is_some_and(|it| it.is_reliable() && it.report.kept == 0)

@@ -71,8 +71,8 @@ impl ClusterState {
 
 impl Ownership {
     /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
-    /// the peer that last reported the role, else the first member of the replica set that is not
-    /// gone.
+    /// the peer that last reported the role unless that peer is gone, else the first member of the
+    /// replica set that is not gone.
     pub(in crate::cluster) fn believed_primary(
         &self,
         store: &Store,

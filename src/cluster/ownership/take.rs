@@ -2,8 +2,8 @@
 //! newest.
 //!
 //! The module `plan` selects the slots, and `round` merges the other copies into this node's before
-//! it calls these functions. Every change happens under the slot's shard lock, and raises the
-//! revision (the change counter) of this node's slot report.
+//! it calls these functions. Every change happens under the slot's shard lock. A change of role
+//! also raises the revision (the change counter) of this node's slot report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ impl ClusterState {
             // The counter saturates, so the new term may have the same counter as the previous one.
             debug_assert!(header.copy.term().counter >= previous.counter, "terms only grow");
             debug_assert_eq!(header.copy.term().node, me.tag(), "a primary has its own term");
-            // This node's event log has none of the slot's earlier key events.
+            // Tell the log of keyspace events that it lacks the slot's events from before now,
+            // because only a slot's primary records them.
             self.events.note_taken(slot, self.wall());
             self.announce_term(&shard, slot, &mut attempt.to_drive);
             self.ownership.reports.changed();
@@ -77,8 +78,9 @@ impl ClusterState {
     /// Takes the primary role of a slot without a handover.
     ///
     /// The last primary's followers are unknown. So nodes that were syncing from it must request
-    /// their sync again, and the copies in the replica set are repaired. Copies outside the set are
-    /// repaired one round later.
+    /// their sync again, and the copies in the replica set are repaired. A node outside the set
+    /// that reports an in-sync copy becomes a follower in the next round, and its copy is repaired
+    /// then.
     ///
     /// The term advances by two: the last primary may have handed the role to a node that took the
     /// next term and is now isolated.
@@ -115,12 +117,14 @@ impl ClusterState {
         }
     }
 
-    /// Declares this node's copy in sync because no other is, and makes this node the primary.
+    /// Declares this node's copy in sync because no other is, and makes this node the primary. Does
+    /// nothing if the copy is in sync already, or if this node has been fenced since the attempt
+    /// began.
     ///
-    /// If this node has no data and members are dead, it may be cut off from the cluster, while
-    /// those members still serve the slot with all its data. So it takes a *hollow* term, which
-    /// every other term beats: when the partition heals, the side with the data wins. Returns
-    /// whether the slot starts under a hollow term.
+    /// If this node has no entries of the slot and members are dead, this node may be cut off from
+    /// the cluster, while those members still serve the slot with all its data. So it takes a
+    /// *hollow* term, which every other term beats: when the partition heals, the side with the
+    /// data wins. Returns whether the slot starts under a hollow term.
     pub(in crate::cluster) fn promote(
         &self,
         view: &View,

@@ -9,12 +9,17 @@ use crate::store::Store;
 use crate::types::{SlotSet, Term};
 
 impl Ownership {
-    /// Returns this node's copies of `slots`, with their terms.
+    /// Describes this node's copies of `slots`, with their terms. A copy that is neither in sync
+    /// nor stale is reported as `None`.
     ///
     /// A slot is reported as `taken` if this node is its primary or has requested its handover. If
-    /// the request is a claim, this node abandons its own attempt to take any of the other slots.
-    /// So at most one of two concurrent claimants takes a slot. For a claim, `claims` has the tags
-    /// (shortened node ids) of all nodes that the claimant has asked; otherwise it is `None`.
+    /// the request is a claim, this node abandons its own attempt to take those of `slots` that are
+    /// not `taken`. So at most one of two concurrent claimants takes a slot.
+    ///
+    /// For a claim, `claims` has the tags (shortened node ids) of all nodes that the claimant has
+    /// asked; otherwise it is `None`. If the primary of a copy's term is not among them, the copy
+    /// accepts no more writes under that term, because the claimant would not learn of them. Copies
+    /// under a hollow term are exempt.
     pub(in crate::cluster) fn describe_copies(
         &self,
         store: &Store,

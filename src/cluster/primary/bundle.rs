@@ -28,12 +28,13 @@ struct BundleAnswer {
     /// replies could grow without bound, because a permit may exceed the node's limit of transient
     /// memory as long as all other permits together hold little.
     permits: Vec<MemoryPermit>,
-    /// Writes that await acknowledgements, and in `numbers`, the position of each in the bundle and
-    /// the protocol of its reply.
+    /// Writes that await acknowledgements.
     written: Vec<PendingWrite>,
+    /// For each write in `written`, its position in the bundle and the protocol of its reply.
     numbers: Vec<(usize, Proto)>,
-    /// Slots in which a command found its keys locked and could not be queued. Later commands of
-    /// the bundle on such a slot are refused too, so that they do not overtake that command.
+    /// Slots in which a command found its keys locked and could not wait in the slot's queue for
+    /// key locks, because no ticket could be issued. Later commands of the bundle on such a slot
+    /// are refused too, so that they do not overtake that command.
     refused: Vec<Slot>,
 }
 

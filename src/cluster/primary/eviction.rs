@@ -2,10 +2,10 @@
 //!
 //! Before a write takes its lock, it evicts entries whose primary is this node. The keys of that
 //! write are *pinned*: they are not evicted for it. Each eviction reaches the replicas through the
-//! ordered queues. A node that receives more records than it has capacity for also evicts entries
-//! of the slots whose primary it is. On its own initiative, a node drops entries of slots that it
-//! holds as a replica in only two cases: it is well over its budget, or it would otherwise have to
-//! refuse a write.
+//! replication queues, in order with the writes. A node that receives more records than it has
+//! capacity for also evicts entries of the slots whose primary it is. On its own initiative, a node
+//! drops entries of slots that it holds as a replica in only two cases: it is well over its budget,
+//! or it would otherwise have to refuse a write.
 
 use crate::cluster::ClusterOptions;
 use crate::cluster::replication::group::Group;
@@ -33,9 +33,9 @@ const MAINTENANCE_BATCHES: usize = 256;
 struct Notifier<'a> {
     shared: &'a ClusterState,
     to_drive: &'a mut ToDrive,
-    /// The replication items of the current step.
+    /// The replication items that announce the entries evicted since the last `flush`.
     notices: Vec<(Slot, Group)>,
-    /// The number of entries that the current step has evicted.
+    /// The number of entries evicted since the last `flush`.
     count: u64,
     /// The time of the first eviction, so that the clock is read once.
     now: Option<WallMillis>,
@@ -82,7 +82,8 @@ pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
     args.iter().map(|arg| arg.len()).sum()
 }
 
-/// Estimates the memory that an operation may need, by counting all its arguments as entries.
+/// Estimates the memory that an operation may need, as if every two of its arguments were the key
+/// and value of a new entry.
 pub(in crate::cluster) fn memory_needed(run: &SlotOperation<'_>) -> usize {
     args_len(&run.args) + ENTRY_OVERHEAD * run.args.len().div_ceil(2)
 }
@@ -185,8 +186,8 @@ impl ClusterState {
     }
 }
 
-/// Reserves memory in a shard for an operation's arguments and `more` bytes. If the budget
-/// lacks it, returns the bytes to pass to [`ClusterState::free_memory`].
+/// Reserves memory in a shard for an operation's arguments and `more` bytes. If the memory budget
+/// has too little free, returns the bytes to pass to [`ClusterState::free_memory`].
 pub(in crate::cluster) fn reserve_memory(
     store: &Store,
     shard: &mut Shard,
@@ -209,8 +210,8 @@ fn pinned_keys(store: &Store, row: &CommandSpec, run: &SlotOperation<'_>) -> Pin
     Pins::new(run.slot, hashes)
 }
 
-/// Estimates the size of the values that an operation edits, from the local copies and the
-/// arguments. A replica may have to be sent all of those bytes.
+/// Estimates the size of the values that an operation modifies rather than replaces, from the local
+/// copies and the arguments. A replica may have to be sent all of those bytes.
 pub(in crate::cluster) fn edited_len(
     store: &Store,
     options: &ClusterOptions,
@@ -295,7 +296,7 @@ mod tests {
     use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
 
     fn operation<'a>(args: &[&'a [u8]]) -> (&'static CommandSpec, SlotOperation<'a>) {
-        let row = parse::resolve(args).expect("it is a command");
+        let row = parse::resolve(args).expect("a known command");
         let run = SlotOperation {
             command: row.id.wire(),
             db: Db::default(),
@@ -316,7 +317,7 @@ mod tests {
         let now = shared.clock.wall();
         let operation = Operation { row, run: &run, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
-        assert!(!matches!(executed, ExecutionResult::NotPrimary(_)), "it is this node's");
+        assert!(!matches!(executed, ExecutionResult::NotPrimary(_)), "this node is the primary");
         String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
     }
 
@@ -333,7 +334,7 @@ mod tests {
         header.copy = SlotCopy::PRIMARY;
     }
 
-    /// This happens on a node with less memory than others of the same weight.
+    /// Replica entries can fill a node that has less memory than others of the same weight.
     #[test]
     fn a_node_full_of_replicas_drops_some_before_it_refuses_a_write() {
         let shared = one_of_two();
@@ -359,7 +360,8 @@ mod tests {
         let totals = shared.store.totals(shared.clock.wall());
         assert!(totals.keys < held && totals.keys > held / 2, "{} of {held}", totals.keys);
         assert!(totals.used_bytes <= totals.limit_bytes);
-        // If this node becomes the primary, older versions of the dropped entries must not return.
+        // Dropping entries raises the eviction watermark (`forgotten`): if this node becomes the
+        // primary, older versions of the dropped entries must not return.
         let forgetful = Slot::all().filter(|it| shared.store.lock(*it).header(*it).forgotten > 0);
         assert!(forgetful.count() > 1);
     }
@@ -405,7 +407,7 @@ mod tests {
     fn exec(shared: &ClusterState, commands: &[&[&[u8]]]) -> String {
         let mut args = vec![bytes::Bytes::from_static(b"exec")];
         for command in commands {
-            let row = parse::resolve(command).expect("it is a command");
+            let row = parse::resolve(command).expect("a known command");
             let step = command.iter().map(|arg| bytes::Bytes::copy_from_slice(arg));
             transaction::put(&mut args, row, Db::default(), step);
         }
@@ -424,7 +426,7 @@ mod tests {
             reply_limit: room,
             args,
         };
-        let row = command::table::by_wire(command).expect("it is a command");
+        let row = command::table::by_wire(command).expect("a known command");
         let mut out = Vec::new();
         let now = shared.clock.wall();
         let operation = Operation { row, run: &run, now, place: None };
@@ -495,9 +497,9 @@ mod tests {
         make_primary(&shared, b"own");
         assert_eq!(run(&shared, &[b"SET", b"{own}kept", b"v"]), "+OK");
         let delete = |number: u32| run(&shared, &[b"DEL", format!("{{own}}{number}").as_bytes()]);
-        let refused = (0..100_000).find(|number| delete(*number) != ":0").expect("it has an end");
+        let refused = (0..100_000).find(|number| delete(*number) != ":0").expect("one is refused");
         assert!(delete(refused).starts_with("-OOM too many deletes"));
-        assert_eq!(delete(0), ":0", "it is remembered already");
+        assert_eq!(delete(0), ":0", "the key has a tombstone already");
         assert_eq!(run(&shared, &[b"DEL", b"{own}new", b"{own}kept"]), delete(refused));
         assert_eq!(run(&shared, &[b"EXISTS", b"{own}kept"]), ":1", "nothing was done");
         assert_eq!(run(&shared, &[b"DEL", b"{own}kept"]), ":1");

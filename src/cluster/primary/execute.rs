@@ -30,7 +30,7 @@ pub(in crate::cluster) enum ExecutionResult {
     Waiting(PendingWrite),
     /// Not executed: this node is not the slot's primary.
     NotPrimary(Option<PrimaryHint>),
-    /// Not executed: other commands hold the memory that it needs.
+    /// Not executed: other commands hold the transient memory that it needs.
     MemoryBusy,
     /// Not executed: a script that is too slow for a shard thread, or keeps conflicting with
     /// writes.
@@ -73,7 +73,7 @@ impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
 }
 
 impl ClusterState {
-    /// Executes an operation, if this node may, and appends the reply.
+    /// Executes an operation and appends the reply, or returns why this node cannot execute it now.
     pub(in crate::cluster) fn read_or_write(
         &self,
         operation: Operation<'_, '_>,
@@ -181,7 +181,8 @@ impl ClusterState {
     #[cold]
     fn would_overtake(&self, row: &CommandSpec, run: &SlotOperation<'_>) -> bool {
         let mut keys = blocking::popped_keys(row, &run.args);
-        // At cluster level 1, a peer's command cannot wait in the slot's queue.
+        // At cluster level 1, a peer's command cannot wait in the slot's queue for key locks. So at
+        // that level (`has_transactions` is false), pops are allowed to overtake.
         keys.any(|name| self.waits.has_turn(Key::new(run.db, name).stored()))
             && self.has_transactions()
     }

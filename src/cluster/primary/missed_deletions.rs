@@ -1,15 +1,17 @@
 //! Remembers recent deletions that found no value, so that `WATCH` need not count them as changes.
 //!
 //! Such a deletion still writes a tombstone, because another copy of the slot may have missed an
-//! earlier deletion and still have the key. The table is small and lossy: a key that has dropped
-//! out of it counts as changed.
+//! earlier deletion and still have the key. The tombstone raises the key's version, which `WATCH`
+//! would otherwise take for a change. The table is small and lossy: a key that has dropped out of
+//! it counts as changed.
 
 use std::sync::Mutex;
 
 use crate::runtime::tasks::lock;
 use crate::types::Version;
 
-/// The number of keys in the table.
+/// The number of cells in the table. A cell holds one key, and a key replaces any other that hashes
+/// to the same cell.
 const CAPACITY: u64 = 1024;
 
 /// Consecutive versions of one key, none of which has a live value.

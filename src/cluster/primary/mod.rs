@@ -7,7 +7,7 @@
 //!
 //! | step | file | task |
 //! |---|---|---|
-//! | `execute_locally` | `local` | passes scripts to the module `script` |
+//! | `execute_locally` | `local` | passes scripts to `cluster::script` |
 //! | `read_or_write` | `execute` | tells writes from reads |
 //! | `execute_write` | `execute` | frees memory (`eviction`), locks the shard, checks the role |
 //! | `SlotKeyspace::run` | `keyspace` | runs the command, and stores a new version |

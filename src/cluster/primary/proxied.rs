@@ -60,8 +60,8 @@ impl ClusterHandle {
             } else if let Some(room) = permit {
                 is_busy = !room.grow(more);
             } else {
-                // This is the first reservation, so `LANE_PAYLOAD_MAX` is added for the bytes that
-                // the reply already has.
+                // The encoder writes up to `LANE_PAYLOAD_MAX` bytes before it first calls this
+                // closure, so the first reservation must cover those bytes too.
                 *permit = self.shared.transient_memory.try_reserve(more + LANE_PAYLOAD_MAX);
                 is_busy = permit.is_none();
             }
@@ -72,7 +72,7 @@ impl ClusterHandle {
     }
 
     /// Returns the response to a peer's operation. The response is deferred if a write still needs
-    /// acknowledgements from replicas. Returns `None` if the operation has to wait for a lock.
+    /// acknowledgements from replicas. Returns `None` if the operation has to wait for a key lock.
     pub(in crate::cluster) fn try_respond(
         &self,
         executed: ExecutionResult,

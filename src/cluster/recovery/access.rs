@@ -29,7 +29,7 @@ impl Recovery {
         self.synced.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of slots that were synced to this node.
+    /// Returns how many syncs of a slot to this node have completed since the node started.
     pub(in crate::cluster) fn slots_synced(&self) -> usize {
         self.synced.load(Ordering::Relaxed)
     }

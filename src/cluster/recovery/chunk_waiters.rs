@@ -52,7 +52,9 @@ impl Recovery {
     /// Handles a write whose replica has only parts of the changed values. An in-sync replica may
     /// become the next primary, so the write waits for the transfer. It stops waiting for this
     /// replica instead if the replica is not known to be in sync, or if `acks` also counts copies
-    /// that are out of sync. If the queue is full, the write ends with an unknown outcome.
+    /// that are out of sync. If the queue is full, the write is not queued and gets no
+    /// acknowledgement from this replica. Unless other replicas provide enough, it times out with
+    /// an unknown outcome.
     pub(in crate::cluster) fn await_parts(
         &self,
         ownership: &Ownership,

@@ -30,7 +30,7 @@ pub(in crate::cluster) enum TransferPurpose {
 /// The next step of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TransferStep {
-    /// Send only the version, which the replica may already have.
+    /// Send only the key and the version. If the replica already has that version, no parts follow.
     Version,
     /// Send the part that starts at block `first`. The value had `length` bytes when the previous
     /// part was read.

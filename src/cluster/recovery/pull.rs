@@ -3,10 +3,13 @@
 //! waits for it.
 //!
 //! Deletions arrive as tombstones, but tombstones are removed after some time. If the other
-//! member's eviction watermark is newer than the last write in this node's copy, this node drops
-//! its entries that the member lacks and that are no newer than that watermark, as a replica does
-//! in a repair. It does so only if its own copy is *lone*, that is, equal to no other node's copy,
-//! because an entry on two copies may have been acknowledged.
+//! member's eviction watermark is newer than the last write in this node's copy, this node may have
+//! missed a deletion whose tombstone is gone. It then drops its entries that the member lacks and
+//! that are no newer than that watermark, as a replica does in a repair.
+//!
+//! It drops them only if its own copy is *lone*, that is, equal to no other node's copy. Otherwise
+//! each entry is on two copies, so its write may have been acknowledged to a client and must not be
+//! lost.
 
 use futures_util::{StreamExt, stream};
 

@@ -8,8 +8,8 @@
 //!    because their replication may have failed.
 //! 3. Entries that are missing or older on the replica are sent through the replication queue.
 //!    Entries that are older on the primary are fetched. An entry that the primary lacks is fetched
-//!    if it is newer than the replica's watermark. Otherwise the primary once had it, and the
-//!    replica drops it.
+//!    if it is newer than the replica's watermark. Otherwise the primary once had it and has since
+//!    removed it, so the replica drops it too.
 //!
 //! A slot is *dirty* when a replica missed one of its writes. Dirty slots are repaired within a
 //! second. All slots are repaired every `cluster.repair_interval`, and when a member is gone or has
@@ -49,7 +49,8 @@ use super::watermarks;
 
 /// The interval between checks for dirty slots.
 const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum age of an entry for comparison, in milliseconds.
+/// The age in milliseconds from which an entry is assumed to have reached the replicas. Younger
+/// entries are compared only in dirty slots.
 const ARRIVED_MILLIS: u64 = 1_000;
 /// The number of slots in one `Digests` call.
 pub(in crate::cluster) const DIGESTS_AT_ONCE: usize = 1_024;
@@ -69,7 +70,8 @@ pub(in crate::cluster) struct Difference {
     pub(in crate::cluster) absent: Vec<(u64, Version)>,
 }
 
-/// Runs repairs until the task group stops.
+/// Runs repairs until the task group stops. Also sends the large collections that a replica needs
+/// before it can acknowledge a waiting write.
 pub(in crate::cluster) async fn run(cache: ClusterHandle, stop: Stop) {
     tokio::select! {
         biased;
@@ -127,8 +129,9 @@ impl ClusterHandle {
         divergent
     }
 
-    /// Repairs those of `slots` of which this node is the primary and for which `node` is in sync.
-    /// Returns the number that differed.
+    /// Repairs those of `slots` of which this node is the primary and which `node` last reported as
+    /// in sync. Such a slot can still be dirty, because `node` may not know that it missed a write.
+    /// Returns the number of slots that differed.
     pub(in crate::cluster) async fn repair_with(
         &self,
         node: NodeId,
@@ -145,8 +148,8 @@ impl ClusterHandle {
             .collect();
         let mut divergent = 0;
         for chunk in due.chunks(DIGESTS_AT_ONCE) {
-            // Begin the repair before the slots are read, so that a write missed from now on makes
-            // them dirty again.
+            // `begin_repair` clears the dirty marks. Call it before the slots are read, so that the
+            // mark of a write that is missed during the repair is not lost.
             let dirty = link.dirty_slots().begin_repair(chunk);
             let mut left = dirty.clone();
             let outcome = self.repair_chunk(&link, chunk, &mut left).await;
@@ -220,9 +223,10 @@ impl ClusterHandle {
     /// this node is its primary.
     ///
     /// If the replica's term is lower but has the same counter, sending the current term is not
-    /// enough: a replica does not switch between such terms until something is written. So this
-    /// node takes the next term and sends it to all replicas, unless that replica reports itself as
-    /// the primary too.
+    /// enough: a replica adopts a term with the same counter only from a write, not from a notice
+    /// of the term. So this node takes a term with the next counter and sends it to all replicas.
+    /// The exception is a replica that reports itself as the primary too: it only gets the current
+    /// term.
     fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
         let acts_too = self.shared.ownership.reports().last_primary(link.node).contains(slot);
         let mut shard = self.shared.store.lock(slot);
@@ -268,8 +272,8 @@ impl ClusterHandle {
             let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
             let has_sent =
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
-            // Handle the ledger separately: before a replica gets a ledger from which an applied
-            // intent was removed, it must have that intent's writes.
+            // Send the ledger last: before a replica gets a ledger from which an applied intent was
+            // removed, it must have that intent's writes.
             let ledger = difference.send.extract_if(.., |hash| *hash == LEDGER_HASH).collect();
             let ledger = Difference { send: ledger, ..Difference::default() };
             let mut large = vec![];

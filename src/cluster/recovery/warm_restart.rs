@@ -25,8 +25,8 @@ use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
 use crate::runtime::tasks::lock;
 use crate::types::{Db, Instant, NodeId, SLOTS, Slot, SlotSet, WallMillis};
 
-/// Loading stops when the store exceeds its soft limit, at which eviction begins, by the memory
-/// budget divided by this number.
+/// While a snapshot is loaded, the store may exceed its soft limit (at which eviction begins) by
+/// the memory budget divided by this number. Beyond that, loading stops.
 const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
 
 /// When an in-sync copy is saved, it is assumed to have every write that is older than this. The
@@ -137,13 +137,16 @@ impl WarmRestart {
         *lock(&self.outdated) = OutdatedState::No;
     }
 
-    /// Returns the hybrid clock of the loaded snapshot; 0 for none.
+    /// Returns the hybrid clock of the snapshot that the unconfirmed copies came from; 0 if there
+    /// are no such copies. Returns `LOADING` during the load, and `UNKNOWN_CLOCK` if the copies
+    /// must count as older than all others.
     pub(in crate::cluster) fn until(&self) -> u64 {
         self.until.load(Ordering::SeqCst)
     }
 
-    /// Records that this node's clock was ahead, so that entries expired too early. Every other
-    /// copy then counts as newer.
+    /// Records that this node's clock was ahead of the cluster's time and has been set back.
+    /// Entries may have expired too early, so every other copy then counts as newer than this
+    /// node's unconfirmed copies.
     pub(in crate::cluster) fn note_clock_was_ahead(&self) {
         self.clock_was_ahead.store(true, Ordering::SeqCst);
         let is_clock = |until| (until != 0 && until != LOADING).then_some(UNKNOWN_CLOCK);
@@ -332,7 +335,8 @@ impl ClusterState {
     }
 
     /// Returns whether the store has capacity for more of a snapshot. The snapshot of a full node
-    /// may need slightly more than the budget when it is loaded.
+    /// may need slightly more memory when it is loaded, so the store may exceed its soft limit a
+    /// little. Always true if eviction is disabled.
     pub fn has_room(&self) -> bool {
         !self.store.evicts() || self.store.excess() <= self.store.limit() / SNAPSHOT_EXCESS_DIVISOR
     }

@@ -13,8 +13,9 @@ fn among(watermarks: &[(NodeId, u64)], replica: NodeId) -> u64 {
     watermarks.iter().find(|(node, _)| *node == replica).map_or(0, |(_, watermark)| *watermark)
 }
 
-/// Returns the clock up to which this node must once have had every entry of the replica. If only
-/// the replica has such an entry, this node has removed it, and the replica must drop it.
+/// Returns the clock up to which this node is taken to have received every entry that the replica
+/// has. If only the replica has an entry that is not newer than this clock, this node has removed
+/// that entry, and the replica must drop it.
 ///
 /// This is the replica's watermark, or the eviction watermark if that is higher: this node may have
 /// removed tombstones that the replica never saw.

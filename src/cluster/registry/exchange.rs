@@ -43,9 +43,9 @@ impl ClusterHandle {
         self.shared.level() >= REGISTRY_LEVEL
     }
 
-    /// Makes changes here, and sends them to all live members. The future waits until they are in
-    /// effect at each member that answers, and returns whether at least one node has written the
-    /// function libraries to disk.
+    /// Applies changes at this node, and sends them to all live members. The future waits until
+    /// they are in effect at each member that answers. It returns whether at least one node has the
+    /// current function libraries on disk, also if only settings changed.
     pub(crate) fn change_registry(
         &self,
         changes: Changes,
@@ -69,8 +69,9 @@ impl ClusterHandle {
         Err(errors::outcome_unknown("the change is in effect, but no node has written it to disk"))
     }
 
-    /// Waits until this node has caught up with the other members' copies of the registry after its
-    /// start. The error is the text of the reply.
+    /// Waits until this node has *caught up*: since its start, it has completed an exchange with
+    /// another member, or has found that it has no peers or that the cluster has no registry. The
+    /// error is the text of the reply.
     pub(in crate::cluster) async fn wait_for_registry(&self) -> Result<(), &'static str> {
         let caught_up =
             within(self.shared.options.op_timeout, self.shared.registry.caught_up.opened());
@@ -97,7 +98,7 @@ impl ClusterHandle {
             for (node, answer) in answers {
                 let Some(answer) = answer else {
                     let node = shared.name(node);
-                    tracing::warn!(node, "member gets a changed setting or library later");
+                    tracing::warn!(node, "registry change not confirmed by member; will retry");
                     continue;
                 };
                 shared.registry.merge(&answer.entries.unwrap_or_default());
@@ -135,8 +136,9 @@ impl ClusterHandle {
             loop {
                 views.mark_unchanged();
                 self.exchange_where_needed(&mut agreements).await;
-                // Rounds are *quiet* while the cluster is stable and all members answer. Few
-                // members miss a change then, so the exchange can run less often.
+                // Rounds are *quiet* while the cluster is stable and all members answer. A member
+                // is then unlikely to miss the broadcast of a change, so this exchange, which
+                // repairs such misses, can run less often.
                 let is_quiet = self.shared.ownership.is_quiet();
                 let interval = if is_quiet { RECONCILE_INTERVAL } else { REGISTRY_INTERVAL };
                 within(beat::pause(interval), views.changed()).await;
@@ -149,8 +151,8 @@ impl ClusterHandle {
         let registry = &self.shared.registry;
         let view = self.view();
         let digest = registry.digest();
-        // A node without entries has nothing to offer. Members that have entries start the exchange
-        // themselves.
+        // A node without entries (digest 0) has nothing to offer, so it starts exchanges only until
+        // it has caught up. Members that have entries start the later ones themselves.
         if !view.table.formed || digest == 0 && registry.has_caught_up() {
             return;
         }

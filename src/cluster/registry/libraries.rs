@@ -14,7 +14,8 @@ use crate::peer::wire::registry::{RegistryEntry, Subject};
 
 use super::Changes;
 
-/// The bytes that are charged for a library beside its name and value.
+/// The bytes that each library counts towards `LIBRARIES_BYTES_MAX`, in addition to its name, code
+/// and functions.
 const LIBRARY_OVERHEAD: usize = 1_024;
 
 /// The error when the libraries would exceed [`LIBRARIES_BYTES_MAX`].

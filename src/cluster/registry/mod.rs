@@ -3,8 +3,8 @@
 //!
 //! A *subject* is one setting or one library, and its *entry* holds its latest value or its
 //! deletion. The last writer wins for each subject (see `table`). The node that makes a change
-//! sends it to all live members before it replies. A member that missed it catches up by
-//! `exchange`.
+//! sends it to all live members before it replies. A member that missed a change gets it later,
+//! when nodes compare their copies (see the module `exchange`).
 //!
 //! The registry only stores the values, and does not act on them. The `node` module watches the
 //! registry's [`Revisions`], applies the settings, writes the libraries to disk, and reports back
@@ -120,7 +120,8 @@ impl Registry {
         lock(&self.table).entries().filter(is_library).cloned().collect()
     }
 
-    /// Adopts the entries from this node's disk, before any entries from other nodes.
+    /// Adopts the entries from this node's disk, and records the libraries as saved. Call this at
+    /// startup, before any entries arrive from other nodes.
     pub(crate) fn restore(&self, entries: &[RegistryEntry]) {
         self.merge(entries);
         let revision = self.revisions.borrow().libraries;
@@ -156,8 +157,8 @@ impl Registry {
         self.caught_up.is_open()
     }
 
-    /// Waits until the node has carried out all changes so far. Returns whether the libraries are
-    /// on disk.
+    /// Waits until, for all changes so far, the node has applied the settings and tried to write
+    /// the libraries. Returns whether the libraries are on disk.
     async fn settled(&self) -> bool {
         let wanted = *self.revisions.borrow();
         let is_done = |Effects { revisions, .. }: &Effects| {

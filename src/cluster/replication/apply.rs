@@ -95,8 +95,8 @@ impl ClusterState {
         }
         // In a tie, two nodes took the primary role under the same term counter. The node tag in
         // the term breaks the tie, but only on a write. The notices `Primary`, `Equal` and
-        // `Dismissed` must not break it, because the slot report of one of the two nodes may be
-        // outdated: that node may have fenced itself since.
+        // `Dismissed` must not break it, because a notice may arrive late, from a node that was cut
+        // off and has fenced itself since.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
         let is_write = !matches!(
@@ -123,8 +123,9 @@ impl ClusterState {
             (false, _) => ApplyOutcome::OutOfSync,
         };
         if !Rule::Bases.is_broken() && is_base_missing(&shard, slot, items) {
-            // The primary will resend the group as full values. For a large collection it only
-            // names the version, and sends the value later, in parts, if this copy lacks it.
+            // The primary will resend the group as full values, except for large collections. For
+            // those it sends only the key and version, and later, if this copy lacks that version,
+            // the value in parts.
             self.apply_large_changes(&mut shard, wall, items);
             all(ApplyOutcome::MissingBase);
         } else {
@@ -141,8 +142,9 @@ impl ClusterState {
     }
 
     /// Applies only those items of a group that concern large values, which are transferred in
-    /// parts. This is for a group that lacks a base version. If all of it were skipped, two large
-    /// values that always change together could never both finish their transfers.
+    /// parts. This is for a group that lacks a base version. If the whole group were skipped, a
+    /// large value that has already arrived, fully or partly, would miss its change and need a new
+    /// transfer. Two large values that always change together would then never both be complete.
     fn apply_large_changes(&self, shard: &mut Shard, wall: WallMillis, items: &[Item<'_>]) {
         for Item { slot, op, .. } in items {
             let is_of_large = match op {
@@ -159,7 +161,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns whether this node should hold the slot, or is syncing it.
+    /// Returns whether this node should hold the slot, or is syncing it. A custodian that has
+    /// declined custody should not hold the slot.
     fn is_wanted(&self, slot: Slot) -> bool {
         let view = self.view.load();
         let is_declined = view.has_custody(slot)

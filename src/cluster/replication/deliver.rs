@@ -130,8 +130,8 @@ impl ClusterHandle {
             if link.health.is_gone() || left.is_zero() {
                 break;
             }
-            // On a slow network each attempt queues behind the earlier ones. With a fixed timeout,
-            // no attempt would finish in time.
+            // Double the timeout. On a slow network each attempt queues behind the earlier ones, so
+            // with a fixed timeout no attempt would finish in time.
             budget = (budget * 2).min(left).max(timeout);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_DELAY_MAX);
@@ -184,8 +184,9 @@ impl ClusterHandle {
     }
 }
 
-/// Returns the current values of the items' keys as one group. For a value already in `sent`, the
-/// group only names the version: a replica that did not get the value reports a missing base again.
+/// Returns the current values of the items' keys as one group. `sent` has the keys whose values
+/// were already resent. For such a key, the group has only an empty change that is based on the
+/// current version. So a replica that did not get the value reports a missing base again.
 fn full_values<'i>(
     shard: &Shard,
     slot: Slot,
@@ -245,8 +246,8 @@ impl ClusterState {
                 ApplyOutcome::Unwanted => forget_follower(&self.store, node, item.slot),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
                 ApplyOutcome::Gap if !link.dirty_slots().contains(item.slot) => {
-                    // The gap is expected if the dirty slots changed meanwhile, or if a repair ends
-                    // in this message.
+                    // The gap is expected if this node has recorded a missed write or a repair
+                    // since it first sent the message, or if a repair ends in this message.
                     if link.dirty_slots().changes() == missed && !is_repaired(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica missed a write");
                         metrics.replicated_gaps.increment(1);
@@ -368,7 +369,7 @@ mod tests {
             }
         };
         let write = |clock| record(b"\0a", clock, b"a");
-        assert_eq!(hear(write(5), 7), [], "the first of a term");
+        assert_eq!(hear(write(5), 7), [], "the first write of a term may have any number");
         assert_eq!(hear(write(6), 8), []);
         assert_eq!(hear(write(8), 10), [ApplyOutcome::Gap]);
         assert_eq!(hear(write(8), 10), [], "the same message once more");
@@ -386,11 +387,11 @@ mod tests {
         note(changes());
         link.dirty_slots().clear(slot);
         note(0);
-        assert_eq!(primary.gaps(), 1, "that something was missing is known");
+        assert_eq!(primary.gaps(), 1, "a gap that the primary knew of is not counted");
         let repaired = [items, group(slot, &[ReplicationOp::Equal])].concat();
         let outcomes = [ApplyOutcome::Gap, ApplyOutcome::InSync];
         link.dirty_slots().clear(slot);
         primary.note_outcomes(&link, changes(), &repaired, &outcomes);
-        assert_eq!(primary.gaps(), 1, "a repair has come behind it");
+        assert_eq!(primary.gaps(), 1, "a gap that the same message repairs is not counted");
     }
 }

@@ -69,8 +69,9 @@ impl DirtySlots {
         self.dirty.contains(slot) || self.repairing.contains(slot)
     }
 
-    /// Returns a counter that grows with each missed write and each repair. Repairs count because
-    /// their records may still be queued.
+    /// Returns a counter that grows with each missed write and each repair. A caller compares two
+    /// readings to detect either in between. Repairs count because a repair can end while its
+    /// records are still queued, so a clean slot does not prove that the peer has them.
     pub(in crate::cluster) const fn changes(&self) -> u64 {
         self.changes
     }
@@ -135,7 +136,7 @@ mod tests {
         assert_eq!((begun.len(), missed.dirty().len(), missed.all().len()), (2, 0, 2));
         missed.set(slots[0]);
         missed.end_repair(&begun, &[slots[1]].into_iter().collect());
-        assert_eq!(missed.dirty().len(), 2, "one was dropped meanwhile, one not repaired");
+        assert_eq!(missed.dirty().len(), 2, "one missed another write, one was not repaired");
         let begun = missed.begin_repair(&slots);
         missed.end_repair(&begun, &SlotSet::new());
         assert!(missed.is_empty() && !missed.contains(slots[0]));

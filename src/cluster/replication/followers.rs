@@ -1,5 +1,6 @@
-//! Followers: nodes outside a slot's replica set that receive all its writes. They are sync targets
-//! and *former replicas*: nodes that left the set when the placement changed.
+//! Followers: nodes outside a slot's replica set that receive all its writes. A follower is either
+//! the target of a sync, or a *former replica*: a node that left the set when the placement
+//! changed.
 //!
 //! A former replica may have acknowledged a write that is still in flight to a new replica. So it
 //! keeps its copy and receives every write until the replica set has all data. The primary then
@@ -71,9 +72,10 @@ impl ClusterState {
 }
 
 impl Replication {
-    /// Adds a former replica as a follower, and marks the slot as dirty for it if it was not one
-    /// yet. It must stay up to date, because the next node that claims the slot may merge the
-    /// former replica's copy.
+    /// Adds a former replica as a follower, if this node is the slot's primary. If it was not a
+    /// follower yet, it may have missed writes, so the slot is marked as dirty for it. Its copy
+    /// must stay up to date, because the next node that claims the slot may fetch records from that
+    /// copy.
     fn follow_former_replica(&self, store: &Store, node: NodeId, slot: Slot) {
         let Some(link) = self.link(node) else { return };
         let mut shard = store.lock(slot);
@@ -122,16 +124,18 @@ impl Replication {
         };
         let mut lacks_nothing = |slot: &Slot| {
             let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);
-            // Do not short-circuit: the first call for a node records the current ends of that
-            // node's queues, with which later calls compare.
+            // Do not short-circuit: every node needs its checkpoints. The first call of
+            // `has_arrived` for a queue records its current end as the checkpoint, and later calls
+            // return whether the queue was delivered up to there.
             set.chain([former]).map(|node| has_all(node, *slot)).filter(|has| !has).count() == 0
         };
         slots.iter().filter(|slot| lacks_nothing(slot)).collect()
     }
 }
 
-/// Makes the replicas in the `last` placement followers of the slots that they lose in the
-/// `next` one. Must be called before any write can see `next`.
+/// Makes the replicas in the `last` placement followers of the slots that they lose in the `next`
+/// one. Skips replicas that are gone, and slots of which this node is not the primary. Must be
+/// called before any write can see `next`.
 pub(in crate::cluster) fn keep_former_replicas(store: &Store, last: &View, next: &View) {
     store.each_header(|slot, header| {
         for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {

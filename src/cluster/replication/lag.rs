@@ -11,8 +11,8 @@ use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
 use super::link::Link;
 
 impl ClusterState {
-    /// Returns the slots of which this node is the primary and a member of the replica set lacks
-    /// writes.
+    /// Returns those of this node's primary slots in which a replica lacks writes. Replicas that
+    /// are gone do not count, and neither does missing data that is already in flight.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let mut lagging = SlotSet::new();
         let primary = self.own_report().primary;
@@ -53,7 +53,8 @@ impl ClusterState {
         let view = self.view.load();
         let links = self.replication.links.load();
         view.table.members.iter().all(|member| match member.state {
-            // A member that is joining or returning may bring copies from before a delete.
+            // A joining or returning member may still have keys that were deleted while it was
+            // away.
             MemberState::Alive => member.identity.phase == Phase::Active,
             MemberState::Left => true,
             MemberState::Suspect | MemberState::Dead => false,

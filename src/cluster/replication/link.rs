@@ -27,7 +27,7 @@ use super::quorum::{AckCounter, UnappliedGroup, outcome};
 
 /// The message size above which no further queue's groups are added to the message. A replica
 /// answers only after applying a whole message. With smaller messages it answers sooner, and the
-/// message of other queues can be in flight meanwhile.
+/// queues that were left out can send their own message at the same time.
 const JOINED_MAX: usize = 8 * 1024;
 
 /// The capacity in bytes that an empty queue retains.
@@ -70,8 +70,8 @@ struct Queue {
     /// The number of groups ever queued. `ended` counts those that were answered or dropped.
     queued: u64,
     ended: u64,
-    /// The link's counters at the last call of `has_arrived`, and the value of `queued` when that
-    /// method first saw them.
+    /// The position up to which `has_arrived` checks delivery: a value of `queued`, with the link's
+    /// counters at the time when it was taken. It is valid until those counters change.
     checkpoint: Option<(LinkEpoch, u64)>,
 }
 
@@ -247,8 +247,8 @@ impl Link {
     /// Returns whether a store shard's queue was delivered up to its checkpoint.
     ///
     /// The first call sets the checkpoint to the queue's end, and returns `false`. So does the
-    /// first call after a drop, a repair, or a change of `placements`, the number of placement
-    /// changes.
+    /// first call after a drop, a missed write, a repair, or a change of `placements`, the number
+    /// of placement changes.
     pub(in crate::cluster) fn has_arrived(&self, index: usize, placements: u64) -> bool {
         let missed = self.dirty_slots().changes();
         let epoch = LinkEpoch { placements, drops: self.drops(), missed };
@@ -256,7 +256,8 @@ impl Link {
             let mut queue = lock(&self.queues[index]);
             let known = queue.checkpoint.filter(|(known, _)| *known == epoch);
             if known.is_none() {
-                // A write that started under another placement may be entering the queue right now.
+                // This call returns `false` even if the queue is empty, because a write that
+                // started under another placement may be entering the queue right now.
                 queue.checkpoint = Some((epoch, queue.queued));
             }
             known.is_some_and(|(_, end)| queue.ended >= end)

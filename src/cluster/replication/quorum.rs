@@ -117,9 +117,9 @@ pub(in crate::cluster) struct UnappliedGroup {
 /// Derives a group's outcome from those of its items. For `items`, `None` or an empty list means
 /// that an in-sync replica applied them all.
 ///
-/// The last item decides, because a refusal of one item also refuses the later ones. But
-/// `MissingBase` or `Partial` for any item takes precedence, because the whole group is then
-/// resent.
+/// The last item decides. That covers `Deposed` and `Unwanted`, which a replica answers for all
+/// items of a group. But `MissingBase` or `Partial` for any item takes precedence, because the
+/// replica has the group only after the missing values have been sent.
 pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
     let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
     // An item that lost to another node's version keeps the whole group from counting.
@@ -207,8 +207,8 @@ impl AckState {
 
     fn decide(&mut self, verdict: Verdict) {
         if self.verdict.is_none() {
-            debug_assert!(verdict != Verdict::Enough || self.needed == 0, "a write lacks acks");
-            debug_assert!(verdict != Verdict::Short || self.waiting == 0, "a replica may answer");
+            debug_assert!(verdict != Verdict::Enough || self.needed == 0, "`Enough` too early");
+            debug_assert!(verdict != Verdict::Short || self.waiting == 0, "`Short` too early");
             self.verdict = Some(verdict);
             if let Some(waker) = self.waker.take() {
                 waker.wake();

@@ -46,7 +46,7 @@ impl ClusterHandle {
         if let Some(text) = self.shared.scripts.known_text(sha) {
             return self.start_with_source(call, &text, start, out);
         }
-        // The script may have been loaded before this node joined.
+        // Ask the other members: the script may have been loaded before this node joined.
         let cache = self.clone();
         let owned = OwnedCall::of(call);
         StartResult::Waiting(Box::pin(async move {
@@ -93,8 +93,11 @@ impl ClusterHandle {
         }))
     }
 
-    /// Replaces a script's hash by its source, unless the hash is already in `expanded`. `expanded`
-    /// has the hashes that earlier calls of this function have replaced for the same transaction.
+    /// Prepares a script command inside a transaction, so that the node that runs it needs no
+    /// cached source. Replaces a script's hash by its source, and adds the library's code to a
+    /// function's name. `expanded` has the hashes of the sources that earlier calls have inserted
+    /// for the same transaction. Such a source is not inserted again, but named by its hash.
+    ///
     /// Returns the command to run with the resulting arguments, such as `EVAL` in place of
     /// `EVALSHA`.
     pub(in crate::cluster) async fn expand_script(
@@ -126,7 +129,9 @@ impl ClusterHandle {
         Ok(row_with_text(row))
     }
 
-    /// Starts a script whose source is known, at the primary of its keys.
+    /// Starts a script whose source is known, at the primary of its keys. If the script came
+    /// through the client port and needs several slots, it runs as a transaction instead, or
+    /// command by command at cluster level 1.
     fn start_with_source(
         &self,
         call: &CommandCall<'_>,
@@ -171,7 +176,9 @@ impl ClusterHandle {
         }))
     }
 
-    /// Starts a script on a single slot. Every script is tried this way first.
+    /// Starts a script on a single slot. Every script is tried this way first. A script that
+    /// declares keys in several slots is refused. On the client port the error is
+    /// `NEEDS_MANY_SLOTS`, which `start_with_source` intercepts.
     fn start_single_slot(
         &self,
         call: &CommandCall<'_>,

@@ -1,7 +1,8 @@
 //! The subcommands of `FUNCTION`. The libraries are in the registry, so every node has them.
 //!
-//! A cluster client sends a change to every node, although the first node already applies the
-//! change to the whole cluster. On the cluster port it is therefore no error to repeat a change.
+//! A Redis Cluster client sends a command that changes the libraries, such as `FUNCTION LOAD`, to
+//! every node, although the first node already applies the change to the whole cluster. On the
+//! cluster port it is therefore no error to repeat a change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +28,8 @@ use super::{NODE_STOPPING, SCRIPTS_BUSY};
 
 /// The time that the top-level code of a library may take, as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
-/// The work limit of a library's top-level code. It stops the code where `LOAD_TIMEOUT` cannot
-/// because the clock does not advance, as in a simulation.
+/// The work limit of a library's top-level code. It stops the code even if the clock does not
+/// advance, as in a simulation, where `LOAD_TIMEOUT` would never expire.
 const LOAD_WORK_MAX: usize = 500_000_000;
 
 /// The limits of a library's top-level code.
@@ -42,7 +43,8 @@ impl Commands for LoadLimits<'_> {
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         let now = self.shared.clock.now();
         self.work = self.work.saturating_add(work);
-        // The deadline is set at the first call, so the time for compiling does not count.
+        // The deadline is set at the first call of this method, so the time for compiling does not
+        // count.
         let deadline = *self.deadline.get_or_insert(now + LOAD_TIMEOUT);
         if now >= deadline || self.work > LOAD_WORK_MAX { Err(Stop::Time) } else { Ok(()) }
     }

@@ -15,7 +15,9 @@ use crate::runtime::clock::within;
 use super::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
 
 impl ClusterHandle {
-    /// Runs a slow or conflicting script. It ends within [`ClusterState::transaction_timeout`].
+    /// Runs a slow or conflicting script: first on a script thread without key locks, and then with
+    /// key locks if that attempt conflicted with a write or met a key lock. The whole call ends
+    /// within [`ClusterState::transaction_timeout`].
     pub(in crate::cluster) async fn run_long_script(
         &self,
         run: &SlotOperation<'_>,
@@ -39,7 +41,9 @@ impl ClusterHandle {
         }
     }
 
-    /// Calls [`ClusterState::run_unlocked`] on the script thread.
+    /// Calls [`ClusterState::run_unlocked`] on whichever script thread is free first. If the script
+    /// needs more memory than the spare thread allows, runs it again on the main one. The result is
+    /// `SCRIPTS_BUSY` if no suitable thread becomes free within the time limit of a script.
     pub(super) async fn run_on_thread(
         &self,
         row: &'static CommandSpec,

@@ -1,12 +1,13 @@
 //! Scripts: `EVAL` and its variants, from the client to the primary of their keys.
 //!
-//! 1. The coordinator (`coordinator`) finds the script's source code (`sources`) and the slot, and
-//!    sends the script to the slot's primary like any operation. A script that declares no keys
-//!    runs at the coordinator until it touches one.
-//! 2. The primary (`primary`) runs the script without locks on a *draft*, a private view of the
-//!    keyspace that buffers its writes. A *long* script, one that would block a shard thread, runs
-//!    on a script thread instead (`long`). There are two script threads: the main one, called "the
-//!    script thread" below, and a spare one.
+//! 1. The coordinator (module `coordinator`) finds the script's source code (module `sources`) and
+//!    the slot, and sends the script to the slot's primary like any operation. A script that
+//!    declares no keys runs at the coordinator at first. If it touches a key, it starts again at
+//!    the primary of that key's slot.
+//! 2. The primary (module `primary`) runs the script without locks on a *draft*, a private view of
+//!    the keyspace that buffers its writes. A *long* script, one that would block a shard thread,
+//!    runs on a script thread instead (module `long`). There are two script threads: the main one,
+//!    called "the script thread" below, and a spare one.
 //! 3. The writes are applied atomically if nothing that the script read has changed. After a
 //!    conflict the script runs again under key locks, which block other writers.
 //!
@@ -48,8 +49,9 @@ use running::{RunningFunctions, RunningGuard};
 pub(super) const SCRIPTS_BUSY: &str =
     "TRYAGAIN other scripts took all its time (script.time_limit)";
 pub(super) const NODE_STOPPING: &str = "this node ends";
-/// The error for a script that needs more than one slot. On the client port the coordinator
-/// intercepts it, and runs the script again over several slots.
+/// The error for a script that needs more than one slot. If the client is connected to the client
+/// port, and not to the cluster port, the coordinator intercepts the error, and runs the script
+/// again over several slots.
 pub(super) const NEEDS_MANY_SLOTS: &str = "ERR Script attempted to access keys that do not hash to the same \
 slot, or all keys: that is for the client port";
 /// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
@@ -70,8 +72,8 @@ pub(super) struct Scripts {
     /// The thread for long scripts.
     pub(super) thread: Executor,
     /// The thread for long scripts while the main one is busy, so that a single endless script does
-    /// not block all others. A script that exceeds the lower memory limit of this thread needs the
-    /// main script thread.
+    /// not block all others. A script that exceeds the lower memory limit of this thread runs again
+    /// on the main script thread.
     spare_thread: Executor,
     spare_turn: Semaphore,
     functions: RunningFunctions,
@@ -244,7 +246,8 @@ impl<'a> EvalArgs<'a> {
 /// The conditions that stop a long script.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScriptLimits {
-    /// The value of the kill counter when the script began.
+    /// The value of `Scripts::kills` when the script began. The script stops if that counter
+    /// changes.
     kills: u64,
     /// The script's deadline.
     pub(super) deadline: Instant,
@@ -311,7 +314,8 @@ impl ClusterState {
         }
     }
 
-    /// Checks whether a script that has done `work` may continue.
+    /// Checks whether a script may continue. `work` is the number of units of work that the
+    /// interpreter has counted for it.
     pub(super) fn check_script_limits(
         &self,
         work: usize,

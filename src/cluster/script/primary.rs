@@ -26,7 +26,7 @@ struct StoreSource<'s, 'a> {
     row: &'s CommandSpec,
     run: &'s SlotOperation<'a>,
     now: WallMillis,
-    /// The reason why the operation cannot continue here.
+    /// The reason why this node cannot execute the operation now, if `load` has found one.
     obstacle: Option<ExecutionResult>,
 }
 
@@ -74,7 +74,9 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Runs a script on a slot whose primary is this node, if it finishes quickly.
+    /// Runs a script on a slot whose primary is this node. Returns `ExecutionResult::Long`, with
+    /// nothing committed, if the script needs more time or memory than a brief run allows, or
+    /// conflicts `CONFLICTS_MAX` times.
     pub(in crate::cluster) fn run_script(
         &self,
         Operation { row, run, .. }: Operation<'_, '_>,
@@ -104,7 +106,8 @@ impl ClusterHandle {
         };
         let Completion { now, reply, reads, writes, messages, .. } = match result {
             Ok(RunResult::Complete(completion)) => completion,
-            // A large value has changed while the script was reading it.
+            // The blocks of a large value are loaded on demand, and the value changed before the
+            // script had read all that it needed. This counts as a conflict.
             Ok(RunResult::Incomplete(_)) => return None,
             Ok(RunResult::Long) => return Some(ExecutionResult::Long),
             Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
@@ -130,8 +133,8 @@ impl ClusterHandle {
         Some(executed)
     }
 
-    /// Publishes the Pub/Sub messages of a script, in their order. The nodes' answers are
-    /// discarded.
+    /// Publishes the Pub/Sub messages of a script, in their order. The answers of the nodes that
+    /// receive them are discarded.
     pub(in crate::cluster) fn publish(&self, messages: Vec<Message>) {
         for Message { row, args } in messages {
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();

@@ -13,7 +13,7 @@ const SHOWN_BYTES_MAX: usize = 1_024;
 
 #[derive(Debug)]
 struct RunningCall {
-    /// The command, the function, and its other arguments.
+    /// The command's name, the function's name, and the command's remaining arguments.
     words: Vec<Vec<u8>>,
     since: Instant,
 }

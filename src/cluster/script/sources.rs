@@ -1,5 +1,5 @@
-//! Shares the source code (*sources*) of scripts among all nodes, and implements the subcommands of
-//! `SCRIPT`.
+//! Shares the source code of scripts among all nodes, and implements the subcommands of `SCRIPT`.
+//! In this file, a *source* or *text* is the source code of one script.
 //!
 //! The node that loads a script sends it to all members. A node that missed it asks the others when
 //! a client calls the script by its hash.
@@ -127,8 +127,8 @@ impl ClusterHandle {
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
         let calls = self.call_each(self.view().peers(), &request.encode(), REPORT_TIMEOUT);
-        // Failed calls are not retried: a node that lacks a source fetches it when a client needs
-        // it.
+        // Failed calls are not retried, whatever the request. If a node misses a `KeepScript`, it
+        // fetches the source when a client needs it.
         let answers = join_all(calls.into_iter().map(|(_, call)| call));
         async move { answers.await.into_iter().flatten().collect() }
     }

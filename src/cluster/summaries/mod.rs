@@ -27,7 +27,8 @@ const SUMMARY_LEVEL: u16 = 2;
 /// The pause before a failed announcement is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// This node's state as a holder of leases, and what it knows of the leases of its previous run.
+/// This node's state as a holder of leases, and the time until which peers may still skip it
+/// because it has just started.
 #[derive(Debug)]
 pub(super) struct Summaries {
     peers: Mutex<PeerSummaries>,
@@ -134,8 +135,9 @@ impl ClusterHandle {
         let clock = Arc::clone(&shared.clock);
         Some(Box::pin(async move {
             if let Some(announced) = announced {
-                // Earlier announcements may delay this one, but all leases on a summary without the
-                // new entries have ended after `SUMMARY_LEASE_GRANTED`.
+                // Earlier announcements may delay this one. There is no need to wait longer than
+                // `SUMMARY_LEASE_GRANTED`: by then, all leases on a summary without the new entries
+                // have ended.
                 within(SUMMARY_LEASE_GRANTED, announced).await;
             }
             if is_starting {

@@ -37,7 +37,8 @@ fn room_for(writes: &Writes<'_>) -> usize {
 }
 
 /// Returns whether a transaction's changes (*effects*) to a key can be applied to its current
-/// value.
+/// value. Effects that modify the value need exactly the version that the transaction read
+/// (`base`). Effects that replace it only need the key to have no newer version.
 pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> bool {
     let entry = shard.find(slot, written.key.0);
     if written.needs_base {
@@ -98,7 +99,8 @@ fn apply_change(
 
 /// Applies encoded splices to a stored collection. Returns `false` if they do not fit it.
 fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
-    // No stored collection has an empty first block.
+    // No stored collection has an empty first block, so an empty one means that the collection to
+    // be changed does not exist.
     !blocks.view().block(0).is_empty()
         && Splices(splices).iter().all(|splice| {
             let view = blocks.view();
@@ -166,8 +168,10 @@ impl ClusterState {
 }
 
 impl ClusterHandle {
-    /// Commits a single-slot draft that was built without locks. Returns `None` if anything that
-    /// the draft read has changed, and the error for the client if the writes are refused.
+    /// Commits a single-slot draft that was built without key locks. Returns `None` if anything
+    /// that the draft read has changed, and the error for the client if the writes are refused. If
+    /// this node may not run the operation, or its keys are locked, nothing is written and the
+    /// `ExecutionResult` says why.
     pub(in crate::cluster) fn commit_unlocked(
         &self,
         row: &CommandSpec,

@@ -63,8 +63,8 @@ pub(super) struct Attempt<'a, 'c> {
     pub(super) id: TransactionId,
     leases: &'a Leases,
     mode: LockMode,
-    /// Whether only this node may be asked. Such an attempt sends no messages, so it does not need
-    /// cluster level 2.
+    /// Whether only this node may be asked. Such an attempt sends no messages, so it also works
+    /// below cluster level 2, which introduced the messages of transactions.
     is_local: bool,
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
@@ -144,10 +144,11 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let mut pending = self.pending(wanted.iter());
             let now = shared.clock.wall();
             let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
-            // If only one slot is left, waiting in its queue costs no extra round trip. Otherwise
-            // waiting does cost one, because the higher slots are requested afterwards. That is
-            // worthwhile for a slot that is probably busy, as long as the attempt holds no locks
-            // yet.
+            // Choose a slot whose locks to wait for in its queue, without first trying to get them
+            // at once. If only one slot is left to lock, that costs no extra round trip. Otherwise
+            // it does cost one, because the higher slots can only be requested after the wait. The
+            // extra round trip is worthwhile for a slot that is probably busy, as long as the
+            // attempt holds no locks yet.
             let is_worth_waiting = |slot: &Slot| {
                 pending.len() == 1 || highest.is_none() && contention.is_busy(*slot, now)
             };

@@ -26,9 +26,11 @@ const PREFIX_MAX: usize = 12 * 1024;
 /// The blocks at the start of a large collection that hold its tables, which index the other
 /// blocks. Every command reads some of them.
 const TABLE_BLOCKS: usize = 7;
-/// The number of blocks whose cache cells are allocated together.
+/// The length of a `Page`: an array of cells that each hold one block once it is loaded. A page is
+/// allocated when the first of its blocks is loaded.
 const PAGE: usize = 64;
-/// The most blocks that a value can have: each takes at least four bytes of a message.
+/// The most blocks that a value can have: the value must fit in a message of about 512 MiB, in
+/// which each block takes at least four bytes.
 const BLOCKS_MAX: usize = 1 << 27;
 /// The number of fetches for one value that ask only for the missing blocks. Later fetches also ask
 /// for the neighbouring blocks.
@@ -43,7 +45,8 @@ pub(super) enum Prefetch {
     /// Copies the value only if it is small. The reader can load the blocks of a large value from
     /// its own store.
     Small,
-    /// Copies a small value entirely, and the first blocks of a large one.
+    /// Copies a value of up to `PREFIX_MAX` bytes entirely. Of a larger one, copies as many of the
+    /// first `TABLE_BLOCKS` blocks as fit in that size.
     Prefix,
 }
 
@@ -175,8 +178,8 @@ impl BaseValue {
     }
 
     /// Returns the numbers of the blocks to fetch next. A script or command that keeps reading
-    /// absent blocks is probably scanning the value, so each further fetch covers four times as
-    /// many neighbours.
+    /// absent blocks is probably scanning the value, so after the first `EXACT_FETCHES` fetches,
+    /// the range around each missing block grows about fourfold with each fetch.
     pub(super) fn take_wanted(&self) -> Vec<u32> {
         let Some(rest) = &self.rest else { return Vec::new() };
         let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);

@@ -4,8 +4,9 @@
 //! is written, *commit* applies the writes at once, without an intent or a commit record.
 //!
 //! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the attempt
-//! succeeds if the home has its commit record, and otherwise its outcome is unknown. So the stored
-//! result never depends on a timeout.
+//! succeeds if the home has its commit record, and otherwise its outcome is unknown. The
+//! coordinator never takes a timeout to mean that the commit failed, so a timeout cannot cause the
+//! writes to be applied twice or in part.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use super::attempt::{Attempt, Interruption, NO_PRIMARY};
 use super::draft::SlotWrites;
 use super::rounds::Envelope;
 
-/// The size difference, in bytes, from which the slot with the larger writes is preferred as the
+/// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
 /// home.
 const HOME_SIZE_STEP: usize = 16 * 1024;
 /// The pause before a primary is asked again for the outcome, or to finish.
@@ -42,8 +43,9 @@ impl Attempt<'_, '_> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
         let _room = shared.transient_memory.charge(2 * bytes);
-        // Choose the home. Prefer the slot with the largest writes, because the home's writes are
-        // applied sooner. Among similar sizes prefer a slot on this node, which saves a round trip.
+        // Choose the home. Prefer the slot with the largest writes, because the home stores its
+        // intent last, so its writes wait in the ledger for the shortest time. Among similar sizes
+        // prefer a slot on this node, which saves a round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
             (writes.len() / HOME_SIZE_STEP, leases.get(*slot) == Some(&shared.options.me))
         };
@@ -53,8 +55,8 @@ impl Attempt<'_, '_> {
         };
         let home_node = *leases.get(&home).ok_or(Interruption::Retry(NO_PRIMARY))?;
 
-        // The slots that were only read confirm their locks, and keep them until the commit has
-        // been decided.
+        // Each slot that was only read gets a `Renew`, which confirms that its locks are still
+        // held. Those locks are kept until the commit has been decided.
         let mut envelopes = Vec::with_capacity(leases.len() + locks.len());
         for (&slot, &node) in &leases {
             let prepare = writes

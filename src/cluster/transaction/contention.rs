@@ -1,8 +1,10 @@
 //! The slots in which this node's transactions recently had to wait.
 //!
-//! A slot is *busy* if a transaction has to wait for locks there. That transaction has to release
-//! its locks in slots with higher numbers, after those locks have needlessly blocked other
-//! transactions. So later transactions queue at the busy slot before they take those other locks.
+//! A slot is *busy* if a transaction has to wait for locks there. A transaction normally requests
+//! the locks of all its slots at once. To prevent deadlocks, it must release those in higher slots
+//! before it waits at a busy slot, so it has held them for nothing and may have blocked others. If
+//! a slot is known to be busy, later transactions wait there first, and only then request the
+//! higher slots.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,10 +14,11 @@ use crate::types::{Slot, WallMillis};
 const ENTRIES: usize = 256;
 /// How long a slot counts as busy, in milliseconds.
 const MEMORY_MILLIS: u64 = 200;
-/// The low bits of an entry hold the time, and the others the slot.
+/// The low bits of an element of `Contention` hold the time at which a slot was last found busy,
+/// and the high bits hold the slot.
 const TIME_BITS: u32 = 48;
 
-/// A set of busy slots. It is lossy: a slot overwrites another one that maps to the same entry.
+/// A set of busy slots. It is lossy: a slot overwrites another one that maps to the same element.
 #[derive(Debug)]
 pub(super) struct Contention([AtomicU64; ENTRIES]);
 

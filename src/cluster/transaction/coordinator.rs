@@ -291,7 +291,8 @@ impl<'c> Coordinator<'c> {
         &mut self,
         attempt: &mut Attempt<'_, 'c>,
     ) -> Result<(Completion, bool), Interruption> {
-        // Only the first attempt runs blind, because a blind attempt cannot wait for busy locks.
+        // Only the first attempt runs blind. A blind attempt sends its lock requests together with
+        // its writes, so it fails instead of waiting if another transaction holds a lock.
         let blind = std::mem::take(&mut self.is_blind).then(|| self.run_blind()).flatten();
         let (mut completion, locks) = if let Some(completion) = blind {
             (completion, attempt.blind_locks(&self.wanted).await)
@@ -427,7 +428,8 @@ impl<'c> Coordinator<'c> {
 
         // A script that discovers only one missing key per run would need as many runs as it has
         // keys. So after `SHORT_RUNS_MAX` such runs, it requests missing keys over a channel, and
-        // waits for them.
+        // waits for them. That wait blocks the thread, so it is allowed only if scripts have a
+        // thread of their own, which they lack in a simulation.
         let (requests, mut receiver) = tokio::sync::mpsc::channel(1);
         let (answers, values) = mpsc::sync_channel(1);
         let waits = self.short_runs >= SHORT_RUNS_MAX && shared.scripts.has_own_thread();
@@ -444,8 +446,8 @@ impl<'c> Coordinator<'c> {
         tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(NODE_STOPPING))
     }
 
-    /// Runs a script's command over the whole keyspace, and returns the command with its reply, for
-    /// the script's history.
+    /// Runs a command that a script called and that covers the whole keyspace, such as `SCAN` or
+    /// `FLUSHDB`. Returns the command with its reply, for the script's history.
     async fn run_on_keyspace(&mut self, command: Program) -> Result<Record, Interruption> {
         let Program { row, db, args, proto, reply_limit: room } = command;
         let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();

@@ -52,7 +52,8 @@ pub(super) struct DraftOptions {
     pub(super) max_value_size: usize,
     pub(super) cluster_level: u16,
     pub(super) hash_seed: u64,
-    /// The seed of commands that choose at random. It is the same for each run of a program.
+    /// The seed of commands that choose at random. It stays the same when a program is run again
+    /// after its missing keys or blocks were fetched.
     pub(super) random_seed: u64,
     /// Whether a command may read keys of any slot.
     pub(super) spans_slots: bool,
@@ -99,7 +100,7 @@ enum Content {
     /// The base value, which no command has read yet.
     Unread,
     Absent,
-    /// A value that is held whole.
+    /// A value that the draft owns completely, and that does not refer to the base value.
     Own(OwnedEntry),
     /// The base value, with the blocks that commands have changed.
     Base {
@@ -146,7 +147,7 @@ impl SlotWrites {
         Writes { now, needs_memory: self.needs_memory, keys, effects }
     }
 
-    /// Returns the bytes of the effects.
+    /// Returns the size of the encoded effects in bytes.
     pub(super) const fn len(&self) -> usize {
         self.effects.len()
     }
@@ -245,8 +246,9 @@ impl<'d> Draft<'d> {
         entry.base.as_deref().map(BaseValue::seen)
     }
 
-    /// Records the values of which a command needed a block that was not loaded. It must be called
-    /// after each command.
+    /// Must be called after each command. For each value in which the command needed a block that
+    /// was not loaded, counts a miss, and records the command (up to `TRACED_MAX`) so that the
+    /// primary can work out which blocks to send.
     pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
         for position in std::mem::take(&mut self.partial) {
             let entry = &mut self.entries[position];
@@ -409,7 +411,8 @@ impl Keyspace for Draft<'_> {
     }
 
     fn seen(&self, _name: &[u8]) -> WatchedState {
-        // Only `WATCH` and `EXEC` ask for this state, and no program runs them as commands.
+        // This is only a placeholder: just `WATCH` and `EXEC` call `seen`, and no program runs them
+        // as commands.
         WatchedState::default()
     }
 

@@ -31,7 +31,8 @@ use crate::types::{Db, Slot};
 use super::multi::{Queued, Transaction, is_message, splits};
 use super::watch::{WatchedKey, are_equal, watches};
 
-/// The arguments of one piece may take the transient memory limit divided by this number.
+/// In a `MULTI` without `WATCH`, a piece over several slots ends once the size of its arguments
+/// reaches the transient memory limit divided by this number.
 const WORKSPACE_PART: usize = 4;
 
 /// The maximum number of times that a piece is sent again because a deletion changed the version of
@@ -139,9 +140,9 @@ impl Execution {
         if self.port == Port::Cluster && !are_equal(slots(&commands, watched)) {
             return Err(error_reply(self.proto, errors::CROSSSLOT));
         }
-        // A script that declares no keys determines its slot when it runs. On the cluster port it
-        // cannot use locks. So if nothing in the transaction names a key, each script there runs
-        // alone, outside any piece.
+        // If nothing in the transaction names a key, a piece has no slot and runs under key locks,
+        // which a script on the cluster port must not use. In that case each script runs alone,
+        // outside any piece, and determines its slot when it runs.
         let scripts_split =
             self.port == Port::Cluster && slots(&commands, watched).next().is_none();
         let bytes_max = self.cache.shared.transient_memory.limit() / WORKSPACE_PART;
@@ -207,8 +208,9 @@ impl Execution {
         Ok(())
     }
 
-    /// Like [`Self::reply_of`], but repeats a piece that failed only because a deletion or a flush
-    /// changed the version of a missing key.
+    /// Like [`Self::reply_of`], but repeats a piece whose `WATCH` check failed although a watched
+    /// key was missing and has stayed missing. A deletion or a flush can change the version of such
+    /// a key, which the check takes for a change.
     async fn reply_with_renewals(&self, piece: &mut Piece) -> Bytes {
         if piece.watched.iter().any(|watched| !watched.seen.is_live) {
             let commands = piece.args[watches(&piece.watched).len()..].to_vec();

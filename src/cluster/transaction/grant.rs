@@ -11,8 +11,8 @@ use crate::types::Slot;
 use super::base::{self, Prefetch};
 use super::locks::KeyHashes;
 
-/// The size limit, in bytes, of the values in one answer to `Lock`. Once it is reached, no further
-/// values are included.
+/// The size limit, in bytes, of the values in one answer to `Lock`. Once it is reached, the
+/// remaining values are described, but their contents are left out.
 const PREFETCH_MAX: usize = 4 * 1024 * 1024;
 
 impl ClusterState {

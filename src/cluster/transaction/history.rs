@@ -45,7 +45,7 @@ struct ScanPage {
     db: Db,
     pattern: Option<Vec<u8>>,
     kind: Option<Vec<u8>>,
-    /// The number of keys that were examined for this page.
+    /// The `COUNT` of the `SCAN` that fetched this page.
     count: u64,
     /// The cursors at which this page and the next one begin. The second is 0 if this page reaches
     /// the end of the keyspace.

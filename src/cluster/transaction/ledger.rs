@@ -21,7 +21,7 @@ pub(super) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
 pub(super) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
     let Some(value) = value else { return Vec::new() };
     decode_ledger(value).unwrap_or_else(|| {
-        tracing::error!("a ledger is damaged: its transactions may be applied in part");
+        tracing::error!("a ledger is damaged: its transactions might end up partly applied");
         Vec::new()
     })
 }

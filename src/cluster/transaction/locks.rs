@@ -89,7 +89,8 @@ impl<W> SlotLocks<W> {
         self.holders.is_empty() && !self.has_waiters()
     }
 
-    /// Returns whether a lock in this mode conflicts with that of a transaction other than `id`.
+    /// Returns whether locking `key` in `mode` conflicts with a lock that is held by a transaction
+    /// other than `id`.
     pub(super) fn conflicts(&self, id: Option<TransactionId>, mode: LockMode, key: u64) -> bool {
         self.holders.iter().any(|holder| {
             Some(holder.id) != id
@@ -135,8 +136,8 @@ impl<W> SlotLocks<W> {
     }
 
     /// Releases the key locks of a transaction, but keeps it as a holder with no keys, so that it
-    /// still has a lease. The home slot does this so that recovery leaves the commit record alone
-    /// until the coordinator removes it.
+    /// still has a lease. The home slot does this to keep its commit record until the coordinator
+    /// removes it: `transaction/recovery` treats a commit record without a lease as abandoned.
     pub(super) fn unlock(&mut self, id: TransactionId) {
         let own = self.holders.iter_mut().filter(|holder| holder.id == id);
         own.for_each(|holder| holder.keys.clear());
@@ -249,8 +250,9 @@ impl Transactions {
         result
     }
 
-    /// Returns whether a command outside a transaction has to wait before it accesses these keys.
-    /// If it `passes_queue`, it waits only for locks, and not behind other requests.
+    /// Returns whether a command outside a transaction has to wait before it accesses these keys. A
+    /// write waits for locks on its keys, but a read does not. Both wait for intents that write
+    /// their keys. Both also wait behind the slot's queued requests, unless `passes_queue` is set.
     #[cold]
     pub(in crate::cluster) fn is_blocked<'k>(
         &self,
@@ -326,7 +328,7 @@ mod tests {
         locks.queue_mut().extend(["first", "second"]);
         assert!(locks.must_queue());
         assert_eq!(locks.begin_drain(), Some("first"));
-        assert!(!locks.must_queue(), "the drainer passes the queue");
+        assert!(!locks.must_queue(), "the draining thread bypasses the queue");
         assert_eq!(locks.begin_drain(), None);
         assert_eq!(locks.continue_drain(Some("first")), Some("first"));
         assert_eq!(locks.continue_drain(Some("first")), None);

@@ -1,14 +1,15 @@
 //! Transactions over keys of several slots: key locks, drafts and a two-phase commit.
 //!
-//! A *program* is a command, a script or the commands of a `MULTI`. A `MULTI` enters through
-//! `exec`, and a single command through `start`. The coordinator runs the program in these steps:
+//! A *program* is a command, a script or the commands of a `MULTI`. A `MULTI` enters through module
+//! `exec`, and a single command through module `start`. The coordinator runs the program in these
+//! steps:
 //!
 //! 1. **Lock** the declared keys at their primaries. The answers carry the values, or the first
-//!    blocks of large ones (`attempt`).
+//!    blocks of large ones (module `attempt`).
 //! 2. **Run** the program on a local `draft` of those values. If the program touches a key or a
 //!    block that the draft lacks, the run continues, although its result will be discarded, in
 //!    order to find what else is missing. The coordinator then locks and fetches all that is
-//!    missing in one round, and runs the program again (`coordinator`).
+//!    missing in one round, and runs the program again (module `coordinator`).
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
 //!    *intent* in the slot's `ledger`, which is replicated like any entry.
 //! 4. **Commit** at the home, which stores its own intent and the *commit record*.
@@ -20,7 +21,7 @@
 //! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
 //! intents, in one `queue` for each slot. If a transaction's lease ends while its intent is still
 //! stored, the slot's primary asks the transaction's home whether to apply or discard the intent
-//! (`recovery`).
+//! (module `recovery`).
 
 // At the coordinator.
 mod attempt;
@@ -97,7 +98,9 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    /// Creates the state of a node with `shards` store shards. `origin` is a random number.
+    /// Creates the state of a node with `shards` store shards. `origin` is a random number. It
+    /// keeps transaction ids and ticket numbers distinct from those of the node's previous runs,
+    /// and transaction ids also from those of other nodes.
     pub(super) fn new(origin: u64, shards: usize) -> Self {
         Self {
             origin,
@@ -133,7 +136,8 @@ impl super::ClusterState {
         self.transactions.running.load(Ordering::Relaxed)
     }
 
-    /// Returns how long a transaction may take: it may wait for a script, and then run one.
+    /// Returns how long a transaction may take. This includes the time limit of a script twice: the
+    /// transaction may first wait for another client's script, and then run a script itself.
     pub fn transaction_timeout(&self) -> Duration {
         2 * self.scripts.time_limit() + self.options.op_timeout
     }

@@ -54,15 +54,16 @@ pub struct Transaction {
     pub order: Arc<CommandOrder>,
 }
 
-/// Returns whether a command publishes a message. Such a command is deferred until the commands on
-/// keys in the same part of the transaction have run. `splits` decides where a part ends.
+/// Returns whether a command publishes a message. A transaction may run as several consecutive
+/// parts (see `splits`). A message is deferred until the commands on keys in its own part have run.
 pub(in crate::cluster) const fn is_message(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Publish | Id::SPublish)
 }
 
-/// Returns whether a command splits a transaction into parts, so that all earlier commands finish
-/// before it starts. It also returns `true` for scripts, although a caller may run those within a
-/// part.
+/// Returns whether a command splits a transaction into parts: it runs alone, after all earlier
+/// commands have finished. That holds for commands over the whole keyspace or all nodes, except
+/// messages. The result is also `true` for scripts, so a caller that can run a script within a part
+/// must check for scripts itself.
 pub(in crate::cluster) const fn splits(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
 }

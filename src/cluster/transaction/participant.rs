@@ -53,8 +53,8 @@ struct Participant<'p> {
 
 impl ClusterHandle {
     /// Executes the requests of a round. Once a `Lock` request has found its slot busy, the later
-    /// `Lock` requests of this round are refused too: the coordinator would have to release those
-    /// locks before it waits for the busy slot.
+    /// `Lock` requests of this round are refused too. They are for higher slots, whose locks the
+    /// coordinator would have to release before it waits for the busy slot, to avoid a deadlock.
     pub(super) fn execute_round(&self, Round { id, requests }: &Round) -> PendingRound {
         let mut pending = PendingRound::default();
         let mut to_drive = ToDrive::new();
@@ -118,9 +118,10 @@ fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bo
         return false;
     }
     // An earlier primary may have stored the intent. This node may then still have an expired value
-    // or a tombstone that the earlier primary had removed, so a write that does not depend on the
-    // old value accepts any version older than the intent. A version that is newer than the intent
-    // can only come from the other side of a network partition.
+    // or a tombstone that the earlier primary had removed, with a version above the one that the
+    // transaction read. So a write that does not depend on the old value accepts any version older
+    // than the intent. A version that is newer than the intent can only come from the other side of
+    // a network partition.
     let is_due = if written.needs_base {
         is_intact(shard, slot, written)
     } else {
@@ -289,7 +290,8 @@ impl<'p> Participant<'p> {
             self.awaited = None;
         }
         if is_home {
-            // The lease stays until `Forget`, so that recovery leaves the commit record alone.
+            // Unlock the keys, but keep the lease until `Forget`. Recovery treats a commit record
+            // without a lease as abandoned.
             self.wakes_waiters =
                 self.shared.transactions.with_locks(&self.shared.store, shard, slot, |locks| {
                     locks.unlock(self.id);

@@ -22,14 +22,15 @@ use super::runner::Runner;
 const STEP_WORK: usize = 200;
 
 /// A program that owns its arguments, so that it can outlive its request. `args` is encoded like
-/// the arguments of a `SlotOperation`, with the full source of its scripts instead of their hashes.
+/// the arguments of a `SlotOperation`, and contains the full source of each of its scripts. Only a
+/// later use of the same script in a `MULTI` may refer to it by its hash.
 #[derive(Debug)]
 pub(in crate::cluster) struct Program {
     pub(in crate::cluster) row: &'static CommandSpec,
     pub(in crate::cluster) db: Db,
     pub(in crate::cluster) args: Vec<Bytes>,
     pub(in crate::cluster) proto: Proto,
-    /// Bytes that the reply may have.
+    /// The maximum size of the reply, in bytes.
     pub(in crate::cluster) reply_limit: usize,
 }
 

@@ -1,8 +1,10 @@
 //! Commands and lock requests that wait for the locks of a slot.
 //!
 //! They wait at the primary, in one queue for each slot. While the queue is not empty every new
-//! request of the slot joins it, which keeps the order of each connection. The thread that releases
-//! a lock executes the requests at the head of the queue.
+//! request of the slot joins it, which keeps the order of each connection. Two kinds of request
+//! bypass the queue, because the queued ones may be waiting for them: those of a transaction that
+//! already holds locks in the slot, and, while clients are blocked, blocking writes such as
+//! `BLPOP`. The thread that releases a lock executes the requests at the head of the queue.
 //!
 //! A wait may last longer than a call between two nodes. The primary then answers with a *ticket*,
 //! and the coordinator collects the result with further calls. The request keeps its position.
@@ -208,7 +210,8 @@ impl ClusterHandle {
     /// Fails the waiters of a slot that have waited too long. If any transaction holds locks in the
     /// slot under a lease, they may wait for the operation timeout plus the time limit of a script.
     /// If none does, and an intent still blocks them, for example because its coordinator died,
-    /// they may wait only for the operation timeout, as for a failover.
+    /// they may wait only for the operation timeout, which is also how long a command waits for a
+    /// failover.
     pub(super) fn expire_waiters(&self, slot: Slot) {
         let shared = &self.shared;
         let now = self.shared.clock.now();

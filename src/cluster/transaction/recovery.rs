@@ -34,8 +34,8 @@ pub(super) struct IntentRecovery(Mutex<State>);
 struct State {
     /// Slots that had orphans in the last *survey*, the pass over the slots with locks or ledgers.
     watched: SlotSet,
-    /// The revision of this node's slot report at the last survey. If it has changed, the next
-    /// survey searches all slots for ledgers.
+    /// The revision of this node's slot report at the last survey. If it has changed, this node may
+    /// have become the primary of more slots, so the next survey searches all slots for ledgers.
     revision: u64,
     /// Transactions that a task is resolving.
     resolving: BTreeSet<TransactionId>,
@@ -73,7 +73,8 @@ struct Survey {
 }
 
 impl ClusterState {
-    /// Returns the oldest record of this node's ledgers that should have been resolved by now.
+    /// Returns the oldest orphan in the slots of which this node is the primary, if its age is at
+    /// least `STALLED_AFTER`.
     pub fn stalled_intent(&self) -> Option<StalledIntent> {
         lock(&self.transactions.intent_recovery.0)
             .oldest

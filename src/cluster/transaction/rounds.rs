@@ -1,8 +1,9 @@
 //! Sends the requests of a transaction to the primaries of their slots.
 //!
 //! A *round* is the requests of one step of the transaction. The requests for one node travel
-//! together, and all nodes are asked at once. A call that fails is reported like a response:
-//! `NotPrimary` if it was certainly not executed, else `Unconfirmed`.
+//! together, in calls of up to about `BUNDLE_MAX` bytes, and all nodes are asked at once. A call
+//! that fails is reported like a response: `NotPrimary` if it was certainly not executed, else
+//! `Unconfirmed`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -162,8 +163,8 @@ impl ClusterHandle {
         responses_of(&answer, 1).pop().unwrap_or(SlotResponse::Unconfirmed)
     }
 
-    /// Answers another node's request for locks. If they are taken, the request is queued, and the
-    /// answer may be a ticket with which that node collects the response later.
+    /// Answers another node's request for locks. If they cannot be granted at once, the request is
+    /// queued, and the answer may be a ticket with which that node collects the response later.
     pub(in crate::cluster) fn serve_lock(
         &self,
         id: TransactionId,

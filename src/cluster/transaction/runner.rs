@@ -44,7 +44,7 @@ use super::program;
 const BRIEF_WORK: usize = 100_000;
 /// The memory limit of a brief run, in bytes.
 const BRIEF_MEMORY: usize = 1024 * 1024;
-/// Bytes that a message takes apart from its text.
+/// The bytes that are charged for a published message in addition to its channel and payload.
 const MESSAGE_OVERHEAD: usize = 256;
 /// The error of a script whose commands differ from those of its history.
 const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs once more";
@@ -93,11 +93,11 @@ pub(in crate::cluster) enum RunResult {
     /// The program needs more time or memory than a brief run has, or more memory than a run on the
     /// `scripts-spare` thread has.
     Long,
-    /// The program needs more than its scope. If the scope was [`Scope::NoKeys`] and one slot may
-    /// be enough, this holds the slot of the program's first key.
+    /// The program needs keys outside its scope. If the scope was [`Scope::NoKeys`] and one slot
+    /// may be enough, the value is the slot of the first key that the program tried to use.
     OutOfScope(Option<Slot>),
-    /// The script uses a command over the whole keyspace, and so needs a history, but this run did
-    /// not record its commands.
+    /// The script uses a command over the whole keyspace, which needs a checkpoint, but this run
+    /// did not record its commands for the history. The script must run again with recording on.
     NeedsHistory,
     /// The program was stopped, with this error.
     Failed(&'static str),
@@ -118,8 +118,8 @@ pub(in crate::cluster) struct Completion {
 pub(super) struct Checkpoint {
     /// The commands since the previous checkpoint, with their replies.
     pub(super) records: Vec<Record>,
-    /// The command over the whole keyspace that comes next; `None` if the script commits because
-    /// the draft has reached `ATOMIC_KEYS_MAX` keys.
+    /// The command over the whole keyspace that comes next. `None` if the script commits because it
+    /// already has a history and the draft has reached `ATOMIC_KEYS_MAX` keys.
     pub(super) next: Option<program::Program>,
 }
 
@@ -138,7 +138,7 @@ pub(super) struct Runner<'r> {
     /// Bytes of the published messages, and of the commands and replies recorded for the history.
     bytes: usize,
     work: usize,
-    /// The work done and the number of misses, as of the most recent miss.
+    /// The value of `work` and the draft's number of misses, both as of the most recent miss.
     last_miss: (usize, usize),
     /// The number of commands so far.
     position: usize,
@@ -466,8 +466,9 @@ impl Commands for Runner<'_> {
             };
             reply.encoded(recorded);
         } else {
-            // Only scripts are limited here, because a script can pass one long string many times.
-            // A command outside a script may be of any size.
+            // Charge the size of a command in advance only in a program with scripts, because a
+            // script can pass one long string many times. With `Pace::Plain`, the size of the
+            // arguments is not limited here.
             let is_plain = matches!(self.options.pace, Pace::Plain);
             self.check_memory(if is_plain {
                 0

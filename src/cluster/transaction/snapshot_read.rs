@@ -2,9 +2,11 @@
 //!
 //! These commands are split into *parts*, each with the keys of one slot. The parts run without
 //! locks, and each reports how long ago the ledger of its slot changed. Suppose that one part saw a
-//! transaction's writes and another part missed them. Then the ledger of the first part's slot must
-//! have changed while the command was running. So the reply is consistent if no ledger has changed
-//! since the command began. Otherwise the command runs again under shared locks.
+//! transaction's writes and another part missed them. A read waits for an intent on its keys, so
+//! the second part ran before its slot stored the intent, and thus before the commit. The first
+//! part's slot applied its intent after the commit, so its ledger changed while the command was
+//! running. So the reply is consistent if no ledger has changed since the command began. Otherwise
+//! the command runs again under shared locks.
 
 use std::time::Duration;
 

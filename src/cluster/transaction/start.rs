@@ -27,8 +27,8 @@ impl ClusterHandle {
         let order = Arc::clone(call.order);
         StartResult::Waiting(Box::pin(async move {
             for place in &places {
-                // The connection's later commands on these slots are not sent until this one has
-                // ended, so none can overtake it.
+                // The connection's later commands on these slots are not sent until this command
+                // has ended, so none can overtake it. `false` says that no node has run it yet.
                 place.wait_for_turn(Effect::Changes, false).await;
             }
             let reply = cache.run_transaction(program, &order).await;

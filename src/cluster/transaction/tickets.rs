@@ -28,7 +28,8 @@ struct Ticket {
 }
 
 impl Tickets {
-    /// Creates an empty set. Its numbers must differ from those of the node's previous run.
+    /// Creates an empty set whose ticket numbers begin at `first`. The caller must choose `first`
+    /// so that the numbers differ from those that the node issued before its last restart.
     pub(super) const fn starting_at(first: u64) -> Self {
         Self { next: AtomicU64::new(first), results: Mutex::new(BTreeMap::new()) }
     }

@@ -36,8 +36,9 @@ impl ClusterState {
         if lagging.peek().is_none() {
             return false;
         }
-        // A write is recorded as unacknowledged only after the wait for it has ended, so also treat
-        // a change of the ledger within the last `op_timeout` as possibly missed.
+        // A slot enters `UnacknowledgedSlots` only after the wait for the replicas'
+        // acknowledgements has ended. To cover a write whose wait has not ended yet, also treat a
+        // change of the ledger within the last `op_timeout` as possibly missed.
         let age =
             ledger_age(&self.options, shard, slot, self.clock.wall()).map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.options.op_timeout)

@@ -64,8 +64,9 @@ impl ClusterHandle {
         })
     }
 
-    /// Updates the states of watched keys that did not exist and still do not. A deletion or flush
-    /// can change the version of a missing key.
+    /// Updates `seen` for the watched keys that were missing and have stayed missing. A deletion or
+    /// flush can change the version of a missing key, which fails the `WATCH` check although the
+    /// client could observe no change.
     ///
     /// Returns whether a transaction that failed its `WATCH` check is worth repeating: all watched
     /// keys that were missing have stayed missing, and the version of at least one of them has

@@ -35,7 +35,8 @@ impl ClusterState {
         self.usage.configure(executor, listed);
     }
 
-    /// Adds this node's load to the statistics that it sends to its peers, unless the node is idle.
+    /// Adds this node's operations per second as a primary, in total and in its busiest slot, to
+    /// the figures that it sends to its peers. Adds nothing if that total is zero.
     pub(crate) fn add_load(&self, figures: &mut Figures) {
         let load = self.usage.load(self.clock.wall());
         if load.operations > 0 {
@@ -106,8 +107,8 @@ impl ClusterHandle {
         executor.run("usage", async move { shared.usage_report(query) }).await
     }
 
-    /// Asks all live members for their reports. A member has none if it did not answer in time, or
-    /// if the cluster level is too low to ask it.
+    /// Collects the reports of all live members, including this node. A peer's report is `None` if
+    /// the peer sent none in time, or if the cluster level is too low to ask it.
     pub(crate) async fn gather_usage(
         self,
         query: UsageQuery,

@@ -24,15 +24,16 @@ struct KeyAccess<'a> {
     name: &'a [u8],
     is_read: bool,
     now: WallMillis,
-    /// The weight of its sample; `None` if it is not sampled.
+    /// The number of accesses that its sample stands for; `None` if it is not sampled.
     weight: Option<u32>,
     /// Its share of the bytes of the request and the reply. If `None`, the size of the stored value
     /// is used.
     bytes: Option<usize>,
 }
 
-/// Returns whether a command is one of the few that examine a key's metadata and are not sampled:
-/// tools send them for every key, which would displace the samples of real traffic.
+/// Returns whether a command is one of the few that examine a key's metadata and are excluded from
+/// sampling. Tools send such commands for every key, so their samples would displace those of real
+/// traffic.
 const fn is_introspection(row: &CommandSpec) -> bool {
     matches!(
         row.id,

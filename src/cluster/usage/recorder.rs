@@ -18,7 +18,8 @@ const OPERATIONS_KEPT: usize = 16_384;
 const EVICTIONS_PER_SECOND: u64 = 800;
 const EVICTIONS_KEPT: usize = 8_192;
 
-/// A sampler whose [`Admission`] can be checked without its lock.
+/// A sampler with an atomic copy of its [`Admission`], the condition under which an event must be
+/// offered to it. So most events are rejected without taking the sampler's lock.
 #[derive(Debug)]
 pub(super) struct SharedSampler {
     threshold: AtomicU64,
@@ -35,7 +36,9 @@ impl SharedSampler {
         }
     }
 
-    /// Returns whether an event with this random number may be sampled.
+    /// Returns whether an event with the random number `draw` must be offered to the sampler:
+    /// either `draw` selects it, or the sampler's tick has ended and its sampling rate is due for
+    /// an update.
     #[inline]
     pub(super) fn admits(&self, draw: u64, now: WallMillis) -> bool {
         draw <= self.threshold.load(Ordering::Relaxed)
@@ -60,8 +63,8 @@ impl SharedSampler {
 struct Records {
     operations: SampleLog,
     evictions: SampleLog,
-    /// The key prefixes that have metrics (`admin.metric_prefixes`), with their reads and evictions
-    /// since the start.
+    /// The key prefixes that have metrics (`admin.metric_prefixes`), with their estimated reads and
+    /// evictions since the node started. The counts are in thousandths.
     listed: Vec<(String, PrefixCounts)>,
 }
 

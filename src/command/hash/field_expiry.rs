@@ -175,8 +175,8 @@ fn answer(call: &mut Call<'_, '_>, numbers: &[i64]) {
     }
 }
 
-/// The internal command that removes expired fields from the blocks that hold the given fields.
-/// Clients cannot send it.
+/// The internal command that removes expired fields. For each field that it is given, it removes
+/// all expired fields in the same leaf of the hash, and no live ones. Clients cannot send it.
 pub(crate) static DROP_EXPIRED_FIELDS: CommandSpec = CommandSpec {
     id: Id::HDel,
     name: "hdel",
@@ -196,7 +196,8 @@ pub(crate) static DROP_EXPIRED_FIELDS: CommandSpec = CommandSpec {
 fn drop_ended(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], fields) = call.first()?;
     if call.keyspace.peek(key).is_none() {
-        // All fields have expired.
+        // `peek` does not return a hash whose fields have all expired, although it is still stored.
+        // Remove the whole key.
         return call.keyspace.remove(key).map(drop);
     }
     call.keyspace.change_hash(key, |hash| {

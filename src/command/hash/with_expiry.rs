@@ -108,7 +108,8 @@ pub(in crate::command) fn get_ex(call: &mut Call<'_, '_>) -> CommandResult {
     get_and_change(call, key, options.fields, options.lifetime.unwrap_or(Lifetime::Keep))
 }
 
-/// Fails if the key has a value that is not a hash. The check does not count as a use of the key.
+/// Fails if the key has a value that is not a hash. The check does not count as an access to the
+/// key, nor as a hit or a miss.
 fn require_hash(call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
     let is_other = call.keyspace.peek(key).is_some_and(|entry| entry.value.kind() != "hash");
     if is_other { Err(CommandError::WrongType) } else { Ok(()) }

@@ -12,7 +12,9 @@ use crate::types::{BlocksRef, Kind, WallMillis};
 /// Strings up to this length are `embstr` in Redis, longer ones `raw`.
 const EMBEDDED_MAX: usize = 44;
 
-/// The limits on item count and item length up to which Redis uses a compact encoding.
+/// The limits up to which Redis uses a compact encoding: the item count of a hash or a set of
+/// integers (`HASH_MAX`), the item count of any other set or a sorted set (`ITEMS_MAX`), and the
+/// length of an item in bytes (`ITEM_MAX`).
 const HASH_MAX: usize = 512;
 const ITEMS_MAX: usize = 128;
 const ITEM_MAX: usize = 64;

@@ -49,7 +49,7 @@ pub struct Scan<'a> {
 pub(crate) enum SlotKeysCommand {
     /// `CLUSTER COUNTKEYSINSLOT`.
     Count(Slot),
-    /// `CLUSTER GETKEYSINSLOT`, with the most names to return.
+    /// `CLUSTER GETKEYSINSLOT`, with the maximum number of key names to return.
     Names { slot: Slot, count: usize },
 }
 

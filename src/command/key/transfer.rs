@@ -26,8 +26,8 @@ pub(super) fn store(keyspace: &mut dyn Keyspace, name: &[u8], owned: &OwnedEntry
             keyspace.put(name, (kind, blocks), owned.expires_at)?;
             let now = keyspace.now();
             if kind == Kind::Hash && HashRef::new(blocks, keyspace.seed(), now).is_timed() {
-                // Schedule an immediate check for expired fields, which finds the fields' actual
-                // expiry times.
+                // The fields' expiry times are not known here, so schedule a check for expired
+                // fields at once. That check reads the times, and schedules the next check.
                 keyspace.ends_in_part(name, now);
             }
             Ok(())

@@ -1,4 +1,4 @@
-//! Commands on ranges of sorted sets: by rank, by score and by member.
+//! Commands on ranges of sorted sets: by rank, by score and by member (lexicographically).
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -113,7 +113,7 @@ impl<'a> RangeQuery<'a> {
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
-        // A reversed range names its upper bound first.
+        // A reversed range by score or by member names its upper bound first.
         let swapped = reversed && by != RangeKind::Rank;
         let (lower, upper) = if swapped { (second, first) } else { (first, second) };
         let (skipped, max) = limit.unwrap_or((0, -1));

@@ -47,8 +47,8 @@ fn hexadecimal(text: &str) -> Option<f64> {
     (number.is_finite() && (number != 0.0 || value == 0.0)).then_some(number)
 }
 
-/// Parses a number where Redis calls `strtod` without checks of its own: white space may precede
-/// it, and the empty string is 0.
+/// Like `parse_score`, but white space may precede the number, and the empty string is 0. This is
+/// for the arguments that Redis passes to `strtod` without checking for those two cases.
 pub(in crate::command) fn lenient_score(text: &[u8]) -> Option<f64> {
     let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
     if text.is_empty() { Some(0.0) } else { score(text.get(spaces..)?) }

@@ -10,7 +10,8 @@ use crate::command::table::Id;
 
 /// Reply code: there is no such entry, or it is not pending in the group.
 const NOT_FOUND: i64 = -1;
-/// Reply code: the entry is deleted.
+/// Reply code: the entry is deleted. `XACKDEL` also returns it for a pending entry that had been
+/// deleted before.
 const DELETED: i64 = 1;
 /// Reply code: the entry stays, because a group still needs it.
 const STILL_NEEDED: i64 = 2;

@@ -1,8 +1,9 @@
 //! Commands on streams.
 //!
-//! This file adds, lists and deletes entries. `trim` trims them, and `delete` deletes them with
-//! regard to consumer groups. `read` has `XREAD` and `XREADGROUP`, `group` has the other commands
-//! on consumer groups, and `info` has `XINFO` and `XSETID`. `id` parses and formats entry ids.
+//! This file has `XADD`, `XLEN`, `XRANGE`, `XREVRANGE` and `XDEL`. `trim` trims streams, and
+//! `delete` has `XDELEX` and `XACKDEL`, which take consumer groups into account. `read` has `XREAD`
+//! and `XREADGROUP`, `group` has the other commands on consumer groups, and `info` has `XINFO` and
+//! `XSETID`. `id` parses and formats entry ids.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

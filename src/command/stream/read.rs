@@ -305,7 +305,8 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
     }
     call.ensure_reply_fits()?;
     for delivery in &deliveries {
-        // A delivery creates its consumer in the same write.
+        // Recording a delivery also creates the consumer if it is new. Then only the notification
+        // of `XGROUP CREATECONSUMER` remains to be sent.
         delivery.record(call, reads.no_ack)?;
         if joined.remove(delivery.key) {
             call.also_notify(Id::XGroupCreateConsumer, delivery.key);

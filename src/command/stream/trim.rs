@@ -10,7 +10,7 @@ use crate::command::table::Id;
 
 /// The maximum number of entries in a stream node of Redis: `stream-node-max-entries`.
 const NODE_ENTRIES: usize = 100;
-/// The size in bytes at which Redis starts a new node: `stream-node-max-bytes`.
+/// The size in bytes at which Redis starts a new stream node: `stream-node-max-bytes`.
 const NODE_BYTES: usize = 4096;
 /// The default `LIMIT` of a trim with `~`, as in Redis.
 const DEFAULT_LIMIT: usize = 100 * NODE_ENTRIES;
@@ -28,7 +28,7 @@ enum Threshold {
     Before(EntryId),
 }
 
-/// The options of `XTRIM` or `XADD`. Their combination is not validated yet.
+/// The options of `XTRIM` or `XADD`, as parsed. `TrimOptions::trim` validates their combination.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TrimOptions {
     threshold: Option<Threshold>,

@@ -38,7 +38,7 @@ struct Field {
     is_signed: bool,
     /// 1 to 64 bits.
     width: u32,
-    /// The position of its highest bit.
+    /// The bit offset in the string of its first bit, which is the most significant one.
     at: usize,
 }
 

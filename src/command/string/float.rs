@@ -132,7 +132,9 @@ impl Extended {
         let bits = if large.negative == small.negative {
             high.checked_add(low)?
         } else {
-            // Subtract the shifted-out bits too: borrow one, and let `sticky` stand for the rest.
+            // If `sticky` is set, the bits shifted out of `low` are a fraction between 0 and 1 that
+            // must be subtracted too. Subtract 1 instead. The exact result is then `bits` plus a
+            // positive fraction, which is what `sticky` means to `round`.
             high.checked_sub(low)?.checked_sub(u128::from(sticky))?
         };
         let magnitude = Self::round(bits, large.exponent.checked_sub(63)?, sticky)?;

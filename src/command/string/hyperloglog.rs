@@ -25,7 +25,8 @@ const COUNT_INVALID: u8 = 0x80;
 /// The bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// The remaining bits of the hash. An element's *rank* is the position of the lowest 1 among them.
+/// The remaining bits of the hash. An element's *rank* is the position of the lowest set bit among
+/// them, counted from 1.
 const RANK_BITS: u32 = 64 - INDEX_BITS;
 const DENSE: usize = HEADER_LEN + REGISTERS * 6 / 8;
 /// The limits of the sparse encoding: its size in bytes, and the highest register value.

@@ -77,7 +77,7 @@ impl Table {
     }
 
     /// Returns the common subsequence, and the substrings that it consists of. The substrings are
-    /// in reverse order.
+    /// listed from last to first.
     fn walk(&self, a: &[u8], b: &[u8]) -> (Vec<u8>, Vec<Match>) {
         let mut i = a.len();
         let mut j = b.len();

@@ -21,7 +21,8 @@ use crate::command::string::conditional::{Comparison, Operator};
 use crate::command::string::float::Number;
 use crate::types::WallMillis;
 
-/// A consistent combination of `SET` options. The expiry is not validated yet.
+/// A consistent combination of `SET` options. Parsing the options does not validate the expiry's
+/// argument.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SetOptions<'a> {
     condition: Option<Condition<'a>>,
@@ -81,7 +82,8 @@ impl<'a> SetOptions<'a> {
         self.answer_old
     }
 
-    /// Returns whether the command has a condition on the previous value.
+    /// Returns whether the command has a condition that compares the previous value, such as
+    /// `IFEQ`. `NX` and `XX` do not count.
     pub(super) const fn compares(&self) -> bool {
         matches!(self.condition, Some(Condition::Value(_)))
     }
@@ -291,7 +293,8 @@ pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
             let old = if options.keep_ttl { call.keyspace.peek(key) } else { None };
             let kept = old.and_then(|entry| entry.expires_at);
             match call.store(key, value, expires_at.or(kept)) {
-                // `TooManyTombstones` means that the key is already missing, which is the intended
+                // If the expiry has passed, `store` removes the key. That fails with
+                // `TooManyTombstones` only if the key is already missing, which is the intended
                 // result. Returning the error would leave the command half done.
                 Ok(()) | Err(CommandError::TooManyTombstones) => {}
                 Err(error) => return Err(error),

@@ -1,11 +1,13 @@
 //! The command table: the only place that declares a command. Each row is a [`CommandSpec`].
 //!
-//! Names, arities, flags and key positions are those of Redis 7.0, and tests compare them with it.
-//! Client libraries that route by `COMMAND` therefore behave as they do with Redis.
+//! For the commands that Redis 7.0 has, the names, arities, flags and key positions are those of
+//! that release, and tests compare them with it. Client libraries that route by `COMMAND` therefore
+//! behave as they do with Redis.
 //!
 //! A command's number travels between nodes, so it never changes. A new command takes an unused
 //! number in the range of the cluster level that introduces it. The range of level 2 begins at
-//! 1000. The internal commands at the end of [`Id`] have numbers too.
+//! 1000. A command that involves no other node (route `Connection` or `Node`) runs at every level,
+//! whatever its number. The internal commands at the end of [`Id`] have numbers too.
 //!
 //! # The columns of a row
 //!

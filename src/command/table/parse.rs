@@ -47,8 +47,8 @@ pub(crate) fn find(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError>
     }
 }
 
-/// Returns whether `row` accepts this many arguments, including its name. Also checks that keys and
-/// values come in pairs.
+/// Returns whether `row` accepts this many arguments, including its name. For a command such as
+/// `MSET`, also checks that keys and values come in pairs.
 pub(crate) fn takes(row: &CommandSpec, args: usize) -> bool {
     let step = usize::from(row.keys.step).max(1);
     let first = usize::from(row.keys.first);
@@ -259,8 +259,8 @@ pub(crate) fn offset(row: &CommandSpec, args: &[&[u8]]) -> usize {
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
 }
 
-/// Returns whether a command replaces the values of its keys regardless of their previous state.
-/// The result ignores that the command may be refused for lack of memory.
+/// Returns whether a command replaces the values of its keys regardless of their previous state. A
+/// result of `true` assumes that the command is not refused for lack of memory.
 pub(in crate::command) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match (row.id, args) {
         (Id::MSet, _) => true,

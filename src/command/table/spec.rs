@@ -17,7 +17,7 @@ pub struct CommandSpec {
     /// The name in lower case. A subcommand is named `container|subcommand`.
     pub name: &'static str,
     /// The number of arguments, including the name (both names for a subcommand). A negative number
-    /// is a minimum.
+    /// -N means at least N.
     pub arity: i8,
     /// The command's properties and ACL categories.
     pub flags: Flags,
@@ -35,7 +35,7 @@ pub struct CommandSpec {
     pub group: Group,
     /// A one-sentence description, for `COMMAND DOCS`.
     pub summary: &'static str,
-    /// Hints for clients that split commands themselves.
+    /// The command tips that `COMMAND` reports, for clients that split commands themselves.
     pub tips: &'static [&'static str],
     /// The subcommands. Empty unless the command is a container.
     pub subcommands: &'static [Self],
@@ -87,7 +87,8 @@ impl CommandSpec {
             || matches!(self.id, Id::Wait)
     }
 
-    /// Returns whether the command modifies an existing value instead of replacing it.
+    /// Returns whether the command modifies an existing value instead of replacing it. Commands
+    /// that delete data from the value, such as `HDEL`, do not count.
     pub fn edits(&self) -> bool {
         let access = self.keys.access;
         self.is_write() && access.contains(&"RW") && !access.contains(&"delete")
@@ -200,13 +201,15 @@ flags! {
     3 ADMIN Some("admin");
     /// Relates to pub/sub.
     20 PUBSUB Some("pubsub");
-    /// Not allowed in scripts.
+    /// Not allowed in scripts, with the exceptions in `CommandSpec::is_allowed_in_scripts`.
     4 NOSCRIPT Some("noscript");
     /// May block until data is available.
     24 BLOCKING Some("blocking");
-    /// In Redis, allowed while the server is loading. Here only `COMMAND` reports it.
+    /// In Redis, allowed while the server is loading. Here the flag has no effect, but `COMMAND`
+    /// reports it.
     5 LOADING Some("loading");
-    /// In Redis, allowed on a replica that has lost its master. Here only `COMMAND` reports it.
+    /// In Redis, allowed on a replica that has lost its master. Here the flag has no effect, but
+    /// `COMMAND` reports it.
     6 STALE Some("stale");
     /// Not shown by `MONITOR`.
     21 SKIP_MONITOR Some("skip_monitor");
@@ -218,16 +221,17 @@ flags! {
     7 FAST Some("fast");
     /// Allowed before authentication.
     8 NO_AUTH Some("no_auth");
-    /// May have no key.
+    /// Can be called without any key.
     22 NO_MANDATORY_KEYS Some("no_mandatory_keys");
-    /// In Redis, not allowed while the server is loading in the background. Here only `COMMAND`
-    /// reports it.
+    /// In Redis, not allowed while the server is loading in the background. Here the flag has no
+    /// effect, but `COMMAND` reports it.
     9 NO_ASYNC_LOADING Some("no_async_loading");
     /// Not allowed between `MULTI` and `EXEC`.
     31 NO_MULTI Some("no_multi");
     /// Has key positions that depend on the arguments.
     23 MOVABLE_KEYS Some("movablekeys");
-    /// In Redis, allowed while a long script is running. Here only `COMMAND` reports it.
+    /// In Redis, allowed while a long script is running. Here the flag has no effect, but `COMMAND`
+    /// reports it.
     10 ALLOW_BUSY Some("allow_busy");
     /// A write that may be sent again to another node if it was not answered: neither its reply nor
     /// its effect depends on the previous value. Reads are always repeatable; see
@@ -270,8 +274,8 @@ impl Flags {
     }
 }
 
-/// The positions of a command's keys. Fixed keys run from `first` to `last` in increments of
-/// `step`; there are none if `first` is 0. Position 0 is the command name.
+/// The positions of a command's keys. Keys at fixed positions run from `first` to `last` in
+/// increments of `step`; there are none if `first` is 0. Position 0 is the command name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keys {
     /// Position of the first key.
@@ -407,7 +411,7 @@ pub enum Runs {
 pub enum Merge {
     /// Integers are added.
     Sum,
-    /// Array elements are put in the order of their keys.
+    /// Array elements are put in the order in which the request names their keys.
     Array,
     /// The reply is `OK` if all parts are `OK`.
     Ok,

@@ -1,5 +1,6 @@
-//! Loads a [`Config`]. Each source overrides the ones before it: defaults, credentials, file,
-//! environment, flags. An error names the source of the wrong value.
+//! Loads a [`Config`]. Each source overrides the ones before it: defaults, credential files from a
+//! service manager such as systemd, the settings file, environment variables, flags. An error names
+//! the source of the wrong value.
 //!
 //! This module does no I/O: file contents, variables and facts about the machine are arguments.
 
@@ -181,11 +182,12 @@ pub const VARIABLE_PREFIX: &str = "CHICKADEE_";
 /// Variables with that prefix that are not settings.
 pub const OTHER_VARIABLES: &[&str] = &[PASSWORD_VARIABLE, USER_VARIABLE, SOURCE_PASSWORD_VARIABLE];
 
-/// The variable with the password for the *data verbs*: `get`, `set` and the other subcommands that
-/// read or write keys.
+/// The variable with the password for `get`, `set` and the other subcommands that read or write
+/// keys.
 pub const PASSWORD_VARIABLE: &str = "CHICKADEE_PASSWORD";
 
-/// The variable with the user name for the data verbs. Without it they log in as `default`.
+/// The variable with the user name for the subcommands that read or write keys. Without it they log
+/// in as `default`.
 pub const USER_VARIABLE: &str = "CHICKADEE_USER";
 
 /// The variable with the password of the server that `import` copies.
@@ -262,7 +264,7 @@ fn blank_client() -> ClientConfig {
 }
 
 /// Returns a `Config` that has the machine's defaults, and placeholders for the settings whose
-/// defaults come from the table.
+/// defaults come from the table `SETTINGS`.
 fn blank(machine: &Machine, form: bool) -> Config {
     let none = || std::net::SocketAddr::from(([127, 0, 0, 1], 0));
     let zero = std::time::Duration::ZERO;

@@ -224,7 +224,7 @@ fn a_credential_is_used_if_nothing_is_set() {
     let set = load_on(&machine, "", &[], &[flag("client.password_file", "p")]).unwrap();
     assert_eq!(set.config.client.password_file, Some(PathBuf::from("p")));
     let none = load_on(&machine, "client.password_file = \"\"", &[], &[]).unwrap();
-    assert_eq!(none.config.client.password_file, None, "set to none is set");
+    assert_eq!(none.config.client.password_file, None, "an empty value beats the credential");
 }
 
 #[test]
@@ -252,8 +252,8 @@ fn a_reload_applies_reloadable_settings_unless_they_conflict() {
     assert_eq!((config.client.max_clients, config.node.weight.get()), (9, 1));
     assert_eq!(config.client.password_file, Some(PathBuf::from("/q")));
 
-    // The new file is valid, but its reloadable settings conflict with the listener that is still
-    // open.
+    // The new file is valid, but a reload would remove the password while the old listener, which
+    // changes only at a restart, still accepts other hosts.
     let open = again("[client]\nlisten = \"127.0.0.1:1\"\n").unwrap_err().to_string();
     assert!(open.contains("client.password_file"), "{open}");
     let narrow = "[client]\nlisten = \"0.0.0.0:1\"\npassword_file = \"/p\"\n\

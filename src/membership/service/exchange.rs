@@ -15,8 +15,8 @@ use crate::membership::swim::{Member, Pong};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest, MembershipState};
 use crate::types::{ClusterFacts, Instant, MemberState, NodeId};
 
-/// The first delay before a member's missing metadata, such as its name and addresses, is fetched.
-/// It doubles on each try, up to [`FETCH_LAST`].
+/// The delay before the first try to fetch a member's missing metadata, such as its name and
+/// addresses. The delay doubles after each try, up to [`FETCH_LAST`].
 pub(super) const FETCH_FIRST: Duration = Duration::from_millis(50);
 const FETCH_LAST: Duration = Duration::from_secs(5);
 

@@ -77,8 +77,9 @@ impl FactsChange {
     }
 }
 
-/// Returns the facts of a newly formed cluster: `facts` unchanged if an earlier run stored them
-/// (their revision is above 0), or else `facts`, which then come from the settings, as revision 1.
+/// Returns the facts of a newly formed cluster. If an earlier run stored `facts` (their revision is
+/// above 0), they are returned unchanged. Otherwise they come from the settings, and get revision
+/// 1.
 pub(super) fn founding(facts: &ClusterFacts, origin: NodeId) -> ClusterFacts {
     if facts.revision > 0 {
         return facts.clone();

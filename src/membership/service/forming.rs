@@ -8,9 +8,10 @@
 //! 2. The node whose own address is first in its seed list, after five seconds without finding a
 //!    member. If the lists differ and several such nodes reach each other, the one with the lowest
 //!    id.
-//! 3. If no such node is reachable, the starter with the lowest id among those that reach more than
-//!    half of the seeds, after five seconds. While the name of a seed is not resolved, it is enough
-//!    to reach more than half of the members that the cluster had before this node's start.
+//! 3. If no such node is reachable, a starter that reaches more than half of the seeds and is in
+//!    contact with no starter of a lower id, after five seconds. While the name of a seed is not
+//!    resolved, it is enough to reach more than half of the members that the cluster had before
+//!    this node's start.
 //! 4. A node that the operator tells to form it: `serve --form` once all seeds were asked or after
 //!    ten seconds, or `chickadee form` at once.
 //!
@@ -145,7 +146,7 @@ impl ClusterSearch {
     }
 
     /// Records that the node at `at` is a starter, whether this node asked it or it asked this
-    /// node.
+    /// node. `first` says whether that node's own address is first in its seed list.
     pub(super) fn note_starter(&mut self, now: Instant, at: SocketAddr, node: NodeId, first: bool) {
         if node == self.me {
             return;
@@ -371,8 +372,8 @@ mod tests {
             refused(&mut first, 1, RefuserKind::Member);
             let Decision::Wait(why) = first.decide(at(9999)) else { panic!("formed") };
             assert_eq!(why, "not admitted by 10.0.0.1:1 (the name is taken)");
-            assert!(first.refused_by(at(2)).is_some(), "it answers");
-            assert!(first.refused_by(at(9999)).is_none(), "an operator knows that it is gone");
+            assert!(first.refused_by(at(2)).is_some(), "the refusal is recent");
+            assert!(first.refused_by(at(9999)).is_none(), "the operator may now form a cluster");
             // The member returns as a starter.
             first.note_starter(at(9999), peer(9), NodeId(7), false);
             assert_eq!(first.decide(at(9999)), Decision::Form);
@@ -392,7 +393,7 @@ mod tests {
     fn a_stranger_blocks_only_nodes_that_no_starter_trusts() {
         let mut first = forming(1, &[SeedState::Myself, failed(), SeedState::Starter]);
         refused(&mut first, 8, RefuserKind::Stranger);
-        assert!(matches!(first.decide(at(8)), Decision::Wait(_)), "it may be the stranger itself");
+        assert!(matches!(first.decide(at(8)), Decision::Wait(_)), "this node may be misconfigured");
         first.note_starter(at(8), peer(2), NodeId(9), false);
         assert_eq!(first.decide(at(8)), Decision::Form);
     }

@@ -100,7 +100,7 @@ impl MembershipTask {
         }
         for (at, why) in incompatible {
             // The node may be a member of a cluster, but its incompatible release keeps it from
-            // saying so.
+            // saying so. Treat it as a member, so that this node does not form a second cluster.
             self.note_mismatch(now, at, &why);
             self.note_closed(now, at, None, RefuserKind::Member, why);
         }
@@ -225,9 +225,9 @@ impl MembershipTask {
         self.forming = None;
         self.changed = true;
         self.mismatch = None;
-        // A cluster that was stopped as a whole starts node by node. So the members from before
-        // this node's restart count as members for `ring_grace`, even if they have not been seen
-        // yet.
+        // A cluster that was stopped as a whole starts node by node. So the members that this node
+        // knew before its restart, and has not seen since, block an upgrade of the cluster level
+        // for the duration of `ring_grace`: they may return with an older release.
         self.former.until = now + self.facts.ring_grace;
     }
 

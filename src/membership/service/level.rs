@@ -180,7 +180,8 @@ impl LevelState {
     /// `ours` and `theirs` hold each side's level, and the ranges of its nodes that have not left.
     pub(super) fn check_join(ours: &Levels, theirs: &Levels) -> Result<(), JoinRefusal> {
         let level = ours.level.max(theirs.level);
-        // A side that is already at this level cannot lose a member through the join.
+        // Check only a side whose level would rise. On a side that is already at this level, the
+        // join changes nothing about which nodes can take part.
         let rising = [ours, theirs].into_iter().filter(|side| side.level < level);
         let mut supports = rising.flat_map(|side| &side.supports);
         match supports.find(|support| !support.levels.speak(level)) {
@@ -299,7 +300,7 @@ mod tests {
 
         state.note(support(1, 3, OLD));
         assert_eq!(state.handle_tick(at(63), &[&member(1, 3)]), None);
-        assert!(!state.note(support(1, 2, BOTH)), "a late word of an earlier generation");
+        assert!(!state.note(support(1, 2, BOTH)), "an earlier generation is ignored");
         state.note(support(1, 4, BOTH));
         assert_eq!(state.handle_tick(at(64), &[&member(1, 4)]), None);
         assert_eq!(state.raise_at(), Some(at(124)));

@@ -14,7 +14,8 @@
 //! its outcome. Other code holds a [`Members`] handle or reads the published [`MemberTable`].
 //!
 //! Invariants:
-//! - The task never blocks on a call to a peer, a queue or a peer's answer. All three are bounded.
+//! - The task never blocks on a call to a peer, a queue or a peer's answer. The calls in flight and
+//!   the queues are limited in size, and the wait for an answer has a timeout.
 //! - The table is sorted by node id, contains this node, and is replaced as a whole.
 //! - Once a node is in a cluster (`MemberTable::formed`), it publishes the facts (cluster-wide
 //!   settings) of its cluster. Until then it publishes its own stored or configured ones.
@@ -101,7 +102,8 @@ pub(crate) struct MemberCodec {
     pub decode: fn(&[u8]) -> Option<MemberAnswer>,
 }
 
-/// A callback that writes a value to disk. The value is durable when the future completes.
+/// A callback that writes a value to disk. The future completes when the value is durable, or when
+/// the write has failed. The callback handles a failure itself.
 pub(crate) type PersistFn<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The options of the membership service.
@@ -137,8 +139,8 @@ pub(crate) struct MembersOptions {
     pub form: bool,
     /// The message codec.
     pub codec: MemberCodec,
-    /// Persists a new generation of this node. No datagram with that generation is sent until it is
-    /// persisted.
+    /// Persists a new generation of this node. No datagram with that generation is sent until the
+    /// attempt to write it has ended.
     pub on_generation: PersistFn<Generation>,
     /// Persists a new key ring. This node confirms to its peers that it has the key ring only once
     /// the attempt to write it has ended.
@@ -192,8 +194,8 @@ impl MemberInfo {
         }
     }
 
-    /// Returns whether placement includes it: its phase is on the ring, and it has neither left nor
-    /// been removed.
+    /// Returns whether placement includes it: its phase is returning, active or paused, and it has
+    /// neither left nor been removed.
     pub fn is_placed(&self) -> bool {
         self.identity.phase.on_ring() && self.state != MemberState::Left && !self.removed
     }

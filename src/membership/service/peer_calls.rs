@@ -157,7 +157,8 @@ impl MemberClient {
                     report.failure = Some(why);
                 }
             },
-            // The host's own name resolved to loopback, but this node listens on another address.
+            // An unreachable loopback address with this node's peer port counts as this node: the
+            // host's own name may resolve to loopback while the node listens on another address.
             Err(CallError::Unreachable(_))
                 if address.ip().is_loopback() && address.port() == self.own_peer.port() =>
             {

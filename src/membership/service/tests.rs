@@ -342,7 +342,7 @@ async fn a_node_alone_among_three_seeds_waits_and_reports_the_reason() {
     let world = World::new();
     let node = world.start(Setup::new(1, &[SEEDS[1], SEEDS[0], SEEDS[2]]));
     let waits = || node.members.table().waiting_for.clone();
-    world.until(10, "it says so", || waits().contains("1 of 3 seeds reached")).await;
+    world.until(10, "the reason is shown", || waits().contains("1 of 3 seeds reached")).await;
     assert!(waits().contains("127.0.0.1:7403 ("), "{}", waits());
     assert!(
         waits().contains("a seed is named by its peer port (this node's is 7401)"),
@@ -351,7 +351,7 @@ async fn a_node_alone_among_three_seeds_waits_and_reports_the_reason() {
     );
     node.members.form().await.unwrap();
     world.until(1, "told to form, it does", || node.members.table().formed).await;
-    assert_eq!(node.members.form().await, Err(FormError::Formed), "once is enough");
+    assert_eq!(node.members.form().await, Err(FormError::Formed), "it cannot form twice");
 }
 
 #[tokio::test(start_paused = true)]
@@ -360,7 +360,7 @@ async fn another_cluster_is_refused_with_both_names() {
     let _first = world.start(Setup::new(1, &[]));
     let stranger = world.start(Setup { cluster: "other", ..Setup::new(2, &SEEDS[..1]) });
     world
-        .until(10, "the refusal is told", || {
+        .until(10, "the refusal is reported", || {
             let waiting = stranger.members.table().waiting_for.clone();
             waiting.contains("belongs to cluster `test`, not `other`")
         })
@@ -424,7 +424,7 @@ async fn a_first_seed_with_an_empty_folder_takes_its_old_name_over_and_forms_not
         let formed = || nodes[0].members.table().formed;
         let after = world.until(timeout, "it is in a cluster", formed).await;
         println!("{profile:?}, at its old address: {in_place}: let in after {after:?}");
-        assert_eq!(phase(&nodes[0]), Phase::Joining, "it is not its own");
+        assert_eq!(phase(&nodes[0]), Phase::Joining, "it joined, and formed no cluster");
         world.until(5, "one cluster again", || converged(&nodes)).await;
     }
 }
@@ -481,7 +481,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
     assert!(matches!(answer, MemberAnswer::Refused(JoinRefusal::IdInUse { .. })), "{answer:?}");
     let impostor = Caller { node: nodes[2].id, ..caller };
     let answer = nodes[0].members.serve(impostor, MemberRequest::Join(Box::new(join))).await;
-    assert_eq!(answer, MemberAnswer::Busy, "nobody joins for another");
+    assert_eq!(answer, MemberAnswer::Busy, "a node cannot join on behalf of another");
 }
 
 #[tokio::test(start_paused = true)]
@@ -495,7 +495,7 @@ async fn changed_facts_reach_every_node() {
     let wrong = FactsChange { replicas: Some(0), ..FactsChange::default() };
     assert_eq!(nodes[1].members.set_facts(wrong).await, Err(FactsError::Replicas));
     let late = world.start(Setup::new(9, &SEEDS));
-    world.until(5, "a joiner takes them over", || late.members.table().facts == changed).await;
+    world.until(5, "a joiner adopts the facts", || late.members.table().facts == changed).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -546,7 +546,7 @@ async fn a_node_that_leaves_has_left_for_all() {
 async fn a_forgotten_member_has_left_for_all() {
     let world = World::new();
     let [a, b, c] = world.three().await;
-    assert!(!a.members.forget(c.id).await, "the living are not forgotten");
+    assert!(!a.members.forget(c.id).await, "a live member cannot be forgotten");
     world.crash(&c);
     world.until(10, "dead", || state(&a, &c) == Some(MemberState::Dead)).await;
     assert!(a.members.forget(c.id).await);
@@ -564,7 +564,7 @@ async fn a_partitioned_node_is_found_again() {
         world.peers.cut(nodes[2].id, other.id);
     }
     world
-        .until(20, "both sides hold the other for dead", || {
+        .until(20, "each side considers the other dead", || {
             state(&nodes[0], &nodes[2]) == Some(MemberState::Dead)
                 && state(&nodes[2], &nodes[0]) == Some(MemberState::Dead)
                 && state(&nodes[2], &nodes[1]) == Some(MemberState::Dead)
@@ -635,7 +635,7 @@ async fn a_key_is_added_used_and_removed_at_any_nodes_and_joiners_get_the_ring()
     // The joiner's own key, derived from the secret, cannot decrypt the others' packets.
     let [a, b, c] = nodes;
     let all = [a, b, c, world.start(Setup::new(4, &SEEDS))];
-    world.until(5, "a joiner hears and is heard", || converged(&all)).await;
+    world.until(5, "a joiner can gossip with all", || converged(&all)).await;
     assert_eq!(keys(&all[3]).await, (vec![2], 2));
 }
 

@@ -141,7 +141,8 @@ impl MembershipTask {
         if !is_pending {
             return;
         }
-        // Members of the first release do not forward the ranges of other members.
+        // Members of the first release do not forward the ranges of other members, so ask the
+        // members whose range is unknown directly.
         let unknown =
             self.shuffled(|it| !it.is_gone() && self.level.support_of(&it.identity).is_none());
         for node in unknown.into_iter().take(PUSH_PULL_FANOUT) {

@@ -66,7 +66,9 @@ impl ShortName {
     }
 
     /// Returns `own` if `self` is the short name of `own`. Otherwise returns a placeholder: a
-    /// different identity of the same node if the tag matches, or that of a different node.
+    /// different identity of the same node if the tag matches, or that of a different node. The
+    /// real identity cannot be recovered from a short name, and foca only compares the result with
+    /// its own identity, to decide whether to accept the packet.
     fn resolve(self, own: &Identity, own_name: Self) -> Identity {
         if self == own_name {
             own.clone()

@@ -1,4 +1,4 @@
-//! The commands and getters of [`Membership`].
+//! The methods by which a caller controls [`Membership`] and reads its state.
 
 use std::time::Duration;
 

@@ -33,9 +33,9 @@ const HOUSEKEEPING: Duration = Duration::from_secs(5);
 /// The time for which a dead or left member is remembered.
 const REMEMBERED: Duration = Duration::from_hours(24);
 
-/// The time after `ring_grace` over which the members spread their removals of a dead member, in
-/// the order of their node ids. The first removal notice then reaches the others before they send
-/// their own.
+/// The maximum extra delay, after `ring_grace`, before a member removes a dead member from the
+/// ring. The delay grows with the removing member's rank by node id, so that removals are
+/// staggered. The first removal notice then reaches the others before they send their own.
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
 /// The number of suspicion timeouts after which this node declares a member dead, if this node
@@ -51,8 +51,8 @@ pub struct MembershipOptions {
     /// The set of timings.
     pub profile: GossipProfile,
     /// The probe interval; `None` for the profile's default (1 s in a LAN). The probe timeout, the
-    /// suspicion timeout and the gossip interval scale with it. Half the interval detects a death
-    /// in half the time, at twice the load.
+    /// suspicion timeout and the gossip interval scale with it. Halving the interval halves the
+    /// time to detect a death, and doubles the load.
     pub probe_interval: Option<Duration>,
     /// The time for which a dead member stays on the ring.
     pub ring_grace: Duration,
@@ -95,14 +95,14 @@ pub enum Event {
     FallbackPing {
         /// The member.
         node: NodeId,
-        /// The token to pass back with the answer.
+        /// An opaque number to pass back with the answer.
         token: u64,
         /// The generation and incarnation under which this node suspects the member, if it does.
         /// The member refutes the suspicion on receipt.
         suspected: Option<(Generation, u16)>,
     },
-    /// A packet came from a suspected member. Tell it over QUIC so that it refutes at once, because
-    /// the suspicion may never reach it by gossip.
+    /// A packet came from a suspected member. Tell the member over QUIC that it is suspected, so
+    /// that it refutes at once, because the suspicion may never reach it by gossip.
     Accuse {
         /// The member.
         node: NodeId,
@@ -178,8 +178,8 @@ pub(super) type Swim = Foca<Identity, PacketCodec, StdRng, NoticeHandler>;
 /// and *outputs* (`poll_*`). After every input or command, drain [`poll_event`](Self::poll_event),
 /// then [`poll_transmit`](Self::poll_transmit). Then arm one timer for
 /// [`poll_timeout`](Self::poll_timeout), and call [`handle_timeout`](Self::handle_timeout) when it
-/// fires. After a stall, pass in the queued packets before the timeout, so that answers that have
-/// already arrived count.
+/// fires. After a stall, call `handle_packet` for the queued packets before `handle_timeout`, so
+/// that a probe whose answer has already arrived does not fail.
 pub struct Membership {
     pub(super) swim: Swim,
     pub(super) back: SharedBackchannel,
@@ -234,7 +234,8 @@ impl Membership {
             NoticeHandler::new(back.clone()),
         );
         let mut timers = Timers::default();
-        // Random phase, so that two nodes that lost each other do not announce at the same instant.
+        // A random offset, so that two nodes that lost each other do not announce at the same
+        // instant.
         let phase = Duration::from_millis(rng.random_range(0..1000));
         timers.arm(now + HOUSEKEEPING + phase, TimerAction::Housekeeping);
         Self {
@@ -297,7 +298,8 @@ impl Membership {
         self.accuse_sender(now);
     }
 
-    /// Handles a packet as if a member had sealed it, for fuzzing.
+    /// Handles an unencrypted packet as if a member had sealed it and this node had opened it, for
+    /// fuzzing.
     #[cfg(fuzzing)]
     pub fn handle_insider(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
         if self.life == Life::Member
@@ -309,8 +311,8 @@ impl Membership {
 
     /// Fires the timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // The earliest timer shows how long this node has stalled. That delay applies to all due
-        // timers, including those that became due late in the stall.
+        // The earliest timer shows how long this node has stalled. Every due timer is treated as
+        // that late, even one that became due near the end of the stall.
         let late = self.timers.next().map_or(Duration::ZERO, |at| now.saturating_since(at));
         if late > LATE {
             self.health.worse();
@@ -397,7 +399,8 @@ impl Membership {
     }
 
     /// Updates the health score from the result of the last probe, and from other members'
-    /// suspicions of this node. The worse this node's score, the more slowly it probes.
+    /// suspicions of this node. A higher score means worse health, and makes this node probe more
+    /// slowly.
     fn watch_health(&mut self) {
         let (finished, incarnation) =
             self.back.with(|back| (back.take_finished(), back.incarnation()));
@@ -429,7 +432,8 @@ impl Membership {
         self.incarnation = incarnation;
     }
 
-    /// Updates the table from foca's members. foca does not report suspicions and refutations.
+    /// Updates the table by comparing it with all of foca's members. A scan is needed because
+    /// foca's notifications do not cover suspicions and refutations.
     fn scan(&mut self, now: Instant) {
         let own = self.swim.identity().clone();
         let mut changes = Vec::new();
@@ -448,7 +452,7 @@ impl Membership {
         if nodes != self.sized_for {
             self.sized_for = nodes;
             let config = config_for(self.profile, self.probe_interval, nodes);
-            self.swim.set_config(config).expect("only numbers that foca lets change are changed");
+            self.swim.set_config(config).expect("foca allows changing these settings at run time");
         }
         if let Some(ahead) = ahead {
             // The cluster knows a later identity of this node than the node itself.
@@ -461,7 +465,8 @@ impl Membership {
         self.events.push_back(Event::Member { node, before });
         let Some(member) = self.table.get(node) else { return };
         let generation = member.identity.generation;
-        // A member that was already gone when this node learned of it made no transition.
+        // Count changes of state. A new member counts as one, unless it was already gone when this
+        // node learned of it.
         if before.map_or_else(|| !member.is_gone(), |before| before != member.state) {
             self.metrics.transitions(member.state).increment(1);
         }

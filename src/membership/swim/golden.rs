@@ -1,4 +1,5 @@
-//! Pins the bytes of gossip, plain and encrypted (*sealed*; see `crate::golden`).
+//! Checks the encodings of gossip, plain and encrypted (*sealed*), against the *pinned* bytes in
+//! golden files (see `crate::golden`).
 
 use std::collections::BTreeSet;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The worst score.
 const WORST: u32 = 7;
 
-/// The timer delay from which this node counts as slow.
+/// This node counts as slow if a timer is handled more than this long after it was due.
 pub(super) const LATE: Duration = Duration::from_millis(100);
 
 /// The score: 0 is healthy, 7 is worst.

@@ -4,8 +4,9 @@
 //! would mark all members as dead. The member itself therefore resolves a conflict between *dead*
 //! and *alive* in one generation: it is told to renew, that is, to take a higher generation. A
 //! record is adopted only if its member is unknown here, if it is newer than this node's record of
-//! that member, or if its state is *left*, which is a deliberate departure and not the result of a
-//! failed probe.
+//! that member, or if it says *left* about the same identity that this node does not consider gone
+//! yet. *Left* is a deliberate departure and not the result of a failed probe, so it needs no
+//! dispute.
 
 use std::cmp::Ordering;
 

@@ -11,15 +11,17 @@
 //!   commands ───────► merge ────────┘   └─► scan ──► member table ──► poll_event
 //! ```
 //!
-//! In the diagram, the *guard* withholds outdated suspicion timers from foca, and *scan* updates
-//! the member table from foca's list.
+//! In the diagram, *commands* are calls such as `set_phase` and `apply_records`, *seal* encrypts a
+//! packet, and *open* decrypts one. The *guard* withholds outdated suspicion timers from foca, and
+//! *scan* updates the member table from foca's list.
 //!
 //! Invariants:
 //! - A packet that no key of the key ring decrypts is counted and dropped, never answered.
 //! - A member's state changes only through foca. The member table is a copy of foca's list. It adds
 //!   whether a member has left or was removed, and the time of its last change of state.
-//! - A push-pull (an exchange of the full state between two members) never marks a live generation
-//!   of a node as dead, and only the node itself chooses its next generation.
+//! - A push-pull (an exchange of the full state between two members) never marks a node as dead
+//!   merely because the other member considers the same identity dead. The node is asked to take a
+//!   higher generation instead. Only the node itself chooses its next generation.
 //!
 //! The files, in reading order:
 //!

@@ -35,9 +35,9 @@ pub(super) fn config_for(
     config.max_packet_size = NonZeroUsize::new(PACKET_MAX).unwrap_or(NonZeroUsize::MIN);
     config.max_transmissions =
         config.max_transmissions.max(NonZeroU8::new(TRANSMISSIONS_MIN).unwrap_or(NonZeroU8::MIN));
-    // Push-pull delivers the full state, and this crate's own code forgets dead members. So both of
-    // these foca features are turned off: its periodic announcements, which fetch member lists,
-    // would add a tenth to the idle traffic, and its cleanup would add a timer per dead member.
+    // Two features of foca are turned off. Its periodic announcements fetch member lists, which
+    // push-pull already delivers, and would add a tenth to the idle traffic. Its cleanup of dead
+    // members, which this crate does itself, would add a timer per dead member.
     config.periodic_announce = None;
     config.remove_down_after = None;
     if let Some(interval) = probe_interval.filter(|interval| !interval.is_zero()) {

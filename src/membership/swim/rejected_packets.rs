@@ -1,5 +1,6 @@
-//! Metrics and rate-limited logging for gossip packets that are rejected: those that cannot be
-//! decrypted (*opened*), are replayed, or have an unknown version.
+//! Metrics for gossip packets that are rejected: those that cannot be decrypted (*opened*), are
+//! replayed, or have an unknown version. Only those that cannot be decrypted are also logged, with
+//! a rate limit.
 
 use std::net::SocketAddr;
 

@@ -10,10 +10,10 @@
 //! the key ring's *primary key*, the one chosen for encryption. The counter is the nonce, so no
 //! nonce is used twice under one key. A receiver keeps a window of counters for each salt, and so
 //! rejects a repeated packet. After a restart of the *receiver*, or after it has dropped a window
-//! to stay within `GOSSIP_SENDERS_MAX`, an old packet may be accepted once more, which SWIM's
-//! incarnation order makes harmless. A packet that cannot be decrypted is counted and dropped,
-//! never answered. So an attacker learns nothing from a node's reaction, and cannot use it to
-//! amplify traffic.
+//! to stay within `GOSSIP_SENDERS_MAX`, an old packet may be accepted once more. That is harmless,
+//! because SWIM ignores an update about a member if it already knows a higher incarnation of that
+//! member. A packet that cannot be decrypted is counted and dropped, never answered. So an attacker
+//! learns nothing from a node's reaction, and cannot use it to amplify traffic.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -392,7 +392,7 @@ mod tests {
         assert_eq!(sealed.len(), 5 + SEAL_OVERHEAD);
         assert_eq!(b.open(&mut sealed.clone()), Ok(&b"hello"[..]));
         assert_eq!(b.open(&mut sealed.clone()), Err(RejectReason::Replay));
-        assert_eq!(a.open(&mut sealed.clone()), Err(RejectReason::Replay), "one's own, reflected");
+        assert_eq!(a.open(&mut sealed.clone()), Err(RejectReason::Replay), "its own packet");
     }
 
     #[test]

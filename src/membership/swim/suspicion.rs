@@ -14,8 +14,8 @@ use crate::types::{Identity, Instant, MemberState};
 /// The minimum interval at which a suspect that still sends packets is told of the suspicion.
 const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timer delay from which this node counts as stalled. It then postpones deaths and removals,
-/// because its knowledge is out of date.
+/// If a timer fires late by more than this, this node counts as stalled. It then postpones deaths
+/// and removals, because its knowledge is out of date.
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl Membership {
@@ -23,9 +23,10 @@ impl Membership {
     /// ended, and is set again if it fires more than `STALL_THRESHOLD` late.
     pub(super) fn fire(&mut self, now: Instant, late: Duration, timer: Timer<Identity>) {
         match &timer {
-            // When this timer fires, foca tells the member that it is dead, even if the suspicion
-            // was refuted. The member would needlessly take a new generation after every false
-            // suspicion. So foca sees only the timers of suspicions that are still open.
+            // When this timer fires, foca tells the suspect that it has been declared dead, even if
+            // the suspicion was refuted. The suspect would needlessly take a new generation after
+            // every false suspicion. So foca sees only the timers of suspicions that are still
+            // open.
             Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
                 if !self.suspicion_stands(member_id, *incarnation) {
                     return;
@@ -100,8 +101,9 @@ impl Membership {
     /// sender can then refute the suspicion.
     ///
     /// The suspicions that a partitioned node raises reach no other node, and foca gossips each one
-    /// only a few times. Without this notification, the partitioned node would declare its suspects
-    /// dead after the partition heals.
+    /// only a few times. Without this notification, the suspects would never learn of them and so
+    /// not refute them, and the partitioned node would declare the suspects dead after the
+    /// partition heals.
     pub(super) fn accuse_sender(&mut self, now: Instant) {
         let Some((node, generation)) = self.back.with(Backchannel::take_sender) else { return };
         let suspect = self.table.get(node).filter(|member| {

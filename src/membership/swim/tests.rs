@@ -51,8 +51,8 @@ pub(super) fn core(identity: Identity, seed: u64, now: Instant) -> Membership {
 }
 
 /// foca 2.0.0 tells a member that it is dead when a suspicion timer fires, even if the member has
-/// refuted the suspicion. The engine withholds such timers from foca. If this test fails, foca was
-/// fixed and that guard can be removed.
+/// refuted the suspicion. So `Membership::fire` does not pass the timer of a refuted suspicion to
+/// foca. If this test fails, foca was fixed and that check can be removed.
 #[test]
 fn foca_alone_declares_a_refuted_member_dead() {
     let back = backchannel::SharedBackchannel::new(identity(1, 1));
@@ -70,7 +70,7 @@ fn foca_alone_declares_a_refuted_member_dead() {
     let stale =
         foca::Timer::ChangeSuspectToDown { member_id: identity(2, 1), incarnation: 0, token: 0 };
     swim.handle_timer(stale, &mut runtime).unwrap();
-    let (to, _turn_undead) = runtime.to_send().expect("foca sends what the guard keeps from it");
+    let (to, _turn_undead) = runtime.to_send().expect("foca tells the member that it is dead");
     assert_eq!(to, identity(2, 1));
 }
 
@@ -91,7 +91,7 @@ fn renewals_are_at_most_one_a_second() {
     }
     assert_eq!(node.identity().generation, Generation(6));
     node.handle_timeout(Instant::ORIGIN + Duration::from_secs(1));
-    assert_eq!(node.identity().generation, Generation(1005), "it follows the clock");
+    assert_eq!(node.identity().generation, Generation(1005), "5 plus the elapsed milliseconds");
 }
 
 #[test]
@@ -113,7 +113,8 @@ fn a_forgotten_member_has_left() {
 }
 
 /// A node that suspected members while it was cut off could tell nobody, and has since stopped
-/// gossiping those suspicions. So it must notify a suspect directly.
+/// gossiping those suspicions. The suspects would never learn of them, and so never refute them. So
+/// the node must notify a suspect directly.
 #[test]
 fn a_suspect_that_sends_a_packet_is_notified() {
     let mut node = core(identity(1, 5), 1, Instant::ORIGIN);
@@ -130,7 +131,7 @@ fn a_suspect_that_sends_a_packet_is_notified() {
         events.filter(|event| matches!(event, Event::Accuse { .. })).count()
     };
     assert_eq!(accused(&mut node, now), 1);
-    assert_eq!(accused(&mut node, now), 0, "once a second");
+    assert_eq!(accused(&mut node, now), 0, "at most one notification a second");
     assert_eq!(accused(&mut node, now + Duration::from_secs(1)), 1);
 }
 
@@ -166,9 +167,9 @@ fn a_dead_member_is_told_to_renew_when_it_comes_back_under_a_later_revision() {
     };
     let revived = (vec![(id, Generation(5))], MemberState::Alive, true);
     assert_eq!(renewals(now, 5, 1), revived);
-    assert_eq!(renewals(now, 5, 1).0, [], "once in a while");
+    assert_eq!(renewals(now, 5, 1).0, [], "the notice is not repeated at once");
     let later = now + Duration::from_secs(20);
-    assert_eq!(renewals(later, 5, 1).0, revived.0, "and again where that was lost");
+    assert_eq!(renewals(later, 5, 1).0, revived.0, "it is repeated later, in case it was lost");
     assert_eq!(renewals(later, 6, 0), (Vec::new(), MemberState::Alive, false));
 }
 

@@ -1,7 +1,8 @@
 //! The timer queue.
 //!
 //! Among timers that are due at the same instant, indirect probes fire first, then the next probe,
-//! then all others. foca treats the reverse order as a broken probe cycle.
+//! then all others. If the next probe fired before the indirect probes, foca would report an
+//! incomplete probe cycle.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,9 @@ pub(super) enum TimerAction {
     /// Contact dead members if this node is alone, and forget the members that have been dead or
     /// left for a long time.
     Housekeeping,
-    /// Declare a suspect dead, unless it has refuted the suspicion. foca does so only at the node
-    /// whose probe failed, so this timer covers the suspicions that were learned by gossip.
+    /// Declare a suspect dead, unless it has refuted the suspicion. foca declares a suspect dead
+    /// only at the node whose probe failed, so this timer covers the suspicions that were learned
+    /// by gossip.
     DecideSuspicion(Identity, u16),
     /// Remove a dead member from the ring.
     Remove(NodeId, Generation),

@@ -2,9 +2,9 @@
 //! that snapshot.
 //!
 //! A file that is not loaded completely is *set aside*, that is, renamed (see `disk`), before the
-//! node may write a new one. Unless a newer state of the cluster supersedes the file, the file then
-//! counts as *unused*, and stays until an operator removes it. The cluster layer decides whether to
-//! use an outdated file, one whose data is at least as old as `tombstone_grace`
+//! node may write a new one. The renamed file is *superseded* if the cluster has a newer state.
+//! Otherwise it is *unused*, and stays until an operator removes it. The cluster layer decides
+//! whether to use an outdated file, one whose data is at least as old as `tombstone_grace`
 //! (`cluster::recovery::outdated`).
 
 use std::sync::Arc;
@@ -143,7 +143,7 @@ impl NodeState {
         if let Some(snapshot) = outdated {
             // An empty snapshot cannot resurrect deleted keys.
             if keys > 0 {
-                tracing::info!("snapshot is outdated: the former members must confirm it");
+                tracing::info!("snapshot is outdated: waiting for the former members' state");
                 fate = self.shared.await_fate(snapshot).await;
             }
             match fate {
@@ -159,9 +159,11 @@ impl NodeState {
         }
     }
 
-    /// Describes the snapshot if it is outdated, that is, if the tombstones of later deletions may
-    /// already have been removed. A snapshot whose time is at least `tombstone_grace` in the future
-    /// is outdated too, because this node's clock is wrong now or was wrong then.
+    /// Returns what the cluster layer needs to judge an outdated snapshot; `None` if the snapshot
+    /// is not outdated. It is outdated if its data is at least `tombstone_grace` old, because the
+    /// tombstones of later deletions may already have been removed. A snapshot whose time is at
+    /// least `tombstone_grace` in the future is outdated too, because this node's clock is wrong
+    /// now or was wrong then.
     fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
         // Prefer the data's clock to the time at which the file was written. The data may be older:
         // copies from an earlier snapshot may have been saved again while still unconfirmed.
@@ -210,7 +212,8 @@ impl NodeState {
 
     /// Removes the file once this node is active: after a crash, the file would resurrect keys that
     /// were deleted since it was written. With `snapshot.interval` the operator accepts that risk,
-    /// and the file stays.
+    /// and the file stays. It also stays if the node is stopping, because the stop may have written
+    /// a new snapshot under the same name.
     async fn retire_snapshot(&self) {
         let mut views = self.shared.view_changes();
         while self.shared.view().phase != Phase::Active {

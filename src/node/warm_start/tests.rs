@@ -167,8 +167,8 @@ impl Fleet {
         self.ready().await;
     }
 
-    /// Waits until a node has run for twice `RING_GRACE`. With a recent snapshot, it would have
-    /// stopped waiting for its former members by then.
+    /// Waits until a node has run for twice `RING_GRACE`. A node whose snapshot is not outdated
+    /// stops waiting for its former members within that time.
     async fn outlast_ring_grace(&self, number: usize) {
         let inner = &self.node(number).inner;
         let has_run = || inner.clock.now().saturating_since(inner.started) > 2 * RING_GRACE;
@@ -198,8 +198,9 @@ impl Fleet {
         verdict()
     }
 
-    /// Stops node 0 of two. The other deletes the first half of the keys, and runs on until the
-    /// tombstones are gone. Returns the snapshot of node 0.
+    /// Stops node 0 of two. Node 1 deletes the first half of the keys, and is restarted with its
+    /// clock 50 minutes ahead. Then this waits until the tombstones are gone. Returns the snapshot
+    /// of node 0.
     async fn go_on_without_the_first(&mut self) -> Vec<u8> {
         self.stop(&[0]).await;
         for key in 0..KEYS / 2 {
@@ -371,7 +372,7 @@ async fn keys_after(mut fleet: Fleet, spoil: impl FnOnce(&MemoryStorage, &mut Co
     let keys = fleet.keys().await.len();
     assert!(fleet.file(0, "snapshot-unused-1") == spoiled, "the file is set aside");
     fleet.restart_after(0, &[0]).await;
-    assert!(fleet.file(0, "snapshot-unused-1") == spoiled, "it outlives a restart");
+    assert!(fleet.file(0, "snapshot-unused-1") == spoiled, "the file survives a restart");
     assert!(fleet.node(0).metrics().contains("snapshot_files_unused 1"));
     fleet.verdict(0, "n0 has a snapshot file that was not loaded whole").await;
     fleet.storages[0].remove("snapshot-unused-1").unwrap();

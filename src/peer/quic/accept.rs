@@ -32,6 +32,7 @@ use super::{Context, answer, bulk};
 
 /// The time limit from the first packet of a *dialler* (the peer that opens a connection) to the
 /// end of its *hello*, the message after the TLS handshake in which it identifies itself.
+/// `Context::stretch` lengthens the limit while handshakes are slow.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time for which the side that sent the last answer waits for the other side to close the
@@ -70,10 +71,12 @@ impl AcceptQueues {
     }
 
     /// Passes a connection to the next thread, or refuses it if `open`, the number of open
-    /// connections, has reached the limit.
+    /// connections, has reached the limit. If no thread is registered, the connection is dropped,
+    /// which also refuses it.
     ///
-    /// The connection is ignored if no thread is registered yet, if too many handshakes are in
-    /// progress, or if the next thread's queue is full. The dialler then retransmits shortly.
+    /// The connection is ignored if `HANDSHAKES_MAX` handshakes are in progress, or if the next
+    /// thread's queue is full. The dialler then retransmits shortly. From `HANDSHAKES_BEFORE_RETRY`
+    /// handshakes on, a dialler must first validate its address with a QUIC Retry.
     pub(super) fn hand_over(&self, incoming: Incoming, open: usize) {
         let handshakes = self.handshakes.load(Ordering::Relaxed);
         if open >= PEER_CONNECTIONS_MAX {
@@ -99,7 +102,8 @@ impl AcceptQueues {
         }
     }
 
-    /// Logs the number of suppressed refusals, if no later line has reported it.
+    /// Logs the number of refusals that the rate limit suppressed and `warn` has not reported
+    /// since, once the rate limit allows another line.
     pub(super) fn log_suppressed_refusals(&self, now: Instant) {
         let refused =
             self.refusals.lock().unwrap_or_else(PoisonError::into_inner).take_suppressed(now);
@@ -188,7 +192,8 @@ struct AcceptedPeer {
     purpose: Purpose,
 }
 
-/// Performs the handshake. The error is the reason for the log.
+/// Performs the TLS handshake and answers the hello. The error is the cause of the failure, as text
+/// for the log.
 async fn handshake(context: &Arc<Context>, incoming: Incoming) -> Result<AcceptedPeer, String> {
     let connecting = incoming.accept().map_err(|error| escape_and_truncate(&error))?;
     let reason = |error: quinn::ConnectionError| {

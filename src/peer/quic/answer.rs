@@ -64,9 +64,10 @@ pub(super) async fn serve_lane(
         tracing::warn!(node = %from.node, reason, "peer broke the protocol");
         connection.close(close::PROTOCOL, reason.as_bytes());
     } else if matches!(error, ReadError::Stale) {
-        // A request's age is estimated against the connection's *baseline*, its smallest recent
-        // delay. If the baseline is wrong, later requests would appear too old as well. So close
-        // the connection: the next one gets a new baseline.
+        // A request is *stale* if it is too old to be executed. Its age is estimated as its delay
+        // minus the connection's *baseline*, the smallest recent delay on the connection. If the
+        // baseline is wrong, later requests would appear too old as well. So close the connection:
+        // the next one gets a new baseline.
         tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
         connection.close(close::DONE, b"stale");
     } else {
@@ -117,7 +118,7 @@ struct LaneServer {
 enum BufferRemainder {
     /// At most an incomplete request.
     Incomplete,
-    /// Complete requests.
+    /// At least one complete request, which was not served because the batch ran out of time.
     MoreRequests,
 }
 

@@ -1,10 +1,11 @@
 //! Bulk streams: messages in both directions on a dedicated connection.
 //!
-//! Each message has a u32 LE length, the sender's clock when it read the content (u32 LE
-//! milliseconds), and the content. A side that is done finishes its half (its sending direction)
-//! cleanly. A lost connection or a reset half aborts the stream, and the receiver can distinguish
-//! such an abort from a clean finish. Bounded channels and QUIC's flow control limit the data in
-//! flight in both directions.
+//! Each message has a u32 LE length, a timestamp (u32 LE milliseconds), and the content. The
+//! timestamp is the sender's clock when it read the content from its source, such as the store, not
+//! when it sent the message. A side that is done finishes its half (its sending direction) cleanly.
+//! A lost connection or a reset half aborts the stream, and the receiver can distinguish such an
+//! abort from a clean finish. Bounded channels and QUIC's flow control limit the data in flight in
+//! both directions.
 
 use std::sync::Arc;
 use std::time::Duration;

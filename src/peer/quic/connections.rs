@@ -179,8 +179,8 @@ impl Connections {
         summaries
     }
 
-    /// Returns the traffic since the previous call, and closes the connections that have fallen
-    /// silent.
+    /// Returns the traffic since the previous call, and closes the *silent* connections: those on
+    /// which this node has sent data and then received nothing for several seconds.
     pub(super) fn collect(&self, now: Instant) -> Traffic {
         let mut registry = lock(&self.registry);
         let mut traffic = std::mem::take(&mut registry.by_closed);

@@ -44,8 +44,8 @@ const MTU_MIN: u16 = 1200;
 const PACKET_HEADERS: u16 = 48;
 
 /// The QUIC idle timeout of a lane, which sends no keep-alives. It is longer than the time after
-/// which an unused lane is closed. So it cannot detect a broken lane; the `silence` module does
-/// that.
+/// which an unused lane is closed. So this timeout is too long to detect a broken lane; the
+/// `silence` module does that.
 const LANE_IDLE_TIMEOUT_MILLIS: u32 = 11 * 60_000;
 
 /// The QUIC idle timeout of all other connections. Membership detects failures faster; this timeout
@@ -127,8 +127,9 @@ pub(super) fn transport_config(
     let ceiling = payload_ceiling(options.max_mtu)?;
     discovery.upper_bound(ceiling);
     if options.listen.ip().is_loopback() && ceiling > MTU_MIN {
-        // Every probe fits on loopback, and the nine large probes of a full search cost as much as
-        // the handshake. With this step size, only the ceiling is tried.
+        // On loopback every MTU probe succeeds, and the nine large probes of a full search cost as
+        // much as the handshake. With a minimum step as large as the whole range, the search probes
+        // only the ceiling.
         discovery.minimum_change(ceiling - MTU_MIN);
     }
     config.mtu_discovery_config(Some(discovery));
@@ -206,8 +207,9 @@ pub(super) fn server_config(
 }
 
 /// Binds the node's peer port. The keys for stateless resets and connection ids derive from the
-/// secret. So the keys are the same after a restart, and peers learn within milliseconds that their
-/// old connections are gone.
+/// secret. So they are the same after a restart, and the node can answer a packet of an old
+/// connection with a valid stateless reset. The peer then learns within milliseconds that the
+/// connection is gone.
 pub(super) fn bind_server(
     options: &TransportOptions,
     server: ServerConfig,
@@ -398,8 +400,9 @@ impl Context {
     ///
     /// Data is exchanged only at the cluster's level. A call to an address whose node is unknown
     /// (`Purpose::Address`) may use any version that this release supports, so that the join of an
-    /// older node reaches a member. The member can then refuse the join, which keeps that node from
-    /// forming a second cluster. If the hello were refused instead, the node could still form one.
+    /// older node reaches a member. The member can then refuse the join, and a node that a member
+    /// has refused waits instead of forming a second cluster. A refused hello has that effect only
+    /// if the older node's release recognises the refusal as a version mismatch.
     pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
         match purpose {
             Purpose::Address => self.protocols,

@@ -36,7 +36,9 @@ pub(super) enum Timeliness {
     InTime,
     /// The sender has timed out, and may have retried elsewhere. The message must be dropped.
     Late,
-    /// The message must be dropped, and the connection closed to get a new baseline.
+    /// The age has reached the connection's limit (`Freshness::stale`), or the message is late and
+    /// the baseline seems wrong. The message must be dropped, and the connection closed to get a
+    /// new baseline.
     Stale,
 }
 
@@ -117,8 +119,9 @@ impl Baseline {
     /// Returns whether the sender's clock seems to have stopped for a while, which makes all later
     /// messages look old.
     ///
-    /// One delayed message on a quiet connection is no evidence of that. Under overload most
-    /// connections have one, and dialling them all again would add to the load.
+    /// One delayed message on a quiet connection is no evidence of that, unless its age reaches
+    /// `BASELINE_TIMEOUT`. Under overload most connections have a delayed message, and reconnecting
+    /// them all would add to the load.
     fn seems_wrong(&self, now: Instant, age: Duration) -> bool {
         now.saturating_since(self.fresh) >= BASELINE_TIMEOUT
             && (self.delayed >= DELAYED_IN_A_ROW || age >= BASELINE_TIMEOUT)

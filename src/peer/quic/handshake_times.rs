@@ -1,4 +1,5 @@
-//! The duration of recent handshakes, from which the timeouts of the next ones follow.
+//! Records how long recent handshakes took, and lengthens the handshake timeouts when they are
+//! slow.
 //!
 //! A handshake that is abandoned has cost both nodes as much as one that completes. With fixed
 //! timeouts, an overloaded cluster would spend all its time on handshakes that never complete.
@@ -16,7 +17,7 @@ const SAMPLES: usize = 3;
 const VALID_FOR: Duration = Duration::from_secs(15);
 /// The ratio of a lengthened timeout to the shortest of the recorded durations.
 const MARGIN: u32 = 8;
-/// The longest stretched timeout.
+/// The limit to which a timeout is lengthened. A timeout that is already longer is left unchanged.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(12);
 
 /// The durations of this node's last completed handshakes, both dialled and accepted.

@@ -12,7 +12,8 @@ use crate::types::Instant;
 /// The sender that completes a call.
 pub(super) type Waiter = oneshot::Sender<Answer>;
 
-/// The table of calls. The owner limits its size by checking [`InFlight::len`].
+/// The table of calls. It enforces no size limit: the caller must check [`InFlight::len`] before it
+/// adds a call.
 #[derive(Default)]
 pub(super) struct InFlight {
     entries: Vec<CallEntry>,

@@ -14,12 +14,14 @@
 //!   acknowledgement of its first message, the *hello*.
 //! - A QUIC failure makes this node's calls fail, but does not mark the peer as dead. Only
 //!   membership declares a peer dead ([`Transport::disconnect`]).
-//! - After a restart, a node's stateless resets end its old connections within milliseconds,
-//!   because the keys for resets and connection ids derive from the secret.
+//! - A restarted node answers packets of its old connections with QUIC stateless resets, which end
+//!   those connections within milliseconds. The resets are valid because the keys for resets and
+//!   connection ids derive from the secret, and so survive the restart.
 //!
 //! The files, in reading order:
 //!
 //! - `endpoint`, `connections`: configuration and dialling, and the table of open connections.
+//! - `silence`: the detection of connections whose peer acknowledges nothing.
 //! - `handshake_times`: the timeouts of handshakes under overload.
 //! - `pool`, `lane`, `in_flight`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
@@ -110,7 +112,8 @@ pub(crate) struct TransportOptions {
     /// `peer.max_mtu`: the ceiling of MTU discovery, from 1200 to 6500; 0 if no ceiling is
     /// configured.
     pub max_mtu: u16,
-    /// `peer.disable_gso`: one datagram per system call, for hosts on which batches fail.
+    /// `peer.disable_gso`: one datagram per system call, for hosts on which sending several at once
+    /// (segmentation offload) fails.
     pub disable_gso: bool,
 }
 
@@ -267,7 +270,8 @@ impl Transport {
         Ok(())
     }
 
-    /// Returns the expiry time of the node's certificate; `None` if it outlives the process.
+    /// Returns the expiry time of the node's certificate; `None` for a certificate derived from the
+    /// secret, which stays valid for as long as the process runs.
     pub(crate) fn certificate_end(&self) -> Option<WallMillis> {
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -311,7 +315,7 @@ impl Transport {
             tokio::select! {
                 biased;
                 // This branch comes first. Otherwise a flood of connections would starve it, and
-                // the loop would appear stalled.
+                // `check_liveness` would not return although the loop runs.
                 () = &mut observe => {
                     self.observe();
                     observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
@@ -324,7 +328,7 @@ impl Transport {
         }
     }
 
-    /// Returns once the accept loop has completed an iteration, normally within about a second.
+    /// Returns once the accept loop next collects its metrics, normally within about a second.
     pub(crate) async fn check_liveness(&self) {
         self.observed.notified().await;
     }
@@ -379,7 +383,8 @@ impl Transport {
         let _notified_or_late = tokio::time::timeout(CLOSE_GRACE, self.server.wait_idle()).await;
     }
 
-    /// Updates the metrics, and closes the connections that have fallen silent.
+    /// Updates the metrics, and closes the connections on which the peer has stopped acknowledging
+    /// data.
     fn observe(&self) {
         self.intake.log_suppressed_refusals(self.context.clock.now());
         let metrics = &self.context.metrics;

@@ -1,8 +1,9 @@
 //! Detects a connection whose peer acknowledges nothing.
 //!
 //! Lanes send no keep-alives, because their traffic would grow with the cluster. So the QUIC idle
-//! timeout must be long, and cannot detect a broken lane. QUIC would retransmit ever more slowly
-//! until that timeout, and the lane would stay unusable long after the network has recovered.
+//! timeout must be long, and cannot detect a broken lane. Without this detector, QUIC would
+//! retransmit ever more slowly until that timeout, and the lane would stay unusable long after the
+//! network has recovered.
 
 use std::time::Duration;
 

@@ -132,7 +132,8 @@ pub(super) async fn write_frame(
 }
 
 /// Makes one call on a dedicated stream. `budget` limits the time from the arrival of the request
-/// to the start of the answer. `sent` is the timestamp for the frame.
+/// to the start of the answer. `sent` is this node's monotonic clock in milliseconds, for the
+/// frame's header.
 pub(super) async fn exchange(
     send: &mut SendStream,
     recv: &mut RecvStream,
@@ -142,7 +143,9 @@ pub(super) async fn exchange(
 ) -> Result<Bytes, CallError> {
     let header = FrameHeader::request(0, budget, sent, request.len());
     write_frame(send, header, request).await?;
-    // Up to a flow control window may still be in transit, so the budget starts after delivery.
+    // The write returns when QUIC has buffered the request, so up to one flow control window of it
+    // may still be in transit. The budget therefore starts only when the peer has received it all,
+    // or after `TRANSFER_STALL` at the latest.
     let late = async {
         let _arrived_or_lost = timeout(TRANSFER_STALL, send.stopped()).await;
         tokio::time::sleep(budget).await;
@@ -155,7 +158,8 @@ pub(super) async fn exchange(
     Ok(read_payload(recv, header.payload_len).await?)
 }
 
-/// The error of a call on a dedicated stream, whose request may have arrived.
+/// Converts the error of a call on a dedicated stream. The request may have arrived, so the result
+/// is always an error that means that the peer may have executed the call.
 impl From<ReadError> for CallError {
     fn from(error: ReadError) -> Self {
         match error {

@@ -652,9 +652,9 @@ async fn a_peer_that_dials_is_noticed() {
     let call = caller.peers(0).unwrap().call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET);
     call.await.unwrap();
     tokio::time::timeout(LONG_BUDGET, arrival).await.unwrap();
-    assert!(tokio::time::timeout(moment, another).await.is_err(), "it was another that dialled");
+    assert!(tokio::time::timeout(moment, another).await.is_err(), "`STRANGER` has not dialled");
     let next = tokio::time::timeout(moment, arrivals.arrival(CALLER, arrivals.next())).await;
-    assert!(next.is_err(), "a connection of before says nothing new");
+    assert!(next.is_err(), "an earlier connection must not count as a new arrival");
     peer.close().await;
 }
 
@@ -743,7 +743,7 @@ mod simulated {
             answered(&*peers, 50).await;
             sender.send(())?;
             let failed = answered(&*peers, 100).await;
-            assert!(failed > 0, "nobody noticed the crash");
+            assert!(failed > 0, "no call failed after the peer's crash");
             transport.close().await;
             Ok(())
         });

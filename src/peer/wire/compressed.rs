@@ -4,8 +4,8 @@ use thiserror::Error;
 
 use crate::limits::{COMPRESSED_PAYLOAD_MAX, COMPRESSED_PAYLOAD_MIN};
 
-/// The first byte of a sync message whose remainder is compressed. An uncompressed message begins
-/// with the kind byte of its first item, which never has this value.
+/// The first byte of a message in a slot sync, if the rest of the message is compressed. An
+/// uncompressed message begins with the kind byte of its first item, which never has this value.
 pub(crate) const COMPRESSED_ITEMS: u8 = 0x3f;
 
 /// The most bytes that one byte of an LZ4 block can stand for.

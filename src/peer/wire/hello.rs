@@ -2,8 +2,9 @@
 //! *hello* with its identity, the purpose of the connection, and its protocol versions. The
 //! *listener* answers with an acknowledgement.
 //!
-//! TLS has already proved that both sides belong to the cluster. The hello proves that the dialler
-//! has the cluster secret, and the acknowledgement proves the same of the listener. A connection is
+//! TLS has already proved that both sides have a certificate of the cluster, but a certificate
+//! issued by an operator does not prove possession of the cluster secret. The hello proves that the
+//! dialler has the secret, and the acknowledgement proves the same of the listener. A connection is
 //! up only when the dialler has the acknowledgement, because with TLS 1.3 a rejected client briefly
 //! appears connected. A refusal is sent as the close reason of the connection.
 //!
@@ -37,7 +38,8 @@ impl Protocols {
         self.oldest <= version && version <= self.newest
     }
 
-    /// Returns the versions that a cluster at `level` still allows.
+    /// Returns this range without the versions below `level`, which a cluster at that level no
+    /// longer allows. The newest version always remains, even if it is below `level`.
     #[must_use]
     pub fn at_level(self, level: u16) -> Self {
         Self { oldest: self.oldest.max(level).min(self.newest), ..self }
@@ -70,7 +72,7 @@ const FORMAT: u8 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     /// A lane: framed small calls, and large calls on separate streams, until the dialler closes
-    /// it.
+    /// the connection.
     Lane,
     /// One bulk stream.
     Bulk,
@@ -123,8 +125,8 @@ pub enum HelloRefusal {
         /// This node's versions.
         ours: Protocols,
     },
-    /// The peer belongs to another cluster. Occurs only if both cluster names lead to the same
-    /// certificate names.
+    /// The peer belongs to another cluster. Occurs only if the two cluster names map to the same
+    /// name in certificates, as names that differ only in case do. Otherwise TLS fails first.
     #[error("peer belongs to cluster {theirs:?}, this node to {ours:?}")]
     Cluster {
         /// The peer's cluster.
@@ -157,7 +159,8 @@ pub enum HelloRefusal {
     },
 }
 
-/// The prefix of every version refusal, in all releases.
+/// The prefix of every refusal that reports a version mismatch. It must be the same in all
+/// releases, because the dialler recognises a mismatch by it.
 const NO_COMMON_VERSION: &str = "no common protocol version";
 
 /// The text with which releases before 0.2.0 refuse a hello of another format.

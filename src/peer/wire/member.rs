@@ -6,10 +6,10 @@
 //! |---|---|---|---|
 //! | `Join` | starter or member | any node at a seed's address | `Joined`, `Starter`, `Refused` |
 //! | `PushPull` | member | member | `Same` or `State` |
-//! | `Push` | member that knows more than it received | the same member | `Done` |
+//! | `Push` | member that knows more than a `State` or `Joined` told it | the responder | `Done` |
 //! | `Ping` | member whose UDP probe was not answered | the probed member | `Pong` |
-//! | `Keys` | member | member | `Keys`: the newer of the two rings |
-//! | `Renew` | member that disagrees with others on a death | the disputed member | `Done` |
+//! | `Keys` | member | member | `Keys`: the newer of their two key rings |
+//! | `Renew` | member that disagrees with another on whether a node is dead | that node | `Done` |
 //!
 //! postcard encodes fields and variants by position, so existing ones must not change. To change a
 //! message, add a new variant at the end of its enum, or append a [`Trailer`]. The tests pin the
@@ -83,8 +83,8 @@ pub struct MembershipState {
     pub levels: Trailer<Levels>,
 }
 
-/// The reason for refusing a join. Nothing changed at the seed. The text tells the operator how to
-/// fix it.
+/// The reason for refusing a join. A refused join changes nothing at the seed. The error text tells
+/// the operator how to remove the cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[non_exhaustive]
 pub enum JoinRefusal {
@@ -96,8 +96,8 @@ pub enum JoinRefusal {
         /// The joiner's cluster.
         yours: ClusterName,
     },
-    /// The levels are incompatible, and one of the two nodes supports only level 1. Otherwise the
-    /// refusal is `ReleaseTooOld` or `ReleaseTooNew`.
+    /// The levels are incompatible. Sent instead of `ReleaseTooOld` or `ReleaseTooNew` if the
+    /// joiner's or the seed's release supports only level 1, and so lacks those variants.
     #[error("the seed speaks member protocol {theirs}, this node {yours}: upgrade the older one")]
     OtherProtocol {
         /// The lowest cluster level that the joiner would have to support.
@@ -149,7 +149,7 @@ pub enum JoinRefusal {
          that node"
     )]
     ReleaseTooOld {
-        /// The higher of the levels of both sides.
+        /// The cluster level after the join: the seed's or the joiner's, whichever is higher.
         level: u16,
         /// The node.
         node: NodeId,
@@ -163,7 +163,7 @@ pub enum JoinRefusal {
          the previous upgrade first (`chickadee cluster upgrade`)"
     )]
     ReleaseTooNew {
-        /// The higher of the levels of both sides.
+        /// The cluster level after the join: the seed's or the joiner's, whichever is higher.
         level: u16,
         /// The node.
         node: NodeId,
@@ -185,10 +185,11 @@ impl JoinRefusal {
 /// A membership request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRequest {
-    /// Asks to join the receiver's cluster. Members also send it to discover and merge with other
-    /// nodes.
+    /// Asks to join the receiver's cluster. Members also send it to their seeds, to find a
+    /// separately formed cluster and merge with it.
     Join(Box<Join>),
-    /// Asks for the receiver's state, unless it has this fingerprint.
+    /// Asks for the receiver's state, unless that state has the same fingerprint (hash) as the
+    /// sender's.
     PushPull {
         /// The fingerprint of the sender's state.
         fingerprint: u64,
@@ -197,7 +198,8 @@ pub enum MemberRequest {
     Push(Box<MembershipState>),
     /// Checks that the receiver is alive.
     Ping {
-        /// The generation and incarnation under which the sender suspects the receiver.
+        /// The generation and incarnation of the receiver that the sender suspects, so that the
+        /// receiver can refute the suspicion; `None` if there is no suspicion.
         suspected: Option<(Generation, u16)>,
     },
     /// Asks the receiver to choose a new generation, because some members consider its current
@@ -239,7 +241,7 @@ pub enum MemberAnswer {
     Done,
     /// The member service is stopping or overloaded; nothing happened.
     Busy,
-    /// The responder's key ring, after it has merged the sender's.
+    /// The responder's key ring, after it has adopted the sender's if that was newer.
     Keys(Box<KeyRingRecord>),
 }
 

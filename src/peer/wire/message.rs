@@ -269,7 +269,7 @@ pub enum Request<'a> {
 /// for the sender's report for a long time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoundNotice {
-    /// The sender has seen a change or a problem, so the receiver must ask all members again.
+    /// The sender has seen a change or a problem, so the receiver must return to full rounds.
     Alarm,
     /// The sender's statistics have changed. Their encoding ends in a trailer, so the notice must
     /// stay the last field of the request.
@@ -360,8 +360,8 @@ pub struct KeyNameFilter<'a> {
 /// The node status that accompanies every answer to a slot report request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportExtras {
-    /// The responder's wall time, from the node's own clock, which does not follow every step of
-    /// the system clock.
+    /// The responder's wall time, from the node's own clock. That clock does not jump when the
+    /// system clock is set.
     pub wall: WallMillis,
     /// The milliseconds by which the responder's system clock is ahead of `wall`.
     pub lead: i64,
@@ -420,8 +420,8 @@ pub enum ApplyOutcome {
     OutOfSync,
     /// The replica has a newer version.
     Superseded {
-        /// Whether the newer version has the same origin as the item's version. If so, the replica
-        /// lacks nothing.
+        /// Whether the newer version has the same origin as the item's version. If so, the same
+        /// node has overwritten its own write, and the answer counts as an acknowledgement.
         same_origin: bool,
     },
     /// The replica knows a higher term: the sender is not the primary any more.
@@ -458,12 +458,12 @@ pub struct SlotReport {
     pub fenced: bool,
     /// The slots in which the node is in sync, but may have missed writes while it was fenced.
     pub doubtful: SlotSet,
-    /// The clock up to which the node's kept (unconfirmed) copies are complete: those that are out
-    /// of sync because the node restarted.
+    /// The clock up to which the node's kept copies have every write. Kept (unconfirmed) copies are
+    /// those that are out of sync because the node restarted.
     ///
-    /// The value is `u64::MAX` while the node is loading its snapshot. Without kept copies, it is
-    /// the clock at which the node's previous run ended. That value is reported until every slot
-    /// has a primary, and 0 afterwards.
+    /// The value is `u64::MAX` while the node is loading its snapshot. A node without kept copies
+    /// reports the clock at which its previous run ended until every slot has a primary, and 0
+    /// afterwards.
     pub kept: u64,
     /// The slots with kept copies.
     pub kept_slots: SlotSet,
@@ -544,7 +544,8 @@ pub enum Response<'a> {
     HandedOver(Vec<SlotHandover>),
     /// A page of keys.
     Keys(KeysPage<'a>),
-    /// The flushed slots: those for which the responder is certain to be the primary.
+    /// The slots that the responder flushed as their primary, and whose flush was acknowledged in
+    /// time.
     Flushed(SlotSet),
     /// The copy of a key.
     Explained(CopyOfKey),
@@ -559,7 +560,8 @@ pub enum Response<'a> {
     Member(MemberAnswer),
     /// The request is unknown to this release, or malformed.
     Unsupported,
-    /// A yes or no. For `Present` and `Probe`, whether the node is reachable.
+    /// A yes or no, or a plain acknowledgement. For `Present` and `Probe`, whether the node is
+    /// reachable. For `Await`, whether the blocked command can proceed.
     Present(bool),
     /// The terms of slots.
     Terms(Terms),
@@ -581,7 +583,7 @@ pub enum Response<'a> {
         /// means that any key may have changed.
         events: Raw<'a>,
     },
-    /// One response for each request of a round.
+    /// One response for each request in a `Round`, which is one step of a transaction.
     Round(Vec<SlotResponse>),
     /// The request is waiting for locks. Use `Collect` with this ticket to get its response.
     Parked(u64),

@@ -3,7 +3,8 @@
 //! - `hello`, `frame`: the transport's handshake, and the framing of opaque payloads.
 //! - `message`: the requests and responses in those payloads. `raw` has their byte string types.
 //! - `bundle`: several operations in one request.
-//! - `snapshot`: the encoding of a record, for replication, sync and repair.
+//! - `snapshot`: the encoding of one record (not of a snapshot file), for replication, sync and
+//!   repair.
 //! - `replication`: the items of a replication queue and of a sync.
 //! - `transaction`: the messages and the ledger of transactions over several slots.
 //! - `member`, `keys`: the membership messages, and the gossip key ring.

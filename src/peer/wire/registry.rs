@@ -17,7 +17,8 @@ pub enum Subject {
 /// The version of an entry. The higher one wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EntryVersion {
-    /// The wall time of the change in milliseconds, raised above all versions that `origin` knew.
+    /// The wall time of the change in milliseconds, raised if necessary to exceed the clock of
+    /// every entry that `origin` had.
     pub clock: u64,
     /// The node that made the change.
     pub origin: NodeId,
@@ -39,6 +40,7 @@ pub struct RegistryEntry {
 pub struct RegistryAnswer {
     /// All entries of the responder, or `None` if the hash of its registry equals the requester's.
     pub entries: Option<Vec<RegistryEntry>>,
-    /// Whether the responder's libraries are on its disk.
+    /// Whether the responder has written its current function libraries to its disk. `false` if
+    /// that write failed or has not finished yet.
     pub is_saved: bool,
 }

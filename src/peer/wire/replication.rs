@@ -50,9 +50,11 @@ pub struct Group<'a> {
 pub enum ReplicationOp<'a> {
     /// A record was written.
     Record(RecordRef<'a>),
-    /// A part of a value, or its expiry, was changed. Applies only on top of the base version.
+    /// A part of a value, or its expiry, was changed. The replica can apply the change only to the
+    /// version that `base` names.
     Changed(ChangeRef<'a>),
-    /// One part of a large collection, which is sent in parts because the replica lacks it.
+    /// Some consecutive blocks of a large collection. Such a collection is sent in several parts
+    /// when a replica needs its whole value. A part without blocks only names the key and version.
     Part(PartRef<'a>),
     /// An entry was evicted. The replica drops this version and older ones.
     Evicted {
@@ -61,7 +63,8 @@ pub enum ReplicationOp<'a> {
         /// The evicted version.
         version: Version,
     },
-    /// A repair found an entry that the primary itself has removed.
+    /// A repair found that the replica still has an entry that the primary has removed. The replica
+    /// drops it.
     Absent {
         /// The hash of the stored key.
         hash: u64,
@@ -85,7 +88,8 @@ pub enum ReplicationOp<'a> {
         /// The slot's write count when the source created this item.
         writes: u32,
     },
-    /// In a sync: the source aborts the slot, and the target must request it again.
+    /// In a sync: the source does not start or does not complete the transfer of this slot, and the
+    /// target must request the slot again.
     Declined,
     /// The sender is the primary of the slot, under the item's term.
     Primary,
@@ -153,7 +157,7 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         // item per slot.
         ReplicationOp::Synced { as_of, forgotten, writes } => {
             *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
-                .expect("a vector takes any number");
+                .expect("encoding integers into a `Vec` cannot fail");
         }
         ReplicationOp::Declined
         | ReplicationOp::Primary
@@ -363,7 +367,7 @@ mod tests {
         assert_eq!(items(&batch).count(), 4);
         assert!(groups(&half).next().unwrap().is_err(), "its end is missing");
         put_item(&mut half, &Item { slot: Slot::new(78).unwrap(), ..samples[1] });
-        assert!(groups(&half).next().unwrap().is_err(), "it is of two slots");
+        assert!(groups(&half).next().unwrap().is_err(), "the group spans two slots");
     }
 
     proptest! {

@@ -1,13 +1,14 @@
-//! The encoding of a record, shared by replication, sync and repair.
+//! The encoding of a record, shared by replication, sync, repair and snapshots.
 //!
 //! ```text
-//! kind u8 | version 12 | [expiry u64, kinds with one] | key length u32 | key
+//! kind u8 | version 12 | [expiry u64] | key length u32 | key
 //!         | [value length u32 | value]
 //! ```
-//! `version 12` is the record's `Version`, in 12 bytes. All integers are little-endian. The kinds
+//! `version 12` is the record's `Version`, in 12 bytes. The expiry is present only if the kind says
+//! so, and a tombstone has no value length and no value. All integers are little-endian. The kinds
 //! are 1 for a string, 2 for a string with an expiry, and 3 for a tombstone. The kind of a
-//! collection is 16 times its type number, plus 1 with an expiry. Its value is a sequence of
-//! length-prefixed blocks.
+//! collection is 16 times its type number, plus 1 if it has an expiry. A collection's value is a
+//! sequence of length-prefixed blocks.
 //!
 //! If a later release adds a type, it must use an unused type number up to 15, and the same layout.
 //! The new type's value may be any bytes. A reader that does not know the type can then skip the
@@ -23,7 +24,7 @@ use crate::types::{
 const STRING: u8 = 1;
 const STRING_EXPIRING: u8 = 2;
 const TOMBSTONE: u8 = 3;
-/// The position of a collection's type number within the kind.
+/// The bit offset of a collection's type number within the kind byte.
 const TYPE_SHIFT: u32 = 4;
 
 /// An error in decoding records. Decoding stops at the malformed field.

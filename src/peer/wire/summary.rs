@@ -70,8 +70,8 @@ impl SummaryFilter {
         Self { prefix_lengths: 0, bits: vec![0; bytes] }
     }
 
-    /// Returns whether a received filter has a size within the bounds that [`Self::with_capacity`]
-    /// observes.
+    /// Returns whether a received filter has between `SUMMARY_BYTES_MIN` and `SUMMARY_BYTES_MAX`
+    /// bytes, like every filter from [`Self::with_capacity`].
     pub fn has_valid_size(&self) -> bool {
         (SUMMARY_BYTES_MIN..=SUMMARY_BYTES_MAX).contains(&self.bits.len())
     }
@@ -119,7 +119,8 @@ pub struct SummaryVersion {
     pub additions: usize,
 }
 
-/// The parts of a summary that a requester lacks.
+/// The answer to a peer (the *requester*) that asks for a node's summary: the parts that are
+/// missing from the requester's copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SummaryUpdate {
     /// The version that the requester has after applying this update.

@@ -1,7 +1,7 @@
 //! The messages of transactions over several slots, and the records of a slot's ledger.
 //!
-//! All of them need cluster level 2. The ledger is part of the snapshot, so its encoding is a
-//! stored format.
+//! All of them need cluster level 2. The ledger is part of the snapshot, so its encoding is also a
+//! file format, which later releases must be able to read.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -222,7 +222,7 @@ pub(crate) enum Change<'a> {
     Overwrite { at: u32, part: Raw<'a>, expires_at: Option<WallMillis> },
     /// Changes the expiry.
     Expire(Option<WallMillis>),
-    /// Records that a field of the hash expires.
+    /// Records that a field of the hash expires at this time.
     FieldExpiry(WallMillis),
     /// Removes the value.
     Remove,
@@ -288,7 +288,7 @@ impl Effect<'_> {
     }
 }
 
-/// Returns the value of a ledger with these records.
+/// Encodes these records as the value of a slot's ledger entry.
 pub(crate) fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
     let intents = || records.iter().filter_map(|record| record.intent);
     let keys = intents().filter_map(|intent| Writes::decode(intent.0)).flat_map(|it| it.keys);

@@ -44,7 +44,8 @@ pub struct PrefixReport {
     pub curve: MissCurve,
 }
 
-/// The most significant prefixes, and the sum of the others.
+/// The prefixes with the largest share of the keys, bytes, hits, misses or evictions, and the sum
+/// of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixTable {
     /// The prefixes, by descending bytes.
@@ -64,7 +65,8 @@ pub struct PrefixRow {
     pub counts: PrefixCounts,
 }
 
-/// Estimates for a set of keys. Each is in thousandths, because a sample may stand for a fraction.
+/// Estimates for a set of keys. Each is in thousandths (1,000 means 1), because the number of keys
+/// or events that one sample represents need not be an integer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrefixCounts {
     /// The live keys.

@@ -29,8 +29,9 @@ pub(crate) use peers::{PeerSummaries, Renewal, Routing};
 /// This node's summary, and the signals between subscribers and the task that announces them.
 #[derive(Debug, Default)]
 pub(super) struct SharedSummary {
-    /// Code that needs both locks must take `Channels::names`, the subscriptions, before this one,
-    /// so that a build of the summary misses no subscription.
+    /// Code that needs both locks must take `Channels::names`, the subscriptions, before this one.
+    /// Both a new subscription and a rebuild of the summary hold both locks, so the rebuild misses
+    /// no subscription.
     own: Mutex<OwnSummary>,
     /// Notified when the summary has new entries to announce. An entry covers a channel name or a
     /// prefix of names.
@@ -85,7 +86,8 @@ impl Channels {
         lock(&self.summary.own).take_announcement(now)
     }
 
-    /// Records that each lease of an announcement has ended, or its holder has the entries.
+    /// Records that an announcement is complete: for each lease that it lists, either the holder
+    /// has received the new entries or the lease has ended.
     pub(crate) fn end_announcement(&self, announcement: &Announcement) {
         self.summary.announced.send_replace(announcement.sequence);
     }

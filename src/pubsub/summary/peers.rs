@@ -1,9 +1,9 @@
 //! The summaries that this node holds of its peers' subscriptions, and its leases on them.
 //!
-//! This node requests leases only when it publishes a message, so an idle node sends nothing. It
-//! counts a lease from the moment of its request, so the lease ends here before it ends at the
-//! peer. While the lease lasts, the peer *announces* each new subscription to this node, as a
-//! `SummaryEntry`.
+//! This node requests leases only when it publishes a message, so an idle node sends nothing. A
+//! lease starts here when this node sends the request, and at the peer only after the request has
+//! arrived, so it ends here first. While the lease lasts, the peer *announces* each new
+//! subscription to this node, as a `SummaryEntry`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +54,8 @@ struct PeerSummary {
     /// The time of the last request for a lease.
     requested: Option<Instant>,
     /// While that request is in flight, the entries that the peer has announced since the request.
-    /// They may have overtaken the answer, whose summary then lacks them, so they are added to it.
+    /// An announcement may overtake the answer, whose summary then lacks that entry. So
+    /// `end_renewal` adds these entries to the summary.
     recorded: Option<Vec<SummaryEntry>>,
 }
 

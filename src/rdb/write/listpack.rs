@@ -54,9 +54,9 @@ impl Listpack {
         self.elements.extend_from_slice(data);
         let size = tag.len() + data.len();
         // The element's size follows it, in groups of 7 bits. Redis 7.0 derives the number of
-        // groups from these bounds, which are one lower than 7 bits per group would allow. For a
-        // size exactly at a bound, Redis 8.8 and Valkey 9.1 expect one group fewer, so no encoding
-        // suits all three servers.
+        // groups from the ranges below. Their bounds from `0x3FFF` on are one lower than 7 bits per
+        // group would allow. For a size exactly at one of those bounds, Redis 8.8 and Valkey 9.1
+        // expect one group fewer, so no encoding suits all three servers.
         let groups = match size {
             0..0x80 => 1,
             0x80..0x3FFF => 2,

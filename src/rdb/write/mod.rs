@@ -1,9 +1,9 @@
-//! Writes values in the oldest encodings that hold them, so that as many servers as possible read
-//! them: Redis from 7.0, and Valkey.
+//! Writes each value in the oldest encoding that can represent it, so that as many servers as
+//! possible can read the result: Redis from 7.0, and Valkey.
 //!
-//! A value is its type, the number of its items, and the items. Each function appends one such part
-//! to a buffer, so a caller can write a value of any size in pieces. `stream` writes streams, which
-//! are made of `listpack`s.
+//! A value is its type, the number of its items, and the items. The `put_` functions append a
+//! single number or item to a buffer, so a caller can write a value of any size in pieces. `stream`
+//! writes streams, which are made of `listpack`s.
 
 mod listpack;
 mod stream;
@@ -100,8 +100,8 @@ pub(crate) fn put_length(out: &mut Vec<u8>, length: u64) {
     }
 }
 
-/// Encodes a count in its longest form. A writer can reserve these bytes, and fill them in after it
-/// has written the items.
+/// Encodes a count in the 9-byte form, which fits any count. A writer can reserve these bytes, and
+/// fill them in after it has written the items.
 pub(crate) fn wide_length(length: u64) -> [u8; 9] {
     let mut bytes = [0x81; 9];
     let [_, number @ ..] = &mut bytes;

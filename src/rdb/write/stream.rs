@@ -6,8 +6,8 @@ use crate::types::WallMillis;
 use super::listpack::Listpack;
 use super::{put_length, put_string};
 
-/// The number of entries and the size in bytes at which a stream node (a group of entries in one
-/// listpack) is closed: Redis's defaults.
+/// A stream node (a group of entries in one listpack) is closed when it reaches either
+/// `NODE_ENTRIES` entries or `NODE_BYTES` bytes. Both are Redis's defaults.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
@@ -31,7 +31,7 @@ pub(crate) struct GroupState {
     pub name: Vec<u8>,
     /// The last entry that was delivered.
     pub last: StreamId,
-    /// The number of entries up to `last`, if known.
+    /// Redis's `entries-read`: the number of entries ever added up to `last`, if known.
     pub read: Option<u64>,
     pub consumers: Vec<ConsumerState>,
 }

@@ -253,7 +253,8 @@ fn pcall(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         }
         Err(Error::Raised(value)) => {
             vm.failed_at = None;
-            // A Redis error table is returned as its message.
+            // If the error is a table with a message in its `err` field, as for a failed Redis
+            // command, return the message instead of the table.
             let text = match &value {
                 Value::Table(table) => table.get(&Value::from("err")),
                 _ => Value::Nil,

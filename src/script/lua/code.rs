@@ -108,13 +108,13 @@ pub(super) struct Code {
     pub(super) is_variadic: bool,
     /// The register of Lua's implicit variable `arg`, a table of the variable arguments.
     pub(super) arg: Option<Register>,
-    /// The source names of operands, for error messages.
+    /// The names that operands have in the source code, for error messages.
     pub(super) names: Vec<OperandName>,
     /// The name of the script.
     pub(super) script: Rc<str>,
 }
 
-/// The source name of an instruction's operand.
+/// The name that an instruction's operand has in the source code.
 #[derive(Clone, Debug)]
 pub(super) struct OperandName {
     /// The index of the instruction.

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use super::heap;
 use super::value::{Function, Value};
 
-/// The overhead in bytes that is charged for a coroutine, in addition to its values.
+/// The overhead in bytes that is charged to the script's memory use for a coroutine, in addition to
+/// its values.
 const COROUTINE_OVERHEAD: usize = 256;
 
 /// The call frames and registers of a coroutine, or of the main script.
@@ -15,8 +16,9 @@ pub(super) struct CallStack {
     /// The registers of all active functions, in call order.
     pub(super) stack: Vec<Value>,
     pub(super) frames: Vec<Frame>,
-    /// For the `yield` call that suspended this stack: the stack index at which the next `resume`
-    /// stores its results, and the number of results that the caller of `yield` wants.
+    /// For the `yield` call that suspended this stack: the stack index for its results, and the
+    /// number of results that its caller wants. The arguments of the next `resume` become those
+    /// results.
     pub(super) pending_yield: Option<(usize, u8)>,
 }
 
@@ -36,7 +38,7 @@ pub(super) struct Frame {
     pub(super) is_entry: bool,
 }
 
-/// The variable arguments of a call. They are charged as memory.
+/// The variable arguments of a call. They count towards the script's memory use.
 #[derive(Debug, Default)]
 pub(super) struct Varargs(Vec<Value>);
 

@@ -123,7 +123,8 @@ impl Library {
         table
     }
 
-    /// Makes the library read-only for scripts.
+    /// Makes the library read-only for scripts. This includes the global table, because that is the
+    /// value of its own `_G` field.
     pub(crate) fn protect(&self) {
         let globals = &self.globals;
         let mut key = Value::Nil;

@@ -1,13 +1,14 @@
 //! An interpreter for Lua 5.1, as used by Redis scripts.
 //!
 //! Any client may send a script, so no script may crash the node, hang it or exhaust its memory.
-//! Each step is charged as work and each value as memory, and the *host* (the caller's
-//! implementation of `Host`) decides when to stop the script. There is no unsafe code, and scripts
-//! have no access to the system.
+//! The interpreter counts the work that a script does and the memory that its values use, and the
+//! *host* (the caller's implementation of `Host`) decides when to stop the script. There is no
+//! unsafe code, and scripts have no access to the system.
 //!
 //! 1. `lexer`, `parser`, `syntax`: from source code to a syntax tree.
 //! 2. `compiler`, `code`: from the tree to register instructions.
-//! 3. `vm`, `run`, `operators`, `error`: the virtual machine. `coroutine` has its call stacks.
+//! 3. `vm`, `run`, `operators`, `error`: the virtual machine. `coroutine` has the call stacks of
+//!    the main script and of coroutines.
 //! 4. `value`, `text`, `table`, `number`: Lua values. `heap` accounts for them and frees them.
 //! 5. `library`: the standard library, made of `base`, `maths`, `strings` (with `pattern` and
 //!    `format`), `tables` and `coroutines`. `arguments` checks their arguments.

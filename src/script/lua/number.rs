@@ -65,7 +65,8 @@ pub(super) fn c_text(number: f64, notation: Notation, precision: usize, alternat
     }
 }
 
-/// Parses a number as `strtod` does; `None` if the string contains anything else.
+/// Parses a number as `strtod` does. Returns `None` if the string contains anything but one number
+/// and surrounding white space, or is longer than `TEXT_MAX`.
 pub(super) fn parse(text: &[u8]) -> Option<f64> {
     if text.len() > TEXT_MAX {
         return None;

@@ -13,8 +13,8 @@ use super::vm::{Outcome, Vm};
 const HOPS_MAX: usize = 100;
 
 impl Value {
-    /// Returns a field of a table; `None` if this value is not a table, or if the table lacks the
-    /// field and has a metatable.
+    /// Returns a field of a table without calling a metamethod. Returns `None` if `__index` may
+    /// apply: if this value is not a table, or if the table lacks the field and has a metatable.
     pub(super) fn field(&self, key: &Self) -> Option<Self> {
         let Self::Table(table) = self else { return None };
         let value = match key {
@@ -44,7 +44,9 @@ impl Vm<'_> {
         if self.is_native() { text.into() } else { self.error(text) }
     }
 
-    /// Creates the error for an operation that the type of `value` does not support.
+    /// Creates the error for an operation that the type of `value` does not support. `operand` is
+    /// the position of `value` among the operands of the current instruction, by which the message
+    /// finds the name of its variable or field.
     pub(super) fn type_error(&self, action: &str, value: &Value, operand: u8) -> Error {
         let name = match self.calls.frames.last() {
             Some(frame) if !self.is_native() => {

@@ -154,7 +154,8 @@ impl Vm<'_> {
     }
 
     /// Returns the number of values that an instruction takes. A `count` of [`OPEN`] stands for all
-    /// values from stack index `at` up to `self.end`.
+    /// values from stack index `at` up to `self.end`, the end of a list whose length is known only
+    /// at run time, such as all results of a call.
     const fn count(&self, at: usize, count: u8) -> usize {
         if count == OPEN { self.end.saturating_sub(at) } else { count as usize }
     }
@@ -237,7 +238,7 @@ impl Vm<'_> {
 
     /// Replaces the running frame with a tail call. If the callee is not a function written in Lua,
     /// the frame stays: the callee is called normally, and the next instruction returns its
-    /// results.
+    /// results. Returns whether a frame was pushed that must run next.
     fn tail_call(&mut self, base: usize, at: Register, count: u8) -> Result<bool, Error> {
         let at = base + usize::from(at);
         let count = self.count(at + 1, count);
@@ -441,7 +442,8 @@ impl Vm<'_> {
         Ok(next)
     }
 
-    /// Moves the values in the registers after a table into its array.
+    /// Moves the `count` values that follow the table at stack index `at` into the array part of
+    /// that table.
     fn set_list(&mut self, at: usize, count: u8, start: usize) -> Outcome {
         let count = self.count(at + 1, count);
         self.charge(count)?;

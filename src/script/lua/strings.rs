@@ -41,7 +41,7 @@ pub(super) fn add(library: &Library) {
     library.string_metatable.define("__index", Value::Table(Rc::clone(&table)));
 }
 
-/// Converts inclusive Lua positions, which count from 1 or from the end, to a byte range.
+/// Converts inclusive Lua positions to a byte range. 1 is the first byte, and -1 the last.
 fn range(length: usize, from: i64, to: i64) -> Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let place = |at: i64| if at < 0 { at.saturating_add(length).saturating_add(1) } else { at };
@@ -245,7 +245,7 @@ fn next_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         reason = "the value was an offset"
     )]
     let from = *from as usize;
-    // Here a `^` is a literal, not an anchor.
+    // In `gmatch`, a leading `^` is a literal, not an anchor.
     for at in from..=text.len() {
         let Some(found) = match_at(vm, text, pattern, at)? else { continue };
         push_captures(vm, text, &found.captures);

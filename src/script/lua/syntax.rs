@@ -14,7 +14,8 @@ pub(super) struct FunctionTree {
     pub(super) parameters: usize,
     /// Whether the function takes variable arguments.
     pub(super) is_variadic: bool,
-    /// The local variable `arg`, a table of the variable arguments, if the function uses it.
+    /// The index in `locals` of `arg`, Lua's implicit table of the variable arguments, if the
+    /// function uses it.
     pub(super) arg: Option<usize>,
     /// The upvalues.
     pub(super) captures: Vec<Capture>,
@@ -155,7 +156,8 @@ impl Binary {
         })
     }
 
-    /// Returns the operator's left and right precedence.
+    /// Returns the operator's left and right precedence; higher binds tighter. The right one is
+    /// lower for a right-associative operator.
     pub(super) const fn precedence(self) -> (u8, u8) {
         match self {
             Self::Or => (1, 1),

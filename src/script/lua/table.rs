@@ -1,8 +1,9 @@
 //! Lua tables: an array for the keys 1, 2, 3 …, and a hash table for all other keys.
 //!
 //! The array never ends with `nil`, so its length is the length of the table. Hash entries stay in
-//! insertion order, and a removed one keeps its position until the table grows. So a traversal can
-//! continue after any key, even one that it has removed.
+//! insertion order, and a removed one keeps its position at least until a new key is added. So a
+//! traversal can continue after any key, even one that the script has removed during that
+//! traversal.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
@@ -13,7 +14,7 @@ use super::heap;
 use super::text::Text;
 use super::value::Value;
 
-/// The overhead in bytes that is charged for a table.
+/// The overhead in bytes that each table adds to the memory use of scripts, which `heap` counts.
 const TABLE_OVERHEAD: usize = 176;
 /// The minimum number of hash entries at which removed ones are compacted away.
 const ENTRIES_MIN: usize = 8;
@@ -353,9 +354,10 @@ impl TableData {
         }
     }
 
-    /// Removes the hash entry of an array position, and returns its value. The key is removed from
-    /// `index` too. Otherwise, a traversal that later removes the key from the array would resume
-    /// after the old hash entry.
+    /// Removes the hash entry of an array position, and returns its value. Unlike in an ordinary
+    /// removal, the key is removed from `index` too. Otherwise, if a script later removed the key
+    /// from the end of the array during a traversal, `position_after` would find the old hash
+    /// entry, and the traversal would skip the entries before it.
     #[inline]
     fn take_for_array(&mut self, at: usize) -> Value {
         if self.index.is_empty() {
@@ -391,7 +393,8 @@ impl TableData {
         }
         match self.position(key) {
             Some(at) => Some(self.array.len() + at + 1),
-            // The key was at the end of the array, and has been removed.
+            // A positive integer that is in neither part is taken to have been removed from the end
+            // of the array. Continue with the first hash entry.
             None => in_array.map(|_| self.array.len()),
         }
     }

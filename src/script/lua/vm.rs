@@ -1,8 +1,8 @@
 //! The virtual machine, and its interface for native functions.
 //!
-//! Script functions, and the script functions that they call, run in the interpreter loop of `run`.
-//! A native function that calls a script function starts a nested loop. The nesting depth is
-//! bounded.
+//! Script functions, and the script functions that they call, run in one interpreter loop,
+//! `Vm::run` in the module `run`. A native function that calls a script function starts a nested
+//! loop. The nesting depth is bounded.
 
 use std::rc::{Rc, Weak};
 
@@ -165,7 +165,7 @@ impl<'h> Vm<'h> {
     /// Charges the work of `amount` instructions.
     ///
     /// # Errors
-    /// The script is stopped.
+    /// The script is stopped, because it exceeds its memory limit or the host stops it.
     pub(crate) fn charge(&mut self, amount: usize) -> Outcome {
         self.work = self.work.saturating_add(amount);
         if self.work < CHECK_INTERVAL {
@@ -219,7 +219,8 @@ impl<'h> Vm<'h> {
         self.results.pop();
     }
 
-    /// Creates an empty table and tracks it. Any table that scripts can change may form a cycle.
+    /// Creates an empty table, and records it so that `Vm::end` can break its reference cycles. Any
+    /// table that scripts can change may become part of a cycle.
     pub(crate) fn table(&mut self, capacity: usize) -> Rc<Table> {
         let table = Table::new(capacity);
         self.track(TrackedObject::Table(Rc::downgrade(&table)));
@@ -402,7 +403,7 @@ impl<'h> Vm<'h> {
         }
     }
 
-    /// Moves the pending results from index `since` on to the stack, starting at `at`.
+    /// Moves `self.results[since..]` to the stack, starting at stack index `at`.
     pub(super) fn place_results(&mut self, at: usize, wanted: u8, since: usize) -> Outcome {
         let count = self.results.len().saturating_sub(since);
         self.end = at + count;
@@ -463,7 +464,8 @@ impl<'h> Vm<'h> {
         let Some(at) = frames.len().checked_sub(above).filter(|at| *at < frames.len()) else {
             return String::new();
         };
-        // A native function, which has no lines, may lie between the frames.
+        // Native functions have no frames. If one called any of the frames above `at`, counting
+        // frames does not find the requested level, so no location is returned.
         if frames.iter().skip(at + 1).any(|frame| frame.is_entry) {
             return String::new();
         }

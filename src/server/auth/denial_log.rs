@@ -47,7 +47,8 @@ impl DenialReason {
 pub(in crate::server) struct Denial {
     pub(in crate::server) reason: DenialReason,
     pub(in crate::server) is_in_transaction: bool,
-    /// The key, channel, database or command.
+    /// The key, channel, database or command that was denied. For a login, it is the name of the
+    /// command that attempted it.
     pub(in crate::server) object: Vec<u8>,
     pub(in crate::server) user: String,
 }

@@ -97,8 +97,8 @@ impl Passwords {
     }
 }
 
-/// Returns the lines of a password file that may not be read as intended: the number of each, and
-/// an explanation of how it is read.
+/// Returns the lines of a password file that might be parsed differently than their author
+/// intended: the number of each, and an explanation of how it is parsed.
 pub(in crate::server) fn ambiguous_lines(
     text: &str,
 ) -> impl Iterator<Item = (usize, &'static str)> {

@@ -27,7 +27,8 @@ pub(in crate::server) enum Rejection {
     Denied(&'static CommandSpec, AclDenial),
     /// The cluster level is too low for the command. The text is the error reply.
     Level(String),
-    /// A script of a user with limited rights, while some node may be unable to enforce them.
+    /// The request is a script of a user with limited rights, and the cluster level is so low that
+    /// some node may be unable to enforce those rights in a script.
     LimitedScript,
     /// The node sees no majority of its cluster.
     Minority(&'static CommandSpec),
@@ -66,8 +67,8 @@ pub(in crate::server) fn refresh_rights(session: &mut Session, server: &Server, 
     }
 }
 
-/// Returns the command of a request if this connection may run it. For an unrestricted user, the
-/// permission check only reads one flag.
+/// Returns the request's row of the command table if this connection may run the request. For an
+/// unrestricted user, the permission check only reads one flag.
 pub(in crate::server) fn admit(
     row: Option<&'static CommandSpec>,
     args: &[&[u8]],
@@ -128,8 +129,9 @@ impl Session {
         }
     }
 
-    /// Returns the database in which the next request would run. `EXEC` checks each queued command
-    /// again, in the database in which it does run.
+    /// Returns the database in which the next request would run, taking into account a `SELECT`
+    /// that is queued in a `MULTI`. `EXEC` checks the rights for each queued command again, against
+    /// the database in which that command actually runs.
     fn request_db(&self) -> Db {
         self.queue.as_ref().and_then(TransactionQueue::selected_db).unwrap_or(self.db)
     }

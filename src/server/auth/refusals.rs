@@ -17,7 +17,8 @@ use crate::server::Server;
 use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
 use crate::server::clients::Client;
 
-/// The interval of the check for clients that have not logged in and for unlogged refusals.
+/// The interval at which `watch_logins` closes clients that have not logged in on time, and checks
+/// whether the counts of suppressed log lines are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The arguments of `AUTH`, or of the `AUTH` option of `HELLO`.
@@ -63,8 +64,9 @@ impl Server {
         lock(&self.denials).add(denial, &line, self.clock.wall());
     }
 
-    /// Returns the reply to a client that guesses passwords. The reply is delayed by
-    /// `AUTH_FAILURE_DELAY`. The delay ends early if the connection is told to close.
+    /// Returns a future that yields `answer` after `AUTH_FAILURE_DELAY`, to slow down a client
+    /// whose host has failed to log in too often. The delay ends early if the connection is told to
+    /// close.
     pub(in crate::server) fn delay_reply(
         &self,
         client: &Arc<Client>,
@@ -83,7 +85,8 @@ impl Server {
         })
     }
 
-    /// Logs an HTTP request at a client port.
+    /// Logs an HTTP request at a client port, at a limited rate. A web page can make a browser send
+    /// such a request. The caller closes the connection.
     pub(in crate::server) fn refuse_browser(&self, client: &Client) {
         let may = lock(&self.refused_browsers).try_log(self.clock.now());
         if let Some(others) = may {
@@ -139,7 +142,11 @@ impl Server {
         }
         let certificates = lock(&self.refused_certificates).take_suppressed(now);
         if let Some(count) = certificates {
-            tracing::warn!(target: audit::TARGET, count, "more clients without a certificate");
+            tracing::warn!(
+                target: audit::TARGET,
+                count,
+                "more clients without a trusted certificate"
+            );
         }
     }
 }

@@ -32,7 +32,7 @@ struct SourceFailures {
 /// The failed logins that have not been logged yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::server) struct UnloggedFailures {
-    /// The sources with the most failures, and the count of each.
+    /// The sources with the most unlogged failures, and the count of each.
     pub(in crate::server) most: Vec<(RemoteHost, u64)>,
     /// The number of failures from all other sources.
     pub(in crate::server) others: u64,
@@ -62,8 +62,8 @@ impl LoginThrottle {
         tries.count > AUTH_FAILURES_ALLOWED
     }
 
-    /// Takes the unlogged failures, and removes the sources that have been quiet for a whole
-    /// window.
+    /// Takes the unlogged failures, and removes the sources that have had no failure for a whole
+    /// `AUTH_FAILURE_WINDOW`.
     pub(in crate::server) fn take_unlogged(&mut self, now: Instant) -> UnloggedFailures {
         let mut most: Vec<(RemoteHost, u64)> = Vec::new();
         self.by_source.retain(|source, tries| {
@@ -78,7 +78,7 @@ impl LoginThrottle {
         UnloggedFailures { most, others: others + std::mem::take(&mut self.forgotten) }
     }
 
-    /// Removes the source that has been quiet the longest.
+    /// Removes the source whose last failure is the oldest.
     fn forget_one(&mut self) {
         let quietest = self.by_source.iter().min_by_key(|(_, tries)| tries.last);
         if let Some(source) = quietest.map(|(source, _)| *source)
@@ -124,7 +124,7 @@ mod tests {
             assert!(!guesses.record(from(1), at(0), false));
         }
         assert!(guesses.record(from(1), at(1), false));
-        assert!(!guesses.record(from(2), at(1), false), "another is free");
+        assert!(!guesses.record(from(2), at(1), false), "another source is not delayed");
         let later = at(0) + AUTH_FAILURE_WINDOW;
         assert!(!guesses.record(from(1), later, false));
     }

@@ -7,7 +7,8 @@ use crate::command::table;
 use crate::server::clients::{Client, millis};
 use crate::types::Instant;
 
-/// The state of a session as other connections see it.
+/// The part of a connection's session state that `CLIENT LIST` shows. Other connections read this
+/// copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::server) struct SessionSummary {
     /// The number of commands queued since `MULTI`; `None` outside `MULTI`.
@@ -18,7 +19,8 @@ pub(in crate::server) struct SessionSummary {
     /// The id of the client that receives this client's invalidations, or 0 if `CLIENT TRACKING`
     /// had no `REDIRECT`; `None` if tracking is off.
     pub(in crate::server) redirect: Option<u64>,
-    /// The letters for the field `flags`.
+    /// The letters for the field `flags`, each in a fixed position and `None` if it does not apply:
+    /// `O` (`MONITOR`), `x` (`MULTI`), then `t`, `R`, `B` and `r`.
     pub(in crate::server) flags: [Option<char>; 6],
 }
 

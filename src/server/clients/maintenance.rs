@@ -1,11 +1,11 @@
-//! Notifies clients before the node stops, so that they move to another node without an error. They
-//! subscribe with `CLIENT MAINT_NOTIFICATIONS`, which redis-py, node-redis and others send on every
-//! connection.
+//! Notifies clients before the node stops, so that they move to another node without an error.
+//! Clients subscribe with `CLIENT MAINT_NOTIFICATIONS`, which redis-py, node-redis and others send
+//! on every connection.
 //!
 //! The notification is `MOVING`, with a sequence number, a time in seconds and an address. A client
-//! that is sent to an unreachable address does not return to its previous one, so an address is
-//! sent only if `client.moving_address` allows it. Otherwise the client reconnects to the address
-//! that it already uses.
+//! that is sent to an unreachable address does not return to its previous one, so another node's
+//! address is sent only if the operator has enabled `client.moving_address`. A client that gets no
+//! address reconnects to the address that it already uses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,7 +60,8 @@ impl Endpoint {
     /// Parses the value of `moving-endpoint-type`.
     pub(in crate::server) fn named(kind: &[u8]) -> Option<Self> {
         match kind.to_ascii_lowercase().as_slice() {
-            // Nodes know the addresses of their peers, and no host names.
+            // The `fqdn` types ask for a host name, but a node knows only the IP addresses of its
+            // peers.
             b"none" | b"internal-fqdn" | b"external-fqdn" => Some(Self::None),
             b"internal-ip" => Some(Self::Internal),
             b"external-ip" => Some(Self::External),
@@ -75,7 +76,7 @@ impl Endpoint {
         let (IpAddr::V4(client), IpAddr::V4(node)) = (client.to_canonical(), node) else {
             return false;
         };
-        // RFC 6598: 100.64.0.0/10.
+        // The shared address space of RFC 6598, 100.64.0.0/10, is not publicly routable.
         let is_shared = matches!(node.octets(), [100, 64..128, ..]);
         match self {
             Self::None => false,

@@ -46,7 +46,8 @@ pub struct Clients {
 #[derive(Debug, Default)]
 struct Registry {
     by_id: BTreeMap<u64, Arc<Client>>,
-    /// The connections that were not established when they were last checked.
+    /// The candidates for displacement and for the login timeout. A client that has become
+    /// established stays here until `close_unauthenticated` or `try_admit` notices that.
     pending: PendingConnections<Arc<Client>>,
     /// The ids of displaced clients that have not closed yet.
     leaving: BTreeSet<u64>,
@@ -158,8 +159,9 @@ pub(super) struct Registration {
 
 impl Registry {
     /// Returns whether one more client fits the limit `max`. At the limit, displaces a client that
-    /// is not established. That client takes a moment to close, so only a limited number may be
-    /// closing at a time.
+    /// is not established. A displaced client takes a moment to close, and does not count against
+    /// `max` meanwhile. To bound the excess connections, only a limited number may be closing at a
+    /// time.
     fn try_admit(&mut self, source: RemoteHost, now: Instant, max: usize) -> bool {
         if self.by_id.len() < max + self.leaving.len() {
             return true;
@@ -331,7 +333,7 @@ impl Client {
         self.mailbox.get_or_init(|| Arc::new(Mailbox::new(self.id, limit)))
     }
 
-    /// Records that the connection takes no more messages.
+    /// Marks the client's mailbox as closed: the connection accepts no more push messages.
     pub(super) fn close_mailbox(&self) {
         // Create the mailbox if there is none, so that nobody can create an open one later. Its
         // limit is irrelevant.

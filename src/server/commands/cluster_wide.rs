@@ -1,5 +1,5 @@
-//! Commands about the node that reply only after the other nodes have answered: `CONFIG SET`,
-//! `SAVE`, `BGSAVE`.
+//! Administrative commands that can involve the other nodes, and then reply only after those have
+//! answered: `CONFIG SET`, `SAVE`, `BGSAVE`. Within a transaction they reply without waiting.
 
 use bytes::Bytes;
 

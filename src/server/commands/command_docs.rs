@@ -81,7 +81,8 @@ fn words(words: impl Iterator<Item = impl AsRef<str>>, reply: &mut Encoder<'_>) 
     }
 }
 
-/// Writes the ten fields of a command by which client libraries route it.
+/// Writes a command's entry of ten fields, as `COMMAND INFO` returns it. Client libraries use the
+/// entry to route the command.
 fn describe(row: &CommandSpec, reply: &mut Encoder<'_>) {
     reply.array(10);
     reply.bulk(row.name);
@@ -116,7 +117,8 @@ fn key_groups(keys: Keys) -> Vec<Keys> {
 }
 
 fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
-    // In a range specification, `lastkey` is relative to the first key.
+    // In a range specification, `lastkey` is relative to the first key. A negative `lastkey` counts
+    // from the end of the arguments instead.
     let last = i64::from(keys.last) - if keys.last < 0 { 0 } else { i64::from(keys.first) };
     let (start, kind, how) = if keys.streams_from > 0 {
         // After `STREAMS`, the keys are followed by an equal number of entry ids.

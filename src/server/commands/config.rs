@@ -17,7 +17,8 @@ const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const SLOW_ENTRIES: &str = "slowlog-max-len";
 /// The newer name of [`tunables::SCRIPT_TIME`].
 const SCRIPT_TIME_ALIAS: &str = "busy-reply-threshold";
-/// Maximum bytes of a value that is sent to other nodes.
+/// Maximum bytes of a value in `CONFIG SET`, because values may be sent to the other nodes. It does
+/// not apply to the parameters of the slow log.
 const VALUE_MAX: usize = 256;
 
 /// Runs `CONFIG SET`. Setting a read-only parameter to its current value succeeds.

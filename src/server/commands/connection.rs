@@ -212,7 +212,8 @@ fn hello(
     }
     subscribe::flush_messages(context.session, &mut Encoder::new(out, context.session.proto));
     context.session.proto = proto;
-    // In RESP3 another client may redirect its invalidations here at any time.
+    // A RESP3 connection needs its mailbox (the queue of push messages) even without a
+    // subscription: at any time, another client may name it in `CLIENT TRACKING ON REDIRECT`.
     if proto == Proto::Resp3 || context.session.mailbox.is_some() {
         subscribe::mailbox(context).set_proto(proto);
     }

@@ -17,7 +17,8 @@ pub(in crate::server) enum AfterCommand {
     Silent,
     /// Close the connection once the reply is written.
     Close,
-    /// Delay the reply, then close the connection. Used for a client that guesses passwords.
+    /// Delay the reply, then close the connection. Used after a failed login from a host that has
+    /// failed too often, to slow down password guessing.
     CloseSlowly,
     /// Close the connection instead of sending the reply.
     HangUp,
@@ -40,7 +41,7 @@ pub(in crate::server) enum ErrorReply {
     Fixed(&'static str),
     /// A text built at run time.
     Text(Vec<u8>),
-    /// A wrong password from an address that has sent many wrong passwords.
+    /// A wrong password from a host that has sent many wrong passwords.
     Guess,
 }
 

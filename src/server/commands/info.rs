@@ -17,8 +17,8 @@ pub(in crate::server) const fn policy(policy: MemoryPolicy) -> &'static str {
         // Redis has no name for S3-FIFO. Of the names that clients know, LFU is the closest,
         // because both count accesses.
         MemoryPolicy::Evict => "allkeys-lfu",
-        // Some libraries check that the policy never evicts keys without an expiry. All of them
-        // accept this name.
+        // Some libraries check that the policy never evicts keys without an expiry. Redis has
+        // several names for such policies, and all those libraries accept this one.
         MemoryPolicy::EvictVolatile => "volatile-lru",
         MemoryPolicy::Refuse => "noeviction",
     }
@@ -240,7 +240,8 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
     let errors: u64 = server.stats().errors().map(|(_, count)| count).sum();
     let before = server.stats().baseline();
     // A cluster client queries every node and sums the results, so on the cluster port each node
-    // reports the reads that its own store served.
+    // reports the reads that its own store served. On the client port, it reports the reads of its
+    // own clients, whichever node served them.
     let Lookups { hits, misses } = match context.port {
         Port::Client => server.stats().lookups(),
         Port::Cluster => Lookups {
@@ -348,8 +349,8 @@ fn cluster_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut Str
     lines!(text, "cluster_enabled": u8::from(context.port == Port::Cluster));
 }
 
-/// Writes the key counts: of the whole cluster on the client port, and of the slots that this node
-/// serves on the cluster port.
+/// Writes the key counts. On the client port they cover the whole cluster. On the cluster port they
+/// cover the slots whose primary is this node.
 fn keyspace_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut String) {
     let databases = match context.port {
         Port::Client => &facts.cluster_databases,

@@ -21,8 +21,9 @@ pub(in crate::server) fn run(
     let endpoint =
         if context.server.live().config.moving_address { wanted } else { Endpoint::None };
     let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
-    // Only clients of the plain client port are notified. Cluster clients follow the slot map
-    // instead, and TLS clients would need a host name, but the notification has an IP address.
+    // Only clients that use the client port without TLS are notified. Cluster clients follow the
+    // slot map instead, and TLS clients would need a host name, but the notification has an IP
+    // address.
     let is_notified =
         on_or_off(switch)? && context.client.entrance() == ListenerKind::plain(Port::Client);
     let asked = is_notified.then(|| MovingRequest {

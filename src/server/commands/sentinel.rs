@@ -21,9 +21,9 @@ is named by sentinel.name";
 
 /// Runs `SENTINEL`.
 ///
-/// A node that is asked for the master and knows no node that serves clients closes the connection
-/// without a reply. Predis gives up after a negative reply, but all libraries ask the next sentinel
-/// when a connection ends.
+/// If this node is asked for the master but knows no node that serves clients, it closes the
+/// connection without a reply. Predis gives up if it is told that there is no master, but all
+/// libraries ask the next sentinel when a connection ends.
 pub(in crate::server) fn run(
     row: &CommandSpec,
     args: &[&[u8]],
@@ -32,7 +32,8 @@ pub(in crate::server) fn run(
 ) -> Result<AfterCommand, ErrorReply> {
     let entrance = context.client.entrance();
     // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and concludes from a successful
-    // reply that the server is a sentinel, unless `INFO` says otherwise.
+    // reply that the server is a sentinel, unless `INFO` says otherwise. So for that library, the
+    // command exists only on the sentinel port.
     let is_probe = !entrance.sentinel && is_stack_exchange(&context.client.info());
     if context.port == Port::Cluster || is_probe {
         return Err(ErrorReply::Text(errors::unknown_command(args)));

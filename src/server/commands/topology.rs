@@ -2,8 +2,8 @@
 //!
 //! Each node is shown as the master of the slots for which it is the preferred primary. As soon as
 //! a node is gone, leaving or unresponsive, it is shown for no slot. Any node serves any slot, so a
-//! slot can always be assigned to an available node. Replies always name a node's host. Redis may
-//! leave it empty, but that crashes some client libraries.
+//! slot can always be assigned to an available node. Replies always include each node's IP address.
+//! Redis may leave that field empty, but an empty one crashes some client libraries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -26,7 +26,8 @@ const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 /// Returns whether a client uses StackExchange.Redis.
 pub(super) fn is_stack_exchange(client: &ClientInfo) -> bool {
-    /// A part of the library's default client name. Its older releases send no library name.
+    /// A part of the library's default client name. Older releases of the library send no library
+    /// name, so only this identifies them.
     const IN_NAME: &[u8] = b"(SE.Redis-v";
     // NRedisStack extends the library, and replaces the library's name with its own.
     [&b"SE.Redis"[..], b"NRedisStack"].iter().any(|name| client.library.starts_with(name))
@@ -151,7 +152,8 @@ impl SlotRun {
 }
 
 /// Returns the serving nodes of all slots, in ascending order: the available members of the replica
-/// set, or any available node if there is none. Adjacent slots with the same nodes form one run.
+/// set, or any available node if there is none, or this node if no node is available. Adjacent
+/// slots with the same nodes form one run.
 fn runs(topology: &Topology, with_replicas: bool) -> Vec<SlotRun> {
     let serves = |place: &usize| topology.nodes.get(*place).is_some_and(|node| node.is_serving);
     let available: Vec<usize> = (0..topology.nodes.len()).filter(serves).collect();

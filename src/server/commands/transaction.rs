@@ -40,7 +40,9 @@ impl Session {
         true
     }
 
-    /// Writes the reply to a refused request, and aborts the open transaction, if any.
+    /// Writes the reply to a refused request, and aborts the open transaction, if any: it stays
+    /// open, but its `EXEC` will fail. If the request is an `EXEC` that has arguments, or is
+    /// refused because this node is in a minority, the transaction ends and all keys are unwatched.
     pub(in crate::server) fn refuse(&mut self, refused: &Rejection, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
         if matches!(refused, Rejection::Command(CommandError::WrongArity("exec"))) {

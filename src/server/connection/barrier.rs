@@ -1,7 +1,8 @@
 //! Decides which requests of a connection wait for the replies that are in flight.
 //!
 //! Commands on a common slot are ordered by `cluster::CommandOrder`. The barrier covers commands
-//! that use keys which they do not name, and commands that may run a second time.
+//! that use keys which they do not name, and reads of several keys, which may run a second time
+//! after a conflict with a transaction.
 //!
 //! It also orders *references*. Applications write a value and then add its id to a queue or an
 //! index, in one pipeline. The two keys may have different primaries, so another client could find
@@ -25,8 +26,9 @@ const COMPARED_ARGS_MAX: usize = 64;
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    /// Whether a command has started that may use any key, or that subscribes. A subscription
-    /// counts because a later write may cause a message for it.
+    /// Whether a command has started that may use any key, or that subscribes. Later commands on
+    /// keys then wait. They wait for a subscription because a write may cause a message that the
+    /// subscription must receive.
     has_wide: bool,
     /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
     /// again if it conflicts with a transaction, and the second run must not see a later write of
@@ -50,8 +52,9 @@ impl Barrier {
         }
     }
 
-    /// Returns whether a command adds or removes a reference to a key that a write in flight
-    /// changes. `args` are all its arguments, the name included.
+    /// Returns whether a command may add or remove a reference to a key that a write in flight
+    /// changes, judging by the ids in which its arguments end. `args` are all arguments of the
+    /// command, the name included.
     #[inline]
     pub(super) fn is_reference<'a>(
         &self,
@@ -93,8 +96,8 @@ fn hashed_id(name: &[u8]) -> u64 {
     xxh3_64(runs.find(|run| !run.is_empty()).unwrap_or(end))
 }
 
-/// Returns whether a command is a transaction command that waits for all earlier commands, and for
-/// which later ones wait.
+/// Returns whether a command is `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`. These wait for all earlier
+/// commands, and later commands on keys wait for them.
 const fn is_barrier(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
 }

@@ -29,8 +29,8 @@ pub(super) struct BlockedCommand {
     pub(super) wanted: bool,
     /// The size of its arguments in bytes.
     pub(super) bytes: usize,
-    /// The keys to invalidate in this client's own cache, if it uses `CLIENT TRACKING` and the
-    /// command changes something.
+    /// The keys that the command may write; empty unless the client uses `CLIENT TRACKING`. They
+    /// are invalidated in this client's own cache when the reply arrives, unless it is null.
     pub(super) written: Vec<Bytes>,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct BlockedCommand {
 pub(super) struct Readings {
     /// The time at which the first of these requests started.
     pub(super) now: WallMillis,
-    /// The time at which the previous request ended and the next one starts, by the coarse clock.
+    /// The time at which the previous request ended and the next one starts. It is read with
+    /// `Clock::roughly`, which is cheap but accurate only to a few milliseconds.
     lap: Duration,
     /// The size limit of all of this connection's unsent replies together, in bytes.
     pub(super) reply_limit: usize,
@@ -113,8 +114,8 @@ impl<B: Backend> RequestContext<'_, B> {
         out: &mut Vec<u8>,
     ) -> AfterCommand {
         if matches!(row.id, Id::ClientInfo | Id::ClientList) {
-            // These commands show the client's own state, which is otherwise published only at the
-            // end of the batch.
+            // These commands show the client's own state, which is otherwise copied from `session`
+            // to `client` only at the end of the batch (the pipelined requests that run together).
             self.client.record_command(self.server.clock.now(), row.id.wire());
             self.session.publish(self.client);
         }

@@ -33,7 +33,8 @@ struct ReplyTarget {
 
 impl<B: Backend> RequestContext<'_, B> {
     /// Starts a command, and adds its reply to `replies`, either complete or pending. Also reports
-    /// the command to monitors, and to the slow log if it occupied the thread for long.
+    /// the command to monitors, and to the slow log if it occupied the thread for long and its
+    /// arguments cannot contain a password.
     pub(super) fn run(
         &mut self,
         row: &'static CommandSpec,
@@ -59,8 +60,9 @@ impl<B: Backend> RequestContext<'_, B> {
         done
     }
 
-    /// Holds back the replies to the current batch of requests until all nodes that publish know of
-    /// a new subscription.
+    /// After a command that may have subscribed, holds back the replies to the current batch of
+    /// requests until all nodes know of the subscription. So a message that is published at any
+    /// node after the confirmation is sent to this node.
     fn hold_confirmation(&mut self, row: &CommandSpec) {
         if (subscribes(row) || row.id == Id::Exec)
             && !self.session.is_sentinel
@@ -110,7 +112,7 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Starts a command on keys.
+    /// Starts a command that the cluster layer runs, such as a command on keys or a script.
     fn run_in_cluster(
         &mut self,
         row: &'static CommandSpec,
@@ -165,9 +167,10 @@ impl<B: Backend> RequestContext<'_, B> {
         (route, AfterCommand::Continue)
     }
 
-    /// Records the command's keys if the client uses `CLIENT TRACKING`. This happens before the
-    /// command runs, so that no later change is missed. If the command is a script that reports the
-    /// commands it runs (`is_traced`), returns its declared keys.
+    /// If the client uses `CLIENT TRACKING`, tracks the keys that the command reads, and
+    /// invalidates those that it writes. This happens before the command runs, so that no later
+    /// change is missed. If the command is a script that reports the commands it runs
+    /// (`is_traced`), returns its declared keys.
     #[inline]
     fn track(&self, row: &CommandSpec, args: &[&[u8]], is_traced: bool) -> Option<Box<ScriptKeys>> {
         let tracking = self.session.tracking.as_ref()?;
@@ -222,8 +225,8 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Returns whether the command may be answered with a redirect, in case the client's slot map
-    /// is outdated.
+    /// Returns whether the command may be answered with a redirect, which makes the client refresh
+    /// an outdated slot map. Otherwise a command for another primary is proxied.
     fn may_redirect(&self, row: &CommandSpec) -> bool {
         self.port == Port::Cluster
             && self.is_alone

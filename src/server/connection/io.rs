@@ -61,8 +61,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
 
     /// Returns whether so many replies are unsent that no more requests are run. Normally the
     /// threshold is `BATCH_REPLY_BYTES`. Once the unprocessed input has reached `INPUT_AHEAD`, the
-    /// replies must also reach half the output buffer limit, because some clients start reading
-    /// only after they have sent everything.
+    /// replies must also reach half the output buffer limit. At that point the socket is no longer
+    /// read until more requests have run, and a client that starts reading only after it has sent
+    /// everything would wait forever.
     pub(super) fn is_backlogged(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
@@ -84,8 +85,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             .set(self.input.capacity() + self.outbox.memory_bytes() + self.other_bytes + more);
     }
 
-    /// Writes and reads until there is work to do: more input or, if requests are `waiting`,
-    /// capacity for their replies.
+    /// Writes and reads until there is work to do: more input has arrived or, if `waiting` is set,
+    /// `is_backlogged` is false. `waiting` means that requests are ready to run or that push
+    /// messages may be held back, for lack of room in the outbox.
     pub(super) async fn wait_for_work(&mut self, waiting: bool) -> Result<(), CloseReason> {
         if !waiting || self.input.len() < limits::INPUT_AHEAD {
             self.server.wait_for_buffer_capacity().await;
@@ -206,7 +208,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         if capacity - length >= read_size {
             return;
         }
-        // Double the buffer, so that a long request is not copied on every read.
+        // While much of a long request is missing, double the buffer, so that the request is not
+        // copied on every read.
         let more = read_size.max(length.min(missing));
         self.charge(length + more);
         self.input.reserve_exact(more);
@@ -217,8 +220,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     /// connection ended with `CloseReason::Output`.
     pub(super) async fn finish(&mut self, ended: &CloseReason) {
         // Close the mailbox (the queue of the client's push messages) before the client sees the
-        // connection end. The client may tell other clients at once, and their commands must find
-        // the mailbox closed.
+        // connection end. The application may react at once on another connection. If that one
+        // redirects its `CLIENT TRACKING` invalidations here, it must find the redirect broken.
         self.client.close_mailbox();
         while *ended != CloseReason::Output && !self.outbox.is_empty() {
             let sent = self.outbox.sent();

@@ -33,9 +33,10 @@ pub(in crate::server) async fn shut_down(
     let _said = within(limits::REFUSAL_TIMEOUT, sent).await;
 }
 
-/// Lets a client finish sending the request that caused the close, so that the client goes on to
-/// read the error. That applies after a protocol error or a stall of this node. Otherwise, or if
-/// the client is being closed, this discards only the input that is already there.
+/// Discards a client's input before its connection is closed. After a protocol error or a stall of
+/// this node, this waits for further input, so that the client can finish sending its request and
+/// go on to read the error reply. After any other close reason, or if the connection was asked to
+/// close (`Client::close`), it discards only the input that has already arrived.
 pub(in crate::server) async fn drain(stream: &mut TcpStream, client: &Client, ended: &CloseReason) {
     let has_reply = matches!(ended, CloseReason::Protocol | CloseReason::Stalled);
     if has_reply && !client.is_closing() {

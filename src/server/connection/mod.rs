@@ -1,9 +1,11 @@
 //! The loop of one connection: read, run every complete request, write, and repeat. If the client
 //! does not read its replies, the connection keeps reading and running requests until the unsent
-//! replies reach a limit. The client is then *backlogged*.
+//! replies reach a limit. At that limit the client is *backlogged*, and its requests pause.
 //!
-//! A batch is the input of one read, up to a limit. Its requests are parsed in groups, so that the
-//! store entries of a group can be prefetched together. Requests start in order:
+//! A *batch* is the buffered requests that run before the connection waits for their replies. Its
+//! number of requests, its replies and its duration are limited. Its requests are parsed several at
+//! a time, as a *group*, so that their store entries can be prefetched together. Requests start in
+//! order:
 //!
 //! - A request starts while earlier replies are still in flight, unless `barrier` makes it wait,
 //!   the batch is full, or the request may block or must wait for memory or `CLIENT PAUSE`.
@@ -18,8 +20,8 @@
 //! - `barrier` decides which requests wait for earlier replies.
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
-//! - `replies` puts the replies in order, and `outbox` holds them until they are written.
-//!   `review` examines them on the way.
+//! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
+//!   extracts hits, misses and script traces from them.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
 
@@ -123,8 +125,8 @@ pub(super) struct Connection<'a, B, S> {
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
-    /// The limit of replies in flight: as many as fit the client's output buffer if they are as
-    /// large as the last ones.
+    /// The limit of replies in flight: as many as fit the client's output buffer four times over,
+    /// if each is as large as the largest reply that the last batch awaited.
     in_flight_max: usize,
     /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
@@ -179,8 +181,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         ended
     }
 
-    /// Runs requests as long as the client reads their replies or the output buffer has capacity.
-    /// Reading continues meanwhile, because many clients write a whole pipeline before they read.
+    /// Serves the connection until it ends. Requests run unless the client is backlogged. Input is
+    /// read even while replies are unsent, because many clients write a whole pipeline before they
+    /// read.
     async fn serve(mut self) -> CloseReason {
         let client = Arc::clone(&self.client);
         let closed = client.closed();
@@ -267,7 +270,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             tokio::select! {
                 biased;
                 () = client.closed() => return Err(CloseReason::ByNode),
-                // Check for a disconnect first, so that the command consumes no data in vain.
+                // Check for a disconnect first, so that the command does not take data, such as a
+                // list element, for a client that has gone.
                 ended = self.io.wait_for_disconnect() => return Err(ended),
                 // Keep waiting for the reply after `CLIENT UNBLOCK`: if the command is about to get
                 // data, the client must still receive that data.
@@ -382,7 +386,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         next
     }
 
-    /// Records the lock waits and the errors among the replies that were awaited.
+    /// Adds long waits for key locks to the slow log, and counts the errors among the replies that
+    /// were awaited.
     fn note_arrived(&mut self) {
         if self.replies.arrived().next().is_some() {
             self.server.log_lock_waits(&self.order, &self.client);
@@ -465,7 +470,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 // rights.
                 self.refresh_rights();
             }
-            // An authenticated client may send larger requests, so the rest is parsed again.
+            // An authenticated client may send larger requests, so if this request changed the
+            // authentication, the rest of the group is parsed again.
             let other_limits = self.session.authenticated != authenticated;
             if after == AfterCommand::Close {
                 ran = GroupProgress::End(CloseReason::Quit);
@@ -597,7 +603,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         may_run
     }
 
-    /// Returns the command of a request if this connection may run it now.
+    /// Returns the request's row of the command table if this connection may run the request now.
     #[inline]
     fn admit(
         &self,
@@ -608,7 +614,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
     }
 
-    /// Returns whether the connection goes on after a request that was not admitted.
+    /// Returns whether the connection continues or closes after a request that was not admitted.
     fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
         let closes = matches!(refused, Rejection::Minority(_))
             && self.server.sentinel.closes_after_refusal(self.port);

@@ -83,9 +83,9 @@ impl Outbox {
         self.parts.push_back(Part::Shared(reply));
     }
 
-    /// Appends pub/sub messages and invalidations. Short ones are joined to the last buffer of
-    /// replies, unless its writing has begun, because a client that caches values must receive the
-    /// invalidation of its own write together with the reply.
+    /// Appends pub/sub messages and invalidations. A client that caches values must receive the
+    /// invalidation of its own write together with the reply. Short messages are therefore joined
+    /// to the last buffer of replies, unless part of that buffer has been written already.
     pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
         let has_begun = self.written > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {

@@ -2,7 +2,7 @@
 //!
 //! Every node serves every key, so a client would never notice an outdated map, and its commands
 //! would keep being proxied. Only a client that routes by a map is redirected. A client is assumed
-//! to do so if most of its recent commands went to the right node.
+//! to do so if most of its recent commands went to the right node: the primary of their keys.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::types::Instant;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The score from which a client is assumed to have a map. A command to the right node adds 1.
 const SCORE_MIN: u8 = 16;
-/// The highest score. With this cap, a few misrouted commands bring the score below `SCORE_MIN`,
-/// however long the client has routed correctly before.
+/// The highest score. The cap bounds the number of consecutive misrouted commands that bring the
+/// score below `SCORE_MIN`, however long the client has routed correctly before.
 const SCORE_MAX: u8 = 64;
 /// The amount by which a command to the wrong node lowers the score.
 const PENALTY: u8 = 4;

@@ -44,7 +44,7 @@ pub(super) struct Replies {
 
 /// A reply that was not available immediately.
 struct DeferredReply {
-    /// Its position: before this byte of `ready`.
+    /// The offset in `ready` at which this reply is inserted when the replies are sent.
     at: usize,
     /// Whether it is sent to the client (see `CLIENT REPLY`).
     wanted: bool,
@@ -124,7 +124,8 @@ impl Replies {
     }
 
     /// Records `row` as the command of the last deferred reply, unless that reply has one already.
-    /// Call it after starting a command.
+    /// Call it after starting each command. If the command replied at once, the last deferred reply
+    /// belongs to an earlier command, and keeps that command's row.
     #[inline]
     pub(super) fn name_last(&mut self, row: &'static CommandSpec) {
         if let Some(last) = self.waiting.last_mut() {
@@ -141,7 +142,8 @@ impl Replies {
         }
     }
 
-    /// Counts the hits and misses of the last reply, which is in flight or begins at offset `from`.
+    /// Counts the hits and misses of the last reply. A `Route::Local` reply begins at offset `from`
+    /// of `ready`, and is counted now. Any other is in flight, and is marked to be counted later.
     #[inline]
     pub(super) fn count_read(
         &mut self,
@@ -318,7 +320,7 @@ impl Replies {
         outbox.append(&mut joined);
     }
 
-    /// Discards all replies. Commands in flight continue without being awaited.
+    /// Discards all replies. Commands in flight are no longer awaited, but may still take effect.
     pub(super) fn clear(&mut self) {
         self.ready.clear();
         self.ready.shrink_to(limits::BUFFER_KEPT_MAX);

@@ -1,5 +1,6 @@
 //! Parses the requests of a connection one group at a time, so that the store entries of a group
-//! can be prefetched together.
+//! can be prefetched into the CPU cache together. A *group* is here a run of up to `READ_AHEAD_MAX`
+//! consecutive requests.
 
 use std::ops::Range;
 

@@ -22,8 +22,9 @@ pub(super) async fn unblock_requested(
 }
 
 /// Waits until the client's mailbox has pub/sub messages or invalidations. If the client is behind
-/// in reading its replies (`is_backlogged`), waits instead until the mailbox has grown by more than
-/// `BATCH_REPLY_BYTES`.
+/// in reading its replies (`is_backlogged`), no messages can be sent. It then waits until the
+/// mailbox has grown by more than `BATCH_REPLY_BYTES` during this wait, or has overflowed, so that
+/// the connection can account for the memory or close.
 pub(super) async fn messages_arrived(mailbox: Option<&Mailbox>, is_backlogged: bool) {
     match mailbox {
         Some(mailbox) if is_backlogged => mailbox.grown(limits::BATCH_REPLY_BYTES).await,

@@ -203,7 +203,8 @@ impl<B: Backend> RequestContext<'_, B> {
         }
         match followed {
             AfterCommand::Continue => {}
-            // An element of the reply to `EXEC` cannot be omitted.
+            // The command normally has no reply, but the reply to `EXEC` needs one element for each
+            // queued command.
             AfterCommand::Silent => {
                 out.clear();
                 Encoder::new(&mut out, self.session.proto).ok();

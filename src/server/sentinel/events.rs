@@ -1,8 +1,9 @@
 //! Publishes `+sdown` and `+switch-master` when a node dies or stops.
 //!
-//! Any node may have been some client's master, so the loss of each is published. The events go
-//! only to this node's own clients, and bypass `pubsub`, because the addresses in an event depend
-//! on the port that a client uses. The nodes are checked for losses only while a client listens.
+//! Every node that is ready names itself as the master to Sentinel clients. So any node may be some
+//! client's master, and the loss of any node is published. The events go only to this node's own
+//! clients, and bypass `pubsub`, because the addresses in an event depend on the port that a client
+//! uses. The nodes are checked for losses only while a client listens.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -38,7 +39,8 @@ pub(in crate::server) struct SentinelEvents {
     state: Mutex<Audience>,
     /// Notified when a client starts to listen.
     has_listener: Notify,
-    /// The subscriptions on the sentinel port, which the messages of applications do not reach.
+    /// The subscriptions on the sentinel port. They have a separate table, so that messages which
+    /// clients send with `PUBLISH` do not reach them.
     channels: Arc<Channels>,
     /// Whether some clients may have found this node through Sentinel.
     is_in_use: AtomicBool,
@@ -51,7 +53,8 @@ struct Audience {
     tracker: LossTracker,
 }
 
-/// Finds the nodes that have stopped being usable from one `SentinelView` to the next.
+/// Finds the nodes that have stopped being usable from one `SentinelView` to the next. A node is
+/// *usable* while its clients need not move to another node.
 #[derive(Debug, Default)]
 struct LossTracker {
     usable: BTreeMap<NodeId, SentinelNode>,
@@ -95,7 +98,8 @@ fn events_of(
 }
 
 /// Returns whether a subscription gets the events of `channel`. On the client port, a pattern that
-/// begins with `*` belongs to an application, which does not expect Sentinel events.
+/// begins with `*` gets none: it is assumed to be an application's catch-all pattern, and the
+/// application does not expect Sentinel events.
 fn receives(kind: ChannelKind, name: &[u8], channel: &str, entrance: ListenerKind) -> bool {
     match kind {
         ChannelKind::Plain => name == channel.as_bytes(),
@@ -143,8 +147,9 @@ impl SentinelEvents {
     }
 
     /// Returns whether a node in a minority closes a connection to `port` after it has refused a
-    /// command. Most Sentinel clients ask for another master only when their connection ends, and
-    /// they cannot be distinguished from other clients.
+    /// command. It does so on the client port if Sentinel is in use, because most Sentinel clients
+    /// ask for another master only when their connection ends. This affects all clients of that
+    /// port, because Sentinel clients cannot be distinguished from the others.
     #[cold]
     pub(in crate::server) fn closes_after_refusal(&self, port: Port) -> bool {
         port == Port::Client && self.is_in_use.load(Ordering::Relaxed)

@@ -1,8 +1,8 @@
 //! The node as a Redis Sentinel, through which a standalone client finds a node that works.
 //!
 //! Any node serves any key, so there is no master to agree on. A node that is ready reports itself
-//! as the master, and a client that loses its node asks the next node. That needs no failure
-//! detection.
+//! as the master, and a client that loses its node asks the next node in its own list of sentinels.
+//! Such a client does not depend on the cluster's failure detection.
 //!
 //! - `view` decides which addresses a client is given.
 //! - `events` tells subscribed clients when a node dies or stops. Some clients ask for the master

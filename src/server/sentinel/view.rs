@@ -28,7 +28,7 @@ pub enum Availability {
     /// It is about to close its connections.
     Stopping,
     /// It refuses commands because it reaches only a minority of the cluster. The nodes that it
-    /// reaches are in the same minority.
+    /// reaches are in the same minority, so it sends no client to them either.
     Refusing,
 }
 
@@ -93,8 +93,9 @@ impl SentinelView {
         self.others.iter().filter_map(|node| node.as_sentinel(entrance)).collect()
     }
 
-    /// Returns the nodes whose clients need not move to another node. A node that is merely not
-    /// ready counts, because every change of the placement makes all nodes sync.
+    /// Returns the nodes whose clients need not move to another node. This node is included even
+    /// while it is `NotReady`: every change of the placement makes all nodes sync, and clients
+    /// would otherwise move each time.
     pub(super) fn usable_nodes(&self) -> impl Iterator<Item = &SentinelNode> {
         let serves = matches!(self.availability, Availability::Ready | Availability::NotReady);
         serves.then_some(&self.me).into_iter().chain(&self.others)

@@ -100,7 +100,9 @@ impl Tracking {
     }
 
     /// Returns the tag for a write whose key events must not be sent to this client. The client
-    /// either gets the invalidation together with the reply, or has asked not to get it.
+    /// either gets the invalidation together with the reply, or has asked not to get it (`NOLOOP`).
+    /// Returns `None` if the client redirects its invalidations without `NOLOOP`, and for any
+    /// command that is not a write that runs on one slot or fans out.
     pub(in crate::server) fn tag_for(&self, row: &CommandSpec) -> Option<WriterTag> {
         let is_passed_by = self.options.has_noloop || self.options.redirect.is_none();
         let is_on_keys = matches!(row.runs, Runs::Slot | Runs::FanOut(_));
@@ -108,7 +110,8 @@ impl Tracking {
     }
 
     /// Takes a new tag after a write of unknown outcome. That write may still happen, after the
-    /// client has read the key again, so its event must reach the client.
+    /// client has read the key again, so its event must reach the client. It does, because only
+    /// events with the current tag are withheld.
     pub(in crate::server) fn renew_tag(&mut self) {
         self.tag = WriterTag(xxh3_64(&self.tag.0.to_le_bytes()));
         self.channels.tag_writes(self.client, self.tag);
@@ -116,8 +119,8 @@ impl Tracking {
 
     /// Invalidates the keys that a command writes, and tracks those that it reads, because the
     /// client will cache them. Here a script counts as reading and writing all keys that it
-    /// declares. For a script that reports the commands it ran, `begin_script` and `end_script` are
-    /// used instead.
+    /// declares. If the script's reply will come with a trace of the commands that it ran,
+    /// `begin_script` and `end_script` are used instead.
     pub(in crate::server) fn record(&self, row: &CommandSpec, args: &[&[u8]]) {
         if row.runs == Runs::Keyspace && row.is_write() {
             self.channels.miss_events();
@@ -130,8 +133,8 @@ impl Tracking {
         }
     }
 
-    /// Sends the invalidations for keys that the client writes itself, except with `NOLOOP`, or in
-    /// broadcast mode with a redirect.
+    /// Sends the invalidations for keys that the client writes itself. Sends nothing if `NOLOOP` is
+    /// set, or if the client is in broadcast mode and has a redirect.
     pub(in crate::server) fn invalidate(&self, names: &[&[u8]]) {
         let TrackingOptions { has_noloop, redirect, mode, .. } = &self.options;
         // An invalidation that is redirected to another client is not ordered with the reply

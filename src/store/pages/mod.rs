@@ -1,4 +1,5 @@
-//! The storage of entries: pages of one size, each an append-only log.
+//! The storage of entries: pages of one size, to which entries are appended. A `Log` holds all
+//! pages of one shard.
 //!
 //! ```text
 //!   small       ▢▢▢▢▣      new entries of primary slots        the last page of a queue is
@@ -12,11 +13,12 @@
 //! A `Target` names the open page to which an entry is appended, and a `Shape` is the layout of a
 //! record in a page.
 //!
-//! An entry is addressed by a *handle*: its page and offset. Only its slot's table points at it, so
-//! any entry can be moved by changing one handle. A removed entry leaves a dead range until its
-//! page is freed. That happens when all entries in the page are dead, or when eviction or cleaning
-//! has moved the remaining live entries to another page. *Cleaning* gathers the live entries of
-//! sparse pages in a *compacted* page, which a queue has open in addition to its last page.
+//! An entry is addressed by a *handle*: its page and offset. Only its slot's hash table of keys
+//! points at it, so any entry can be moved by changing one handle. A removed entry leaves a dead
+//! range until its page is freed. That happens when all entries in the page are dead, or when
+//! eviction or cleaning has moved the remaining live entries to another page. *Cleaning* gathers
+//! the live entries of sparse pages in a *compacted* page, which a queue has open in addition to
+//! its last page.
 //!
 //! A large value is stored *outside* the pages, and only a small entry, its *head*, is in a page.
 //! The *weight* of an entry is its bytes, including its outside value. `segments` tracks the age of
@@ -45,7 +47,8 @@ pub(super) use segments::Segment;
 /// An entry takes at most 1/N of its page; a larger value is stored outside the pages.
 const INSIDE_DIVISOR: usize = 8;
 /// The number of page numbers that are still free when a shard counts as full. They are for the
-/// entries that eviction spares and moves, and for records from other nodes.
+/// entries that eviction moves to another page instead of evicting them, and for records from other
+/// nodes.
 const PAGES_MARGIN: usize = 4096;
 
 /// A page and its metadata.
@@ -227,7 +230,8 @@ impl Log {
         entry::touch(self.bytes_mut(handle));
     }
 
-    /// Overwrites an entry with a record that is not longer, and counts a use.
+    /// Overwrites an entry with a record that is not longer. This counts as an access for the
+    /// eviction policy.
     pub(super) fn overwrite(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
         self.lower_sweep_bounds(handle.page(), record.expires_at, record.version.clock);
         let old = entry::stamp_number(self.bytes_mut(handle));
@@ -267,7 +271,8 @@ impl Log {
         is_changed
     }
 
-    /// Overwrites an entry with a shorter record, and counts a use. The remainder becomes dead.
+    /// Overwrites an entry with a shorter record. This counts as an access for the eviction policy.
+    /// The entry's remaining bytes become dead.
     pub(super) fn shrink(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
         let left = entry::len(self.bytes_mut(handle)) - shape.len;
         self.overwrite(handle, record, shape);
@@ -281,7 +286,7 @@ impl Log {
     fn intern_stamp(&mut self, stamp: Stamp, shape: Shape) -> u16 {
         let number =
             if shape.is_numbered() { self.side_tables.stamps.take(stamp) } else { Some(0) };
-        number.expect("BUG: a shape has a number that no stamp has")
+        number.expect("BUG: a shape needs a stamp number, but all numbers are in use")
     }
 
     /// Lowers a page's expiry and tombstone bounds, so that the scans for expired entries and for
@@ -309,8 +314,9 @@ impl Log {
             .map_or(0, |page| self.pool.page_size() - self.pages[usize::from(page)].used)
     }
 
-    /// Closes the target's open page and opens a new one. A compacted page takes `position` in its
-    /// queue.
+    /// Closes the target's open page and opens a new one. A compacted page is inserted into its
+    /// queue at `position`, or at the front if that is `None`. Any other page goes to the end of
+    /// its queue, and `position` is ignored.
     pub(super) fn open(&mut self, target: Target, position: Option<Position>) {
         if let Some(closed) = self.close(target) {
             self.free_if_empty(closed);

@@ -2,10 +2,11 @@
 //! queue of pages) to be emptied.
 //!
 //! A page is too coarse a unit of age in two cases: it holds the small in-page entries (heads) of
-//! hundreds of large values, or its shard gets few writes. So a page consists of *segments*: runs
-//! of entries that were appended at about the same time, each with a *ticket*, the value of its
-//! queue's clock at that time ([`Order::ticket`]). That clock counts the bytes that all shards have
-//! appended to the queue. A page of small entries under an even load is one segment.
+//! hundreds of large values, or its shard gets few writes. In both cases the page fills slowly, so
+//! its entries differ widely in age. So a page consists of *segments*: runs of entries that were
+//! appended at about the same time, each with a *ticket*, the value of its queue's clock at that
+//! time ([`Order::ticket`]). That clock counts the bytes that all shards have appended to the
+//! queue. A page of small entries under an even load is one segment.
 //!
 //! [`Order::ticket`]: crate::store::order::Order::ticket
 
@@ -57,7 +58,8 @@ pub(in crate::store) struct Segment {
 }
 
 impl Log {
-    /// Records the age of an entry of `weight` bytes that was just appended.
+    /// Records the age of an entry that was just appended. `weight` is the bytes charged for it,
+    /// including a value that is stored outside the page.
     pub(super) fn record_age(&mut self, handle: Handle, target: Target, weight: usize) {
         let Target::End(queue @ (Queue::Small | Queue::Main | Queue::Replica)) = target else {
             return;

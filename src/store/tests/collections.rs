@@ -206,7 +206,7 @@ fn parts_and_the_changes_between_them_make_one_version() {
         part: &part,
     };
     assert!(shard.change_arrival(&change) && !shard.change_arrival(&change));
-    assert!(!merge_part(shard, 1, 2, true, b"c"), "it is of the version before");
+    assert!(!merge_part(shard, 1, 2, true, b"c"), "the part has the previous version");
     assert!(shard.find(slot(77), b"\0k").is_none());
     assert!(merge_part(shard, 2, 2, true, b"+c"));
     assert_eq!(blocks(shard, slot(77), &key(0, "k")).0, [&b"a"[..], b"+b", b"+c"]);
@@ -220,7 +220,7 @@ fn parts_are_charged_and_discarded_after_a_timeout() {
     let before = shard.used();
     let block = vec![0; 3 << 20];
     assert!(merge_part(shard, 1, 0, false, &block) && shard.used() > before + block.len());
-    assert!(!merge_part(shard, 1, 1, false, &block), "it is larger than the store");
+    assert!(!merge_part(shard, 1, 1, false, &block), "two such parts do not fit the budget");
     assert!(merge_part(shard, 1, 0, false, b"a"));
     shard.sweep(WallMillis(10_000), 1, &mut |_| Remains::Nothing);
     while shard.free_garbage() {}

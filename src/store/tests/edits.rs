@@ -84,7 +84,7 @@ fn a_change_applies_only_to_its_base() {
             ChangeRef { key: key.stored(), base, version, expires_at: None, at: 9, part: b"x" };
         store.lock(of).merge_change(of, &change)
     };
-    assert_eq!(merge(1, 2), MergeOutcome::Lacks, "there is nothing");
+    assert_eq!(merge(1, 2), MergeOutcome::Lacks, "the key has no entry");
     store.lock(of).put(of, sized(&key, 5, 1_000).as_ref());
     assert_eq!(merge(4, 6), MergeOutcome::Lacks, "there is another version");
     assert_eq!(merge(3, 4), MergeOutcome::Older);
@@ -95,7 +95,7 @@ fn a_change_applies_only_to_its_base() {
     let next = version(8);
     let expires_at = None;
     let change = ChangeRef { key: key.stored(), base, version: next, expires_at, at: 0, part: b"" };
-    assert!(!store.lock(of).has_base(of, &change), "a tombstone of its version is none");
+    assert!(!store.lock(of).has_base(of, &change), "a tombstone cannot be a base");
     store.lock(of).set_floor(of, None, version(9));
     assert_eq!(merge(7, 8), MergeOutcome::Older);
     check(&store, of);

@@ -26,7 +26,7 @@ fn only_keys_with_an_expiry_are_evicted_and_then_writes_are_refused() {
     assert_eq!((totals.keys, totals.dbs[0].expiring), (lasting.next - 1, 0));
     assert!(totals.used_bytes > LIMIT * 99 / 100);
     assert_eq!(totals.eviction.persistent, 0);
-    assert_eq!(totals.eviction.moved_bytes, 0, "what is exempt is never walked");
+    assert_eq!(totals.eviction.moved_bytes, 0, "eviction must not move exempt entries");
     assert!(!store.has_victims());
     check(&store, slot(0));
 }
@@ -91,7 +91,7 @@ fn protected_keys_stay_under_every_policy_at_primaries_and_replicas() {
         expiring_writer().write(&store, 2 * LIMIT);
         let keys = store.totals(WallMillis(0)).keys;
         assert!(!store.make_room(3 << 20, &Pins::default(), &mut ()));
-        assert_eq!(store.totals(WallMillis(0)).keys, keys, "nothing goes in vain");
+        assert_eq!(store.totals(WallMillis(0)).keys, keys, "a refusal must not evict");
         assert!(store.make_room(2_800_000, &Pins::default(), &mut ()));
         assert_eq!([own, theirs].map(|of| keys_of(&store, of)), [1_000, 1_000]);
         assert!(keys_of(&store, plain) < 1_000);

@@ -574,7 +574,7 @@ fn tombstones_use_a_bounded_share_of_the_budget_and_release_it() {
         let record = tombstone(&key_in(of(number), number), version(number + 1));
         assert!(put_reserving(&store, of(number), &record));
         number += 1;
-        assert!(number < 1 << 20, "they would take all of it");
+        assert!(number < 1 << 20, "tombstones must reach their limit");
     }
     assert_eq!(store.tombstone_bytes(), store.totals(WallMillis(0)).memory.tombstones);
     assert!(store.tombstone_bytes() >= 1 << 20);
@@ -625,7 +625,7 @@ fn a_shorter_record_overwrites_its_entry_in_place() {
         ..sized(&key_in(of, number), number + 1, 20)
     };
     let full = (0..20_000).find(|number| !put_reserving(&store, of, &expiring(*number)));
-    let full = full.expect("it is full");
+    let full = full.expect("the store should fill up");
     let before = store.lock(of).used();
     for length in [20, 16, 12, 4, 0] {
         for number in 0..full {

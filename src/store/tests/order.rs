@@ -56,7 +56,7 @@ fn unread_values_of_any_size_are_evicted_in_write_order() {
             let (of, key) = ColdWriter::key(cold.next - 1 - age);
             store.lock(of).find(of, key.stored()).is_some()
         };
-        assert!((0..held * 9 / 10).all(is_there), "{length}: a young value went");
+        assert!((0..held * 9 / 10).all(is_there), "{length}: a new value was evicted");
         assert!(!(held * 11 / 10..held * 3 / 2).any(is_there), "{length}: an old value stayed");
         check(&store, slot(0));
     }
@@ -103,7 +103,7 @@ fn pinned_keys_stay_though_they_are_the_oldest_and_unread() {
     let pins = Pins::new(of, pinned.iter().map(|key| store.key_hash(key.stored())));
     let keys = store.totals(WallMillis(0)).keys;
     assert!(!store.make_room(3 << 20, &pins, &mut ()), "it does not fit beside them");
-    assert_eq!(store.totals(WallMillis(0)).keys, keys, "nothing goes in vain");
+    assert_eq!(store.totals(WallMillis(0)).keys, keys, "a refusal must not evict");
     assert!(store.make_room(5 << 19, &pins, &mut ()));
     assert!(pinned.iter().all(|key| is_hit(&store, of, key)));
     check(&store, of);
@@ -135,7 +135,7 @@ fn replicas_do_not_displace_all_entries_of_primary_slots() {
         store.lock(theirs).merge(theirs, sized(&key_in(theirs, number), 1, 1_000).as_ref());
         store.return_to_limit(&mut ());
         if number == 3_000 {
-            assert_eq!(store.lock(theirs).header(theirs).keys(), 3_001, "own entries go first");
+            assert_eq!(store.lock(theirs).header(theirs).keys(), 3_001, "no replica evicted yet");
         }
     }
     assert!(store.lock(own).header(own).keys() > 300);

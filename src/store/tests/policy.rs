@@ -99,8 +99,8 @@ impl Reference {
     }
 }
 
-/// Returns the hit ratios of a store sized for `capacity` entries and of the reference, in
-/// hundredths of a percent.
+/// Returns the hit ratios of a store sized for `capacity` entries and of the reference with
+/// `of_reference` entries, in hundredths of a percent.
 fn ratios(trace: &[u64], capacity: usize, of_reference: usize) -> (i64, i64) {
     let beside = ENTRY_OVERHEAD + key_in(slot(10), 50_000).stored().len();
     let limit = (capacity * (VALUE + beside)) as u64;
@@ -154,7 +154,7 @@ fn traces_are_replayed_if_configured() {
         std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "csv"));
     files.sort();
-    assert!(!files.is_empty(), "the folder has traces");
+    assert!(!files.is_empty(), "the folder must contain a `.csv` trace");
     for path in files {
         let text = std::fs::read_to_string(&path).unwrap();
         if !text.lines().next().is_some_and(|head| head.ends_with("cols=key")) {

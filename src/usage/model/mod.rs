@@ -3,8 +3,8 @@
 //! The model *tracks* the keys whose fingerprint is below a threshold, and sees all operations on
 //! them (SHARDS: Waldspurger et al., "Efficient MRC construction with SHARDS", FAST 2015). It runs
 //! them through one simulated cache (a `miniature`) for each memory size, scaled down by the share
-//! of tracked keys. The miniature of the actual size calibrates the others against the misses that
-//! really occurred.
+//! of tracked keys. To calibrate the result, the misses of every miniature are multiplied by one
+//! ratio: the real cache's misses divided by those of the miniature for the actual size.
 //!
 //! The model assumes that an application writes a key after a read of that key has missed. The
 //! share of tracked keys is halved whenever they need too much memory or too much CPU time.
@@ -34,9 +34,9 @@ const KEYS_MAX: usize = 8_192;
 const FIRST_SHIFT: u32 = 2;
 /// The operations per second on tracked keys above which fewer keys are tracked.
 const EVENTS_PER_SECOND_MAX: u64 = 5_000;
-/// Above `EVENTS_PER_SECOND_MAX`, the share of tracked keys is always halved until one in
-/// 2^`AFFORDABLE_SHIFT` keys is tracked. It is halved further only while many keys are tracked,
-/// because too few would not represent the cache.
+/// Exceeding `EVENTS_PER_SECOND_MAX` halves the share of tracked keys, down to one in
+/// 2^`AFFORDABLE_SHIFT` keys. It lowers the share further only while more than a quarter of
+/// `KEYS_MAX` keys are tracked, because too few keys would not represent the cache.
 const AFFORDABLE_SHIFT: u32 = 5;
 /// The lowest number of operations between two periodic calls of `CacheModel::sweep`.
 const SWEEP_INTERVAL_MIN: usize = 64;
@@ -120,7 +120,8 @@ impl CacheModel {
         self.misses += counts.misses;
     }
 
-    /// Simulates a read of a tracked key. `found` is its result in the real cache.
+    /// Simulates a read of a tracked key. `found` is the value that the read found in the real
+    /// cache.
     pub(crate) fn read(&mut self, fingerprint: u32, found: Option<StoredValue>, now: WallMillis) {
         let Some(key) = self.track(fingerprint, now) else { return };
         key.awaits_fill = found.is_none();
@@ -252,8 +253,9 @@ impl CacheModel {
         }
     }
 
-    /// Halves the counts once for each half-life that has passed. Also doubles the share of tracked
-    /// keys if the cache has shrunk so much that few are left.
+    /// Halves the counts once for each half-life that has passed. If at least one has passed, also
+    /// doubles the share of tracked keys, provided that the share is below one in
+    /// 2^`AFFORDABLE_SHIFT` and few keys are tracked, as after the cache has shrunk.
     fn age(&mut self, now: WallMillis) {
         let half_lives = now.0.abs_diff(self.aged_at.0) / HALF_LIFE_MILLIS;
         if half_lives > 0 {

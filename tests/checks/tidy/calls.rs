@@ -11,7 +11,8 @@ use super::source::{Source, is_word, word_positions};
 /// The functions that each file calls in each other file. Paths are relative to `src/`.
 type Calls = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
-/// A placeholder for a field access. It occurs in no source file.
+/// The word that replaces a field access such as `.cache`, so that calls on the field are found
+/// like calls on a variable. It occurs in none of the checked files.
 const FIELD: &str = "FIELD_OF_THAT_TYPE";
 
 /// Types whose variables and fields usually have another name than the type.
@@ -20,7 +21,8 @@ const USUAL_NAMES: [(&str, &str); 2] = [("ClusterState", "shared"), ("ClusterHan
 /// The file that defines each method, by type and name.
 type Methods<'s> = BTreeMap<(String, String), &'s str>;
 
-/// Returns the call cycles within each top-level module.
+/// Returns a message for each pair of `files` in which the first calls the second, and the second
+/// calls back, directly or through others of `files`.
 pub(crate) fn call_faults(files: &[&Source]) -> Vec<String> {
     let calls = calls(files);
     let reaches = |from: &str| {
@@ -59,7 +61,7 @@ fn calls(files: &[&Source]) -> Calls {
             }
         }
     }
-    // Two types of the same name cannot be distinguished here.
+    // Two types of the same name cannot be distinguished here, so the methods of both are ignored.
     let mut unique: BTreeSet<String> = methods.keys().map(|(object, _)| object.clone()).collect();
     unique.retain(|object| {
         let kinds = ["struct", "enum"].map(|kind| format!("{kind} {object}"));

@@ -2,8 +2,9 @@
 //! it is laid out.
 //!
 //! The sources are read as text (`source`), without comments, string literals and test modules. The
-//! checks therefore know names, not meaning. `calls` finds cycles of calls. `proof` shows that each
-//! check fails on a small input that breaks its rule.
+//! checks therefore match names as they are written, and do not resolve them as a compiler does.
+//! `calls` finds cycles of calls. `proof` shows that each check fails on a small input that breaks
+//! its rule.
 
 #![expect(
     clippy::unwrap_used,
@@ -373,7 +374,8 @@ fn layer_of(path: &str) -> &str {
 
 /// Returns the layers that a file names by `crate::`, with their lines.
 ///
-/// A grouped import that could hide a layer is reported as `{`.
+/// If a layer's name may be inside the braces of a grouped import, as in `crate::{a, b}`, the
+/// result has `{` in place of a layer. No module may import `{`, so the check fails.
 fn imports(file: &Source) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (number, line) in file.code.lines().enumerate() {

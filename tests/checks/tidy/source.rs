@@ -144,8 +144,8 @@ fn literal_text(token: &[char]) -> Option<String> {
     Some(body.strip_prefix('"')?.strip_suffix('"').unwrap_or(body).to_owned())
 }
 
-/// Blanks out modules under `#[cfg(test)]`. Also returns their lines, and the names of those that
-/// are in other files.
+/// Blanks out modules under `#[cfg(test)]`. Also returns the numbers of the blanked lines, and the
+/// names of the test modules that are declared here but have a file of their own.
 fn without_tests(code: &str) -> (String, BTreeSet<usize>, Vec<String>) {
     let mut kept = String::new();
     let mut lines = BTreeSet::new();

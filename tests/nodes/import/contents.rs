@@ -65,7 +65,7 @@ fn text(reply: &Reply) -> String {
     }
 }
 
-/// Returns a value of a list of names and values.
+/// Returns the value of `name` in a list of alternating names and values.
 fn field(pairs: &[Reply], name: &str) -> String {
     text(&pairs.chunks(2).find(|pair| text(&pair[0]) == name).unwrap()[1])
 }
@@ -124,7 +124,8 @@ fn describe_stream(ask: &mut dyn FnMut(&str) -> Reply) -> Vec<String> {
         parts.push(format!("group {name} at {}", field(&group, "last-delivered-id")));
         let consumers = items(ask(&format!("XINFO CONSUMERS KEY {name}")));
         let names = consumers.into_iter().map(|consumer| field(&items(consumer), "name"));
-        // The consumer without a name stands for the entries that `XNACK` has released.
+        // An import assigns the pending entries that Redis's `XNACK` has released to a consumer
+        // with an empty name. Redis lists no such consumer, so it is left out.
         parts.extend(names.filter(|name| !name.is_empty()));
         for pending in items(ask(&format!("XPENDING KEY {name} - + 10000"))) {
             let pending = items(pending);

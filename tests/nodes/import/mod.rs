@@ -112,7 +112,8 @@ fn assert_copied(source: &RealServer, cluster: &Cluster) {
     Contents::of(&mut cluster.client(0)).assert_equals(&Contents::of(&mut source.client()));
 }
 
-/// Follows a server into three nodes, exports those, and compares both copies with the server.
+/// Imports a server into a cluster of three nodes with `--follow`, while a client writes to the
+/// server. Then exports the cluster, and compares both the cluster and the export with the server.
 fn follow_under_writes(server: Server, options: &[&str]) {
     let Some(source) = RealServer::start(server, options, None) else { return };
     let cluster = Cluster::started(3, &[]);

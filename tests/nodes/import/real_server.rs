@@ -17,8 +17,8 @@ pub(crate) struct RealServer {
 }
 
 impl RealServer {
-    /// Starts a server with these options, and with the data of `file`. Returns `None` if the
-    /// server is not installed.
+    /// Starts a server with these options, and has it load the RDB file `file`, if given. Returns
+    /// `None` if the server is not installed.
     pub(crate) fn start(server: Server, options: &[&str], file: Option<&Path>) -> Option<Self> {
         let program = server.program()?;
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Data of all types for a source, and writes of all kinds on it.
+//! Data of all types, and writes of all kinds, for the server that a test imports from.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use crate::support::resp::Client;
 use crate::support::servers::Server;
 use crate::support::{pause, wait_for};
 
-/// Values that are too large to be sent whole. Servers without field expiry skip `HPEXPIRE`.
+/// A script that stores values too large for an import to send in one piece, and some strings.
+/// Servers without field expiry skip `HPEXPIRE`.
 const LARGE_VALUES: &str = "
     local filler = string.rep('x', 300)
     for n = 1, 2000 do
@@ -34,7 +35,8 @@ const OTHER_VALUES: &str = "ZADD large:sorted -inf low inf high 1e300 huge; EXPI
     EXPIRE hash 3600; PFADD hll a b c; GEOADD places 13.4 52.5 berlin; SETBIT bits 77 1;
     SELECT 15; SET last database; SELECT 0";
 
-/// One round of writes; `#` stands for the number of the round.
+/// The commands that a `Writer` repeats. One pass over them is a *round*, and `#` stands for the
+/// number of the round.
 const WRITES: &str = "INCR counter; INCRBYFLOAT float 0.1; APPEND text #; SET string:# new EX 3600;
     SET fresh:# a; EXPIRE fresh:# 3600; EXPIRE fresh:# 7200 GT; GETEX string:# PERSIST;
     MSET one # two #; RENAME one renamed; COPY two copied DB 3 REPLACE; SET moved:# a; MOVE moved:# 4;
@@ -59,8 +61,8 @@ const REDIS_8_WRITES: &str = "INCREX limited; XADD trimmed #-1 a 1; XDELEX trimm
     XGROUP CREATE nacked g# $ MKSTREAM; XADD nacked #-1 a 1; XREADGROUP GROUP g# c STREAMS nacked >;
     XNACK nacked g# FAIL IDS 1 #-1; XCLAIM nacked g# c 0 #-1; XGROUP DESTROY nacked g#";
 
-/// Each time a writer has made this many more writes, it waits one more pause between its rounds.
-/// An import on a loaded machine could not catch up with a constant rate.
+/// A writer slows down over time: for every this many writes, it adds one call of `pause` between
+/// its rounds. An import on a loaded machine could not catch up with a constant rate.
 const WRITES_PER_PAUSE: usize = 1500;
 
 pub(crate) fn library(name: &str) -> String {

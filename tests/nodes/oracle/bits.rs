@@ -9,7 +9,7 @@ pub(crate) fn run(lines: &str) {
     run_with(Server::Redis7, lines);
 }
 
-/// Like [`run`], for replies that have changed since Redis 7.0.
+/// Like [`run`], but compares with `server`. Use it for replies that have changed since Redis 7.0.
 pub(crate) fn run_with(server: Server, lines: &str) {
     let Some(mut pair) = Pair::with_server(server) else { return };
     script(&mut pair, lines);

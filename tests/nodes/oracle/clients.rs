@@ -97,8 +97,8 @@ fn client_reply_suppresses_the_same_replies() {
     }
 }
 
-/// Each case has the commands that the receiver of the invalidations sends before and after the
-/// redirect.
+/// Each case is a pair: the commands that the receiver of the invalidations sends before another
+/// client redirects its tracking to it, and those that it sends afterwards.
 #[test]
 fn invalidations_reach_a_resp3_client_that_has_not_subscribed() {
     let Some(pair) = Pair::with_cluster() else { return };

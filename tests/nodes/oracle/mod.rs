@@ -2,9 +2,10 @@
 //! byte. The server is Redis 7.0, unless a test names Redis 8 or Valkey for what 7.0 lacks or
 //! answers differently. A test is skipped if its server is missing.
 //!
-//! This file has the harness, and the tests of strings, keys and the protocol. Then come `types`,
-//! `bits` and `streams` (values), `transactions`, `scripts` and `slots` (several commands or keys),
-//! `channels`, `clients`, `sessions`, `users` and `exporter` (the server), and `newer`.
+//! This file has the harness, and the tests of strings, keys and the protocol. The other tests are
+//! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts` and `slots`
+//! (several commands or keys), `channels`, `clients`, `sessions`, `users` and `exporter` (the
+//! server), and `newer` (what only Redis 8 or Valkey has).
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
@@ -37,7 +38,8 @@ mod transactions;
 mod types;
 mod users;
 
-/// A Chickadee server on its own thread. It stops when dropped.
+/// Chickadee's client front end over an in-memory backend, without a cluster, on its own thread. It
+/// stops when dropped.
 struct Chickadee {
     address: SocketAddr,
     _alive: mpsc::Sender<()>,
@@ -130,7 +132,7 @@ impl Drop for Oracle {
     }
 }
 
-/// A connection to either side.
+/// A connection to one of the two servers: Chickadee or the real one.
 struct Side {
     stream: TcpStream,
     buf: Vec<u8>,
@@ -187,7 +189,8 @@ impl Pair {
         Some(Self::of(node.address, Box::new(node), oracle))
     }
 
-    /// Like [`Self::start`], for commands whose replies have changed since Redis 7.0.
+    /// Like [`Self::start`], but compares with `server`. Use it for commands whose replies have
+    /// changed since Redis 7.0.
     fn with_server(server: Server) -> Option<Self> {
         let oracle = Oracle::of(server, None)?;
         let node = Chickadee::start(None);
@@ -803,7 +806,8 @@ fn the_command_table_matches_redis() {
         match (&chickadee[0], &redis[0]) {
             (_, Reply::Null | Reply::NullArray) => assert!(row.since > "7.0", "{}", row.name),
             (Reply::Array(chickadee), Reply::Array(redis)) => {
-                // Since Redis 7.2 they take `WITHSCORE`, which changes their arity.
+                // Since Redis 7.2, `ZRANK` and `ZREVRANK` take `WITHSCORE`, so their arity differs
+                // from that in Redis 7.0 and is not compared.
                 let is_longer = matches!(row.name, "zrank" | "zrevrank");
                 let from = if is_longer { 2 } else { 0 };
                 assert_eq!(chickadee[from..8], redis[from..8], "{}", row.name);

@@ -21,7 +21,7 @@ fn ask(side: &mut Side, line: &str) -> Reply {
 fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<String> {
     ask(client, "config set notify-keyspace-events KA");
     ask(&mut listener, "psubscribe __keyspace*");
-    // A node starts to report events only a moment after the subscription.
+    // A node starts to report events with a short delay after the subscription.
     wait_for("events are reported", || {
         ask(client, "set mark 1");
         listener.stream.set_nonblocking(true).unwrap();

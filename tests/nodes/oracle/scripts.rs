@@ -1,7 +1,7 @@
 //! Scripts on a real node, compared with Redis. Each line of `scripts.txt` is one case.
 //!
-//! After the prefix `r`, the line is the script. After `p`, it is run inside `pcall`, and the
-//! results are compared as text.
+//! A line is `r` or `p`, a space, and a script. With `r`, the script runs as it is. With `p`, it
+//! runs inside `pcall`, and the results are compared as text.
 
 use std::sync::mpsc;
 

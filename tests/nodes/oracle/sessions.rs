@@ -9,19 +9,20 @@ use super::{Pair, Side, request, words};
 use crate::support::servers::Server;
 use crate::support::wait_for;
 
-/// Hash tags for the keys of a scenario. With two nodes, some are local and some are remote.
+/// Hash tags for the keys of a scenario. With two nodes, the node that the clients connect to is
+/// the primary of only some of them.
 const TAGS: [&str; 6] = ["{a}", "{b}", "{c}", "{d}", "{e}", "{f}"];
 
 fn ask(side: &mut Side, line: &str) -> String {
     String::from_utf8(side.ask(&request(&words(line)), 1)).unwrap()
 }
 
-/// Plays a scenario on three new connections, and returns what they have received.
+/// Plays a scenario on three new connections, and returns the recorded replies in order.
 ///
 /// Steps are separated by `;` or a line break, and begin with a connection: `a`, `b` or `c`. Then
-/// `:` runs a command, `?` runs it and ignores the reply, `&` only sends it, `~` sends it and waits
-/// until it blocks, and `<` receives. `|` joins commands into one write. `$id` stands for the id of
-/// `b`.
+/// `:` runs a command and records the reply, `?` runs it and ignores the reply, `&` only sends it,
+/// `~` sends it and waits until it blocks, and `<` records the next reply or pushed message. `|`
+/// joins commands into one write to the socket. `$id` stands for the client id of `b`.
 fn play(address: SocketAddr, scenario: &str) -> Vec<String> {
     let mut sides = [address; 3].map(Side::connect);
     let mut observer = Side::connect(address);
@@ -45,7 +46,8 @@ fn play(address: SocketAddr, scenario: &str) -> Vec<String> {
     received
 }
 
-/// Compares a scenario once for each hash tag, which replaces `#`.
+/// Checks that Chickadee and Redis give the same replies in a scenario. It is played once for each
+/// hash tag, which replaces `#`.
 fn compare(pair: &Pair, scenario: &str) {
     for tag in TAGS {
         let scenario = scenario.replace('#', tag);
@@ -76,8 +78,9 @@ fn a_watched_key_that_stays_missing_has_not_changed() {
     assert_eq!(chickadee, redis);
 }
 
-/// A client counts as blocked just before its primary has queued it, and a woken one loses its turn
-/// if it is slow. So a single attempt may fail.
+/// A single attempt may fail for two reasons, so the test retries. `INFO` counts a client as
+/// blocked just before the primary has put it in the wait queue. And the item is reserved for a
+/// woken client only briefly, so a slow client can lose it to the non-blocking pop.
 #[test]
 fn a_pop_leaves_a_blocked_client_its_item() {
     let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
@@ -103,11 +106,13 @@ fn a_new_consumer_blocks() {
     );
 }
 
-/// A write to `#mark` ends each scenario. Its invalidation comes after all others of the slot.
+/// A write to `#mark` ends each scenario. Its invalidation arrives after all earlier invalidations
+/// of the slot, so an unexpected one would be received in its place.
 #[test]
 fn invalidations() {
     let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
-    // A node invalidates everything when it begins to read the events of another.
+    // A node invalidates all keys when it begins to read the key events of another node. Wait until
+    // it reads the events of all the slots, so that this does not happen during a scenario.
     let mut listener = Side::connect(pair.addresses[0]);
     let mut writer = Side::connect(pair.addresses[0]);
     ask(&mut listener, "hello 3");

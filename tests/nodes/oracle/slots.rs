@@ -12,7 +12,8 @@ for _, word in ipairs(ARGV) do
 end
 return replies";
 
-/// Further shapes for [`random_line`].
+/// Command templates for [`random_line`], in addition to `types::SHAPES`. In them, `k` is a key,
+/// `i` an item and `p` an index.
 const SHAPES: [&str; 20] = [
     "set k i",
     "get k",
@@ -50,7 +51,8 @@ fn lines(random: &mut SeededRng) -> Vec<String> {
     std::iter::repeat_with(|| line(random)).filter(is_ordered).take(count).collect()
 }
 
-/// Gives each key a value with more blocks than are sent along with a key lock.
+/// Gives each key a collection that is too large for its primary to return whole when a transaction
+/// locks the key. The transaction then has to fetch the blocks that it reads.
 fn fill(pair: &mut Pair, random: &mut SeededRng) {
     for key in KEYS {
         let command = random.pick(&["rpush", "sadd", "zadd", "hset"]);

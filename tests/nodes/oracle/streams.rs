@@ -214,7 +214,9 @@ fn timeless(command: &str, reply: &Reply) -> String {
             if command.starts_with("xpending") && parts.len() == 4 {
                 parts[2].clear();
             }
-            // Redis 8 has fields for features that 7.4 lacks, and tracks `active-time` separately.
+            // Drop the fields that Redis 8 has for features that 7.4 lacks. Also drop
+            // `active-time`, which Redis tracks separately from `seen-time`, and Chickadee does
+            // not.
             let is_newer = |name: &String| {
                 ["idmp-", "pids-", "iids-", "nacked-", "active-time"]
                     .iter()

@@ -545,7 +545,7 @@ fn random_commands_on_all_types() {
     }
 }
 
-/// Returns a command of one of these shapes.
+/// Returns a random command from one of these templates, which are written like those of `SHAPES`.
 pub(crate) fn random_line(random: &mut SeededRng, shapes: &[&'static str]) -> String {
     let shape = random.pick(shapes);
     let word = |part| match part {

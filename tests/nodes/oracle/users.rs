@@ -95,7 +95,7 @@ fn users_and_permissions() {
     assert_eq!(chickadee, redis);
 }
 
-/// Every supported command is in the same categories as in Redis.
+/// Each of these ACL categories contains every supported command that Redis lists in it.
 #[test]
 fn categories_hold_the_same_commands() {
     let Some(mut pair) = Pair::start() else { return };
@@ -141,14 +141,15 @@ fn every_key_of_every_command_has_the_flags_that_redis_gives_it() {
     let Some(mut pair) = Pair::start() else { return };
     let mut not_compared = Vec::new();
     let rows = table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-    // `newer` compares the commands of Redis 8 and Valkey.
+    // The tests in the module `newer` compare the commands of Redis 8 and Valkey.
     for row in rows.filter(|row| !row.keys.are_none() && row.since < "8") {
         let name = row.name.replace('|', " ");
         let requests = WITH_OPTIONS.lines().map(str::trim);
         let mut requests: Vec<String> =
             requests.filter(|line| line.starts_with(&format!("{name} "))).map(Into::into).collect();
         if requests.is_empty() {
-            // Every argument is a valid number of keys, and differs from its neighbours.
+            // The arguments alternate between 2 and 1. So each can serve as a `numkeys` argument,
+            // and a key position that is off by one gives a different key.
             let least = usize::from(row.arity.unsigned_abs()) - name.split(' ').count();
             let counts =
                 [least, least + 2, least + 4].into_iter().take(if row.arity < 0 { 3 } else { 1 });

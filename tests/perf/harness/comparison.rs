@@ -1,6 +1,8 @@
-//! Compares the CPU time of commands between Chickadee and its peers.
+//! Compares the CPU time of commands between Chickadee and its *peers*, which here means the Redis
+//! and Valkey servers.
 //!
-//! A ratio is taken within each round, so the machine and its other load matter little.
+//! A *round* measures each server once. Ratios compare measurements of the same round, so the
+//! machine and its other load matter little.
 
 use super::deployment::Deployment;
 use super::load::Load;

@@ -1,4 +1,5 @@
-//! The server processes of one side of a benchmark, and the CPU time and memory that they use.
+//! The server processes of one *side* of a benchmark, and the CPU time and memory that they use. A
+//! side is either Chickadee or a *peer*, which here means Redis or Valkey.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -89,7 +90,8 @@ impl Deployment {
         Self { name: peer.name.clone(), address, processes: Processes::Peer(processes) }
     }
 
-    /// Starts Chickadee and then each peer, all with one process for each of one or two `copies`.
+    /// Starts Chickadee and then each peer. `copies` is the number of copies of the data, one or
+    /// two. Every side runs one process for each copy.
     pub(crate) fn side_by_side(program: &Path, peers: &[Peer], copies: usize) -> Vec<Self> {
         let mut sides = vec![Self::chickadee(program, copies, &[])];
         sides.extend(peers.iter().map(|peer| Self::peer(peer, copies)));
@@ -127,7 +129,8 @@ impl Deployment {
     }
 }
 
-/// Returns the CPU time of all threads of a process. Clock ticks would be too coarse for a round.
+/// Returns the CPU time of all threads of a process. It reads `schedstat`, because the clock ticks
+/// in `stat` would be too coarse for one short measurement.
 fn cpu_nanos(pid: u32) -> u64 {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the server runs").flatten();
     let stats = threads.filter_map(|it| fs::read_to_string(it.path().join("schedstat")).ok());

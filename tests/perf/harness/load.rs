@@ -25,7 +25,7 @@ const DRAIN_TIME: Duration = Duration::from_millis(40);
 /// The number of commands that [`fill`] sends in one write.
 const FILL_PIPELINE: usize = 1_000;
 
-/// The size of one round of load.
+/// The size of one run of the load generator.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     /// The number of commands that a client sends before it reads their replies.
@@ -36,11 +36,12 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) const UNPIPELINED: Self = Self { pipeline: 1, commands: 20_000 };
     pub(crate) const PIPELINED: Self = Self { pipeline: 16, commands: 150_000 };
-    /// The pipelines of a comparison. Their rounds take about the same time.
+    /// The pipeline depths that a comparison measures. The numbers of commands are chosen so that
+    /// all three loads take about the same time.
     pub(crate) const ALL: [Self; 3] =
         [Self::UNPIPELINED, Self::PIPELINED, Self { pipeline: 64, commands: 300_000 }];
 
-    /// Returns this load, with a quarter of the commands in a short run.
+    /// Returns this load, reduced to a quarter of its commands if `options` asks for a short run.
     pub(crate) const fn sized_for(self, options: &Options) -> Self {
         Self { commands: if options.is_short { self.commands / 4 } else { self.commands }, ..self }
     }
@@ -78,7 +79,7 @@ fn words(template: &str, number: &str) -> Vec<String> {
     template.split(' ').map(expand).collect()
 }
 
-/// A template in RESP, split at its numbers.
+/// A template encoded in RESP, and split at each `#`.
 pub(crate) struct Request {
     pieces: Vec<String>,
 }
@@ -100,7 +101,8 @@ impl Request {
     }
 }
 
-/// Runs a command once for each number on every side, so that all of its keys exist.
+/// Runs a command at every deployment, once for each number below `KEYS`, so that all of its keys
+/// exist.
 pub(crate) fn fill(sides: &[Deployment], template: &str) {
     let request = Request::new(template);
     let requests: Vec<String> = (0..KEYS).map(|number| request.encode(number)).collect();

@@ -1,4 +1,5 @@
-//! The parts that the benchmarks of real processes share.
+//! The parts that the benchmarks of real processes share. A *side* is one of the systems that a
+//! benchmark compares: Chickadee, or another server.
 //!
 //! - `options`: the arguments and environment variables of a run.
 //! - `peers`: finds the servers that Chickadee is compared with.
@@ -18,13 +19,13 @@ pub(crate) mod table;
 
 use std::time::Duration;
 
-/// Lets a part of a measurement pass.
+/// Sleeps for a fixed period of a measurement, such as the time over which idle cost is counted.
 #[expect(clippy::disallowed_methods, reason = "the time itself is what is measured")]
 pub(crate) fn sleep(duration: Duration) {
     std::thread::sleep(duration);
 }
 
-/// Returns the median of the rounds. Their number is odd.
+/// Returns the median of the rounds. The caller must pass an odd number of them.
 pub(crate) fn median(rounds: impl IntoIterator<Item = f64>) -> f64 {
     let mut sorted: Vec<f64> = rounds.into_iter().collect();
     sorted.sort_by(f64::total_cmp);

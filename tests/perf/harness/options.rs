@@ -57,7 +57,8 @@ impl Options {
         self.arguments.iter().map(parse).collect()
     }
 
-    /// Returns the parts that the arguments name, or all `parts` if there are no arguments.
+    /// Returns the parts of the benchmark that the arguments select, or all `parts` if there are no
+    /// arguments.
     pub(crate) fn parts<'a>(&self, parts: &[&'a str]) -> Result<Vec<&'a str>, String> {
         if self.arguments.is_empty() {
             return Ok(parts.to_vec());

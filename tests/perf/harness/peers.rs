@@ -17,7 +17,7 @@ struct Release {
     major: &'static str,
     /// The environment variable that names its program.
     variable: &'static str,
-    /// The copy that `.ci/install` installs.
+    /// The same release among the servers that `.ci/install` installs.
     installed: Server,
     /// A command that installs it.
     install: &'static str,
@@ -47,7 +47,7 @@ const RELEASES: [Release; 3] = [
     },
 ];
 
-/// A server that was found.
+/// An installed Redis or Valkey server to compare Chickadee with.
 pub(crate) struct Peer {
     /// The product and its version, such as `Valkey 9.1.0`.
     pub(crate) name: String,
@@ -61,14 +61,17 @@ impl Release {
         let text = String::from_utf8_lossy(&output.stdout);
         let version = text.strip_prefix(self.product)?.strip_prefix(" server v=")?;
         let version = version.split(' ').next()?;
-        // The server starts in another folder. Links must stay: Debian's `redis-server` is a link
-        // to `redis-check-rdb`, which acts by the name that it is called with.
+        // The path is made absolute, because the server starts in another folder. Symbolic links
+        // must not be resolved: Debian's `redis-server` is a link to `redis-check-rdb`, whose
+        // behaviour depends on the name that it is called with.
         let program = if program.is_file() { absolute(program).ok()? } else { program.into() };
         (version.split('.').next() == Some(self.major))
             .then(|| Peer { name: format!("{} {version}", self.product), program })
     }
 
-    /// Looks at the variable, then in `PATH`, then where `.ci/install` puts the server.
+    /// Returns the program that the environment variable names, or an error if that is not of this
+    /// release. If the variable is unset, looks in `PATH`, then where `.ci/install` puts the
+    /// server.
     fn find(&self) -> Result<Option<Peer>, String> {
         let Self { product, major, variable, .. } = self;
         if let Some(program) = env::var_os(variable).map(PathBuf::from) {

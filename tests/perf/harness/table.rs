@@ -2,13 +2,13 @@
 
 #![expect(clippy::print_stdout, reason = "the results of a benchmark")]
 
-/// A table whose head has been printed. An empty line follows it on drop.
+/// A table whose header has been printed. Dropping the table prints an empty line.
 pub(crate) struct Table {
     columns: usize,
 }
 
 impl Table {
-    /// Prints the head.
+    /// Prints the header.
     pub(crate) fn begin(columns: &[impl AsRef<str>]) -> Self {
         let table = Self { columns: columns.len() };
         table.row(columns);

@@ -1,4 +1,5 @@
-//! What cc93d0a and 83c2581 both offer to a program that embeds a node.
+//! The API for embedding a node that both builds of release 0.1.0 offer: commits cc93d0a and
+//! 83c2581.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

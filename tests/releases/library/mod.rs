@@ -1,7 +1,8 @@
 //! Programs written against the crate root of earlier releases still compile and run.
 //!
-//! Each file compiles against the releases that it names. Do not adapt a file to a change of the
-//! library. If the file needs a change, so would the programs that embed the library.
+//! Each file compiles against the releases that its first comment names by commit. Do not adapt a
+//! file to a change of the library. If the file needs a change, so would the programs that embed
+//! the library.
 
 mod both;
 mod only_83c2581;

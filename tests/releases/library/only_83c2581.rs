@@ -1,4 +1,5 @@
-//! What 83c2581 offers to a program that embeds a node, and cc93d0a lacks.
+//! The library API that release 0.1.0 (commit 83c2581) offers to a program that embeds a node, and
+//! that its first build (commit cc93d0a) lacks.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What cc93d0a offers to a program that embeds a node, and 83c2581 lacks.
+//! Tests the library API that the first build of 0.1.0 (commit cc93d0a) has and the release 0.1.0
+//! (commit 83c2581) lacks. The current code must still offer it.
 
 #![expect(deprecated, reason = "these names are aliases now")]
 

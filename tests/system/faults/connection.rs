@@ -8,7 +8,8 @@ use crate::support::resp::{Client, Reply};
 
 /// The timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for one reply. It is longer than the deadline of a command.
+/// The timeout for one reply. It is longer than the time after which a node gives up on a command
+/// and replies with an error.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why a command has no reply.

@@ -32,7 +32,7 @@ impl Sample {
 pub(crate) struct Counts {
     /// Every command.
     pub(crate) samples: Vec<Sample>,
-    /// Commands that were not retried after their connection broke.
+    /// Commands whose outcome is unknown because their connection broke, and that were not retried.
     pub(crate) unknown_by_connection: usize,
     /// Connections that broke or timed out after a command was sent.
     pub(crate) lost: usize,

@@ -16,7 +16,8 @@ pub(crate) enum Violation {
     Resurrected,
     /// A counter has an impossible value, or has decreased.
     Counter,
-    /// A claim was granted twice, or is held by a client that was not granted it.
+    /// A key that clients compete for with `SET NX` was granted twice, or is held by a client that
+    /// was not granted it.
     Claim,
     /// A read under load missed a write that was acknowledged before the read began.
     Stale,

@@ -2,8 +2,8 @@
 //!
 //! A client has its own keys and runs one command at a time, so its history is totally ordered. A
 //! key holds the last acknowledged value, or that of a later write of unknown outcome. Values are
-//! unique, so each identifies the command that wrote it. Claims (`SET NX`) are shared by all
-//! clients: each may be granted only once.
+//! unique, so each identifies the command that wrote it. A *claim* here is a key that all clients
+//! try to set with `SET NX`: it may be granted only once.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,8 +1,9 @@
 //! The load: writers and readers spread over all nodes, each with its own thread and connection.
 //!
-//! A client paces itself, and sends no burst after a long wait. Like a client library, it retries a
-//! command that was certainly not executed, at the next node if the connection broke. A command
-//! that may have been executed is retried only if it is idempotent.
+//! A client sends commands at a fixed rate. After a long wait it does not send a burst to catch up.
+//! Like a client library, it retries a command that was certainly not executed, at the next node if
+//! the connection broke. If the connection fails after a command was sent, the command may have
+//! been executed, and is retried only if it is idempotent.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,7 +35,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between two attempts of a command.
 const BACK_OFF: Duration = Duration::from_millis(3);
 
-/// How far a client may fall behind its pace and still catch up. Threads wake up late.
+/// How far a client may fall behind its schedule and still catch up. Some delay is normal, because
+/// sleeping threads wake up late. A client that is further behind restarts its schedule.
 const LATE_MAX: Duration = Duration::from_millis(20);
 
 /// Sleeps, to pace a client or to let a fault last.
@@ -71,7 +73,7 @@ pub(crate) struct Load {
 pub(crate) struct LoadResult {
     /// One history for each writer.
     pub(crate) histories: Vec<History>,
-    /// The claims of all writers.
+    /// The attempts of all writers to take shared keys with `SET NX`.
     pub(crate) claims: Claims,
     /// The statistics of writes.
     pub(crate) writes: Counts,
@@ -229,7 +231,7 @@ impl Worker {
     }
 
     /// Reads a counter, which must not be below its acknowledged increments. A value below this
-    /// client's previous read is only counted.
+    /// client's previous read is not in itself a violation: it is only counted in the statistics.
     fn read_counter(&mut self, shared: &LoadState, seen: &mut BTreeMap<usize, i64>) {
         let counter = self.rng.random_range(0..shared.counters.len());
         let acknowledged = shared.counters[counter].load(Ordering::Acquire);

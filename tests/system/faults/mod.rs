@@ -5,8 +5,8 @@
 //! about 2,000 commands a second and two read, spread over all nodes (`load`, `connection`). Each
 //! writer records the outcomes of its commands (`history`). In the end every key is read at every
 //! node. No acknowledged write may be missing, no deleted key may be back, counters must have
-//! possible values, and no claim may be granted twice (`findings`). Latencies are printed but not
-//! checked (`figures`). `proof` tests the checker itself.
+//! possible values, and no two clients may succeed with `SET NX` on the same key (`findings`).
+//! Latencies are printed but not checked (`figures`). `proof` tests the checker itself.
 //!
 //! The scenarios take minutes, so they are ignored by default:
 //! ```text
@@ -38,7 +38,8 @@ const LOADED: usize = 300_000;
 /// All nodes of a cluster of three.
 const ALL: [usize; NODES] = [0, 1, 2];
 
-/// Returns the node that each round hits. `CHICKADEE_ROUNDS` overrides the number of `rounds`.
+/// Returns the node to kill, restart or stall in each of `rounds` repetitions of a fault.
+/// `CHICKADEE_ROUNDS` overrides `rounds`.
 fn victims(rounds: usize) -> impl Iterator<Item = usize> {
     let rounds = env_number("CHICKADEE_ROUNDS", rounds as u64);
     ALL.into_iter().cycle().take(usize::try_from(rounds).expect("a small number"))
@@ -56,7 +57,8 @@ fn kills_lose_no_acknowledged_write_where_shortfall_is_an_error() {
     kill_in_turn("error");
 }
 
-/// Kills each node in turn, and restarts it after a moment with its id and no data.
+/// Kills each node in turn, and restarts it after a moment with the same node id but an empty
+/// store.
 fn kill_in_turn(shortfall: &str) {
     let mut scenario = Scenario::new("kill -9 of each node in turn", shortfall);
     scenario.start_load();
@@ -215,7 +217,7 @@ fn drop_datagrams(shortfall: &str) {
     for which in ["gossip", "peer"] {
         assert!(ports.contains(&node.address(which).port()), "{ports:?} are the node's");
     }
-    assert!(ports.len() > 2, "{ports:?}: it calls others from ports of their own");
+    assert!(ports.len() > 2, "{ports:?}: outgoing connections have their own ports");
     let mut next = now();
     for _ in 0..env_number("CHICKADEE_SECONDS", 30) {
         scenario.fault();

@@ -1,5 +1,5 @@
-//! Tests of the checker: it reports each kind of violation in a history that has it, and in no
-//! other.
+//! Tests of the checker: it reports each kind of violation in a history that has it, and not in a
+//! history without it.
 
 use super::findings::{Findings, Violation};
 use super::history::{Claims, CommandOutcome, Histories, History, Operation};
@@ -80,7 +80,7 @@ fn a_counter_that_is_wrong_or_went_back_is_found() {
     assert_eq!(
         found(&operations, "counter:0:2", Some("2")),
         [Violation::Counter; 2],
-        "raised twice to 1"
+        "two increments both returned 1"
     );
 }
 

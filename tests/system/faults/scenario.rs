@@ -38,7 +38,8 @@ pub(crate) fn env_number(name: &str, default: u64) -> u64 {
     value.map_or(default, |text| text.parse().expect("the variable is a number"))
 }
 
-/// A cluster under load. The load is dropped first, the nodes next.
+/// A cluster under load. The order of the fields matters: `load` is dropped before `cluster`, so
+/// the clients stop before the nodes do.
 pub(crate) struct Scenario {
     name: String,
     load: Option<Load>,
@@ -58,7 +59,9 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Starts three nodes with two copies of each slot. Both copies acknowledge writes.
+    /// Starts three nodes with two copies of each slot. Both copies acknowledge writes. `shortfall`
+    /// is the value of `cluster.acks_shortfall`: whether a write is accepted while a copy is
+    /// unavailable.
     pub(crate) fn new(name: &str, shortfall: &str) -> Self {
         let exclusive = exclusive();
         let shortfall_setting = format!("cluster.acks_shortfall={shortfall}");

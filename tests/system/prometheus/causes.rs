@@ -29,7 +29,8 @@ pub(crate) struct MonitoredCluster {
     pub(super) cluster: Cluster,
     prometheus: Prometheus,
     certificates: Certificates,
-    /// The fixed admin port of the third node.
+    /// The admin port of the third node. It is fixed so that Prometheus scrapes the same address
+    /// after the node is restarted or replaced.
     admin: u16,
 }
 

@@ -180,5 +180,5 @@ fn dashboards_and_data_source_are_provisioned() {
         assert!(!yaml.contains('\t'), "{file}: YAML allows no tabs");
     }
     let scrapes = fs::read_to_string(super::deployed("prometheus.yml")).unwrap();
-    assert!(scrapes.contains("scrape_interval: 10s"), "as the data source says");
+    assert!(scrapes.contains("scrape_interval: 10s"), "must equal Grafana's timeInterval");
 }

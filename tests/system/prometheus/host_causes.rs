@@ -1,5 +1,5 @@
-//! Alerts that are caused by the host: by its network (a namespace of the test's own), or by its
-//! clock (through `libfaketime`, if installed).
+//! Alerts that are caused by the host: by its network (the test's private network namespace), or by
+//! its clock (through `libfaketime`, if installed).
 
 use std::env::consts::ARCH;
 use std::path::Path;
@@ -49,7 +49,8 @@ impl MonitoredCluster {
         self.wait_healthy();
     }
 
-    /// Waits until no alert fires. A restarted node counts as overdue until its first repair round.
+    /// Waits until no alert fires. `ChickadeeAntiEntropyStalled` needs a wait of its own: a
+    /// restarted node reports 0 as the time of its last repair round until it has completed one.
     fn wait_healthy(&self) {
         self.cluster.wait_settled(3);
         wait_for("a completed repair round clears the alert", || {

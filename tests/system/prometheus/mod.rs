@@ -117,7 +117,7 @@ fn the_metrics_of_a_live_node_pass_promtool() {
     if let Some((succeeded, words)) = promtool(&["check", "metrics"], &metrics) {
         assert!(succeeded && words.trim().is_empty(), "{words}");
         let invalid = metrics.replace("# HELP chickadee_keys ", "# ");
-        assert!(!promtool(&["check", "metrics"], &invalid).unwrap().0, "it would find a fault");
+        assert!(!promtool(&["check", "metrics"], &invalid).unwrap().0, "the check can fail");
     }
 }
 
@@ -208,7 +208,7 @@ impl Certificates {
     }
 }
 
-/// The timeout for all queries to have series.
+/// How long to wait until every query returns at least one series.
 const ALL_SERIES_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// Generates traffic until each of `queries` has a series.
@@ -263,7 +263,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
     }
     wait_all_series(&prometheus, queries, &mut traffic);
     let wrong = "rate(chickadee_reads_total{result=\"hitt\"}[15s])".to_owned();
-    assert_eq!(prometheus.without_series(vec![wrong.clone()]), [wrong], "it would find a fault");
+    assert_eq!(prometheus.without_series(vec![wrong.clone()]), [wrong], "the check can fail");
 
     // No alert fires, except those that the traffic or a busy machine may cause.
     let expected = "ChickadeeSlow|ChickadeeEvictingHard";

@@ -20,8 +20,9 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts Prometheus, or returns `None` if it is not installed. The windows and delays of the
-    /// deployed rules are shortened from minutes to seconds.
+    /// Starts Prometheus, or returns `None` if it is not installed. `seed` is the admin address of
+    /// the node through which it discovers all nodes. The windows and delays of the deployed rules
+    /// are shortened from minutes to seconds.
     pub(crate) fn start(seed: SocketAddr) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let rules = fs::read_to_string(deployed("rules.yml")).unwrap();
@@ -31,7 +32,8 @@ impl Prometheus {
         });
         let shortened = shortened.collect::<Vec<_>>().join("\n");
         let shortened = shortened.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
-        // The new threshold is several times `SHORT_REPAIR_INTERVAL`.
+        // `ChickadeeAntiEntropyStalled` now fires after 20 s without a full repair pass. That is
+        // several times the nodes' `SHORT_REPAIR_INTERVAL`, so it does not fire for a healthy node.
         let shortened = shortened.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
         fs::write(folder.path().join("rules.yml"), shortened).unwrap();
         let config = format!(

@@ -1,8 +1,8 @@
 //! The operator's views: the status page in a real browser, and `top` on a terminal, while a node
 //! dies and the others restore its copies.
 //!
-//! The browser is Chromium. `tests/system/seen/run` runs its test and can update the README's
-//! picture.
+//! The browser is Chromium. `tests/system/seen/run` runs the test of the status page, and can
+//! update the README's picture.
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster shows something else has failed")]
 
@@ -68,7 +68,7 @@ fn check_usage(browser: &mut Browser) {
         (said.starts_with("user: takes") && browser.text("#total").contains("keys")).then_some(())
     });
     browser.run(&format!("usage.prefixes[0].prefix = {HOSTILE:?}; showUsage(); 0"));
-    assert!(browser.text("#prefix-rows").contains(HOSTILE), "a strange prefix is text");
+    assert!(browser.text("#prefix-rows").contains(HOSTILE), "markup in a prefix is shown as text");
     assert!(browser.text("#usage-said").contains(HOSTILE));
     assert_eq!(browser.run("document.images.length"), 0);
     browser.run("usage.prefixes[0].prefix = 'user:'; showUsage(); 0");
@@ -101,7 +101,7 @@ fn the_page_follows_a_node_failure_until_recovery() {
     let serves = browser.text("#ring .node:first-child .safe b").replace(',', "");
     assert_eq!(serves, status["ring"]["slots_primary"].to_string());
     browser.run(&format!("present.nodes[1].name = {HOSTILE:?}; turn(); 0"));
-    assert!(browser.text("#rows").contains(HOSTILE), "a strange name is text");
+    assert!(browser.text("#rows").contains(HOSTILE), "markup in a name is shown as text");
     assert_eq!(browser.run("document.images.length"), 0);
     check_usage(&mut browser);
     wait_for("the CPU is shown", || browser.text("#rows .c-cpu").ends_with('%').then_some(()));
@@ -120,7 +120,7 @@ fn the_page_follows_a_node_failure_until_recovery() {
     assert!(browser.text("#v-advice").contains("Do not restart another node now."));
     let serves = browser.text("#ring .node:first-child .safe b").replace(',', "");
     let status = cluster.nodes[0].status().unwrap();
-    assert_eq!(serves, status["ring"]["slots_primary"].to_string(), "with the only copies");
+    assert_eq!(serves, status["ring"]["slots_primary"].to_string(), "includes single-copy slots");
     for (width, dark) in [(1280, false), (1280, true), (700, false), (390, false)] {
         browser.screenshot("killed", Viewport { width, dark });
         let is_wider = "document.documentElement.scrollWidth > innerWidth";

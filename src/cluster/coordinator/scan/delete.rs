@@ -1,8 +1,9 @@
 //! `DELMATCH`: deletes the keys that match a pattern, at their primaries.
 //!
-//! The coordinator walks the slots as for `SCAN`. Each primary builds a small page of names, runs
-//! `UNLINK` on them, and returns only the count and its position. So locks, replication and key
-//! events work as for any other deletion.
+//! The coordinator walks the slots as for `SCAN`. Each primary builds a small *page*: the next key
+//! names of its slots. It runs `UNLINK` on those that match, and returns only the number of deleted
+//! keys and the position at which to resume. So locks, replication and key events work as for any
+//! other deletion.
 //!
 //! The walk advances past a page only when the page's deletion is acknowledged. It never reads a
 //! replica, which may lack the latest keys: a slot without a primary is retried until it has one.
@@ -263,8 +264,8 @@ impl Deletion<'_> {
     }
 }
 
-/// Returns the result of a `DELMATCH` command with a key count of 0, and with `next` as the cursor
-/// at which to continue. `None` means that the walk is complete.
+/// Builds the result of a `DELMATCH` command that continues at `next`, where `None` means that the
+/// walk is complete. The number of keys is left at 0 for the caller to set.
 fn step_before(next: Option<Cursor>) -> DeletionStep {
     DeletionStep {
         cursor: next.map_or(0, Cursor::to_number),

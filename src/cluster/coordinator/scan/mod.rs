@@ -5,7 +5,8 @@
 //! which it believes that node to be the primary (see the module `page`). So no slot is requested
 //! from two nodes at once. One such set of parallel requests is called a *round* here; it is
 //! unrelated to the rounds of ownership. If a node no longer serves a slot, or does not answer, the
-//! next members of the replica set are asked. They may answer as replicas, as for a read.
+//! next members of the replica set are asked. Those requests have the `failover` flag, which lets a
+//! replica answer from an in-sync copy.
 //!
 //! A position is a slot and a key hash, and means the same on every node. A scan can therefore
 //! resume on another node. Every key that exists throughout the scan is found exactly once. On the
@@ -217,7 +218,8 @@ impl ClusterHandle {
         Ok(found)
     }
 
-    /// Returns one of the first keys after a random position.
+    /// Returns a random one of the first keys found from a random slot onward. If those slots have
+    /// no key, it scans again from slot 0.
     async fn random_key(&self, db: Db, port: Port) -> Result<Option<Vec<u8>>, String> {
         let rng = &self.shared.rng;
         let asked = KeyNameFilter { visit_limit: RANDOM_KEYS, pattern: Raw(b"*"), kind: None };
@@ -241,7 +243,7 @@ impl ClusterHandle {
     ///
     /// The first round asks only the node that has the next slots. Later rounds cover as many
     /// further slots as should hold the keys still needed to reach `COUNT`, estimated from the
-    /// density so far.
+    /// number of keys per slot so far.
     async fn scan(&self, db: Db, options: &Scan<'_>, port: Port) -> Result<ScanResult, String> {
         let wanted = usize::try_from(options.count).unwrap_or(usize::MAX).min(SCAN_COUNT_MAX);
         let pattern = options.pattern.unwrap_or(b"*");
@@ -269,7 +271,8 @@ impl ClusterHandle {
             let pages =
                 if look == 0 { walk.round(asked).await? } else { walk.try_all(asked).await };
             next = walk.position().or(behind);
-            // Keys at or beyond the first unfinished position are left for a later call.
+            // The scan resumes at the first unfinished position. Drop the keys at or beyond it,
+            // because a later round or call will find them again.
             let beyond = next.filter(|_| pages.len() > 1 || !walk.refused.is_empty());
             let is_before =
                 |name: &Vec<u8>| beyond.is_none_or(|next| self.position_of(db, name) < next);
@@ -341,8 +344,8 @@ impl<'a> KeyScan<'a> {
         Some(Cursor { slot: end, ..Cursor::start(self.db) })
     }
 
-    /// Restricts the scan to the leading run of slots that one node serves. Returns the position
-    /// after them.
+    /// Restricts the scan to the leading run of slots that one node serves, at most
+    /// `SCAN_SLOTS_AT_FIRST`. Returns the position after them.
     fn keep_first_run(&mut self) -> Option<Cursor> {
         let first = self.remaining.iter().next()?;
         let end = self.keep_next(SCAN_SLOTS_AT_FIRST);
@@ -474,14 +477,14 @@ impl<'a> KeyScan<'a> {
         progressed || !done.is_empty()
     }
 
-    /// Returns which node to ask for refused slots: 0 for the primary, or else the number of a
-    /// member of the replica set, counted from 1.
+    /// Returns which node to ask for refused slots: 0 for the primary, or else an index into the
+    /// responsive members of the replica set, counted from 1.
     fn fallback_index(&self) -> usize {
         self.tries % (usize::from(self.cache.view().table.facts.replicas) + 1)
     }
 
-    /// Groups `slots` by the node to ask: the primary or, for refused slots, each member of the
-    /// replica set in turn.
+    /// Groups `slots` by the node to ask: the primary or, for refused slots, each responsive member
+    /// of the replica set in turn. On the cluster port, all slots go to this node.
     fn routes(&self, slots: &SlotSet) -> Routes {
         let shared = &self.cache.shared;
         if self.port == Port::Cluster {
@@ -506,8 +509,9 @@ impl<'a> KeyScan<'a> {
 }
 
 impl ClusterState {
-    /// Adds `slots` to the routes of their believed primaries. While a primary is unresponsive,
-    /// each of its slots goes to the first responsive member of the replica set, if there is one.
+    /// Adds each of `slots` to the route of the node that this node believes to be its primary.
+    /// While a primary is unresponsive, each of its slots goes to the first responsive member of
+    /// the replica set, if there is one.
     fn add_primaries(&self, view: &View, slots: &SlotSet, routes: &mut Routes) {
         let (mut known, mut unknown) = self.ownership.hints().by_node(slots);
         if !unknown.is_empty() {

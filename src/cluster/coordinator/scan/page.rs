@@ -1,6 +1,6 @@
-//! Builds one page of a scan: keys of the slots that this node serves, by slot and then in hash
-//! order. It serves a slot as its primary or, if the request has the `failover` flag, from any
-//! in-sync copy.
+//! Builds one *page* of a scan: the next keys of the slots that this node serves, by slot and then
+//! in hash order. A node serves a slot if it is the primary or, for a request with the `failover`
+//! flag, if its copy is in sync.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,8 @@ const PAGE_TIME: Duration = Duration::from_millis(20);
 pub(super) struct Page {
     /// Names that match, or may match: costly matches are left to the coordinator.
     pub(super) names: Vec<Vec<u8>>,
-    /// The number of keys visited or counted.
+    /// The number of keys visited, whether they match or not. For a request that asks for no names,
+    /// the number of all keys in the requested slots that the node serves.
     pub(super) count: u64,
     /// The position to resume at, unless the end was reached.
     pub(super) next: Option<(Slot, u64)>,

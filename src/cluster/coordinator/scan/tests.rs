@@ -186,8 +186,8 @@ async fn a_scan_misses_nothing_while_slots_change_hands() {
 #[tokio::test(start_paused = true)]
 async fn a_scan_returns_no_key_twice_after_a_slot_was_not_served() {
     let world = World::new(some_names());
-    // The first node can answer for all slots that any node serves, so each set of parallel
-    // requests yields one page of results.
+    // The first node is made the primary of every slot except `gap`, and cannot reach the nodes
+    // that hold `gap`. So all keys that the scan finds come from the first node.
     let cache = &world.caches[0];
     let gap = Slot::all().skip(200).find(|slot| !cache.view().placement.holds(NodeId(0), *slot));
     world.network.cut(NodeId(0), NodeId(1));

@@ -16,7 +16,8 @@ impl ClusterState {
     ///
     /// The plan has no syncs and no promotions while this node loads a snapshot or checks whether
     /// the snapshot is still valid. It also has no promotions while a node that was a member before
-    /// this node's restart may return with a newer copy.
+    /// this node's restart may return with a newer copy. If this node has declined custody for lack
+    /// of memory, the plan does not sync the slots of which it is the custodian.
     pub(in crate::cluster) fn plan(
         &self,
         view: &View,

@@ -75,7 +75,8 @@ struct ReportSummary<'a> {
     all_reported: bool,
     /// Whether a paused member may return with newer copies.
     awaits_paused: bool,
-    /// Whether a dead member is still on the ring. It may have been a custodian.
+    /// Whether a dead member is still on the ring. It may have been the custodian of any slot, and
+    /// so may have a newer copy even if it is outside that slot's replica set.
     awaits_dead: bool,
 }
 
@@ -165,11 +166,13 @@ impl<'a> ReportSummary<'a> {
     /// All of these must hold:
     ///
     /// - the slot has no primary, and no copy is in sync;
-    /// - there is no dead or paused member that might still have a copy;
+    /// - no absent member might still have a copy: no member of the replica set is gone, no other
+    ///   member on the ring is paused and, if any node restored a copy, none on the ring is dead;
     /// - this node has the newest of the copies restored after a restart, even if it is outside the
     ///   replica set.
     ///
-    /// If no node restored a copy, the first member of the replica set is chosen.
+    /// If no node restored a copy, the first member of the replica set is chosen, unless it is
+    /// joining.
     fn is_last_copy(&self, slot: Slot) -> bool {
         let view = self.known.view;
         let mut set = view.replica_set(slot);
@@ -210,14 +213,16 @@ impl<'a> ReportSummary<'a> {
     }
 }
 
-/// Decides for one slot whether this node syncs it, asks for it, takes it or drops it.
+/// Decides for one slot whether this node syncs it, requests its handover, takes it, promotes its
+/// own copy or drops that copy.
 fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
     let PlanInput { view, own, asking, syncing, stored, .. } = *summary.known;
     let is_primary = own.primary.contains(slot);
     let in_sync = own.in_sync.contains(slot);
     let assigned = view.target.holds(view.me, slot);
     // Slots of which this node is the custodian do not count towards the sync progress, so they
-    // never make this node unready. Such slots might never be handed over to this node.
+    // never make this node unready. This node might never get such a slot in sync, for example if
+    // it lacks the memory.
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);

@@ -58,7 +58,7 @@ impl Fixture {
         if NodeId(number) == self.table.me {
             return &mut self.own;
         }
-        &mut self.words.get_mut(&NodeId(number)).expect("a node of the scene").report
+        &mut self.words.get_mut(&NodeId(number)).expect("a node of the fixture").report
     }
 
     fn view(&self) -> View {
@@ -145,7 +145,7 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
-    let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
+    let word = scene.words.get_mut(&NodeId(2)).expect("a node of the fixture");
     word.sees_more_members = view.lacks_any_of(&[NodeId(0)]);
     assert!(scene.plan().takes.is_empty());
 }
@@ -157,7 +157,7 @@ fn a_slot_is_free_only_where_every_member_is_known() {
     let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
-    let word = scene.words.get_mut(&NodeId(2)).expect("a node of the scene");
+    let word = scene.words.get_mut(&NodeId(2)).expect("a node of the fixture");
     word.sees_more_members = view.lacks_any_of(&[NodeId(9)]);
     assert!(scene.plan().takes.is_empty());
 }
@@ -172,7 +172,7 @@ fn a_suspect_member_is_heard_and_a_dead_one_is_not() {
     let view = scene.view();
     assert_eq!(view.live_members(), [NodeId(0), NodeId(3)]);
     let lacks = |node| view.lacks_any_of(&[NodeId(0), NodeId(node), NodeId(3)]);
-    assert!(!lacks(0) && !lacks(2), "a member that left is not missed");
+    assert!(!lacks(0) && !lacks(2), "a suspect or left member is not lacking");
     assert!(lacks(1) && lacks(9), "one is dead, and one is not known");
 }
 
@@ -181,7 +181,7 @@ fn the_report_of_a_node_that_was_taken_for_dead_and_came_back_counts() {
     let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);
     let free = scene.plan().takes;
     scene.table.members[2].identity.generation = Generation(2);
-    assert_eq!(scene.plan().takes, free, "it did not restart, so its report has the old number");
+    assert_eq!(scene.plan().takes, free, "without a restart, the old generation is reported");
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn the_next_in_sync_member_takes_over_from_an_unreachable_primary() {
     let mut scene = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Suspect);
     let its_slots = scene.words[&NodeId(0)].report.primary.clone();
     scene.words.get_mut(&NodeId(0)).expect("a peer").fresh = false;
-    assert!(scene.plan().takes.is_empty(), "it may be healthy");
+    assert!(scene.plan().takes.is_empty(), "a suspect primary may be healthy");
     scene.unreachable.insert(NodeId(0));
     let taken = scene.plan().takes;
     assert!(!taken.is_empty() && taken.iter().all(|slot| its_slots.contains(slot)));
@@ -212,7 +212,7 @@ fn an_unreachable_copy_prevents_promotion() {
     scene.unreachable.insert(NodeId(1));
     assert_eq!(scene.plan().promotes.len(), free);
     scene.word(1).in_sync = SlotSet::full();
-    assert!(scene.plan().promotes.is_empty(), "it may be back any moment");
+    assert!(scene.plan().promotes.is_empty(), "the unreachable node may return with its copy");
 }
 
 #[test]
@@ -262,6 +262,6 @@ fn the_newest_kept_copy_is_declared_in_sync_whether_its_node_is_of_the_set_or_no
         assert_eq!(scene.plan().promotes.contains(slot), me == 1, "node {me}");
         let last = scene.word(2);
         (last.kept, last.kept_slots) = (LOADING, SlotSet::new());
-        assert_eq!(scene.plan().promotes.contains(slot), me == 2, "it may find a newer one");
+        assert_eq!(scene.plan().promotes.contains(slot), me == 2, "node 2 may load a newer copy");
     }
 }

@@ -6,9 +6,9 @@
 //!
 //! A node that sees a change or a problem runs a full round, and puts an *alarm* into its requests.
 //! It runs such rounds until a round finds the cluster settled, which needs the answer of every
-//! member. A node that receives an alarm returns to full rounds. So no node keeps an old report for
-//! longer than it would if all rounds were full, unless the report's author cannot reach the node
-//! that keeps it.
+//! member. A node that receives an alarm returns to full rounds. So when a node's slot report
+//! changes, its alarm makes the other members fetch the new report no later than they would if all
+//! rounds were full. The exception is a member that the node cannot reach.
 //!
 //! `schedule` chooses the kind of each round.
 
@@ -170,7 +170,8 @@ impl ClusterHandle {
 
 /// Returns whether the reports of a full round leave nothing to do for any node:
 ///
-/// - Every member on the ring is alive and active, and has reported in this round.
+/// - Every member that is on the ring or not gone is alive and active, and has reported in this
+///   round.
 /// - Each has this node's placement, and exactly its assigned slots in sync, none of them doubtful.
 /// - None is fenced, has copies from before a restart, or sees a live member that is dead or
 ///   unknown here.

@@ -75,9 +75,10 @@ impl Claim {
             if is_equal {
                 self.lone.remove(slot);
             }
-            // A stale copy is always merged. Of the others, skip one that started empty (under the
-            // hollow term). Also skip one that has the same term as this node's copy, if this node
-            // began that term: no other node wrote under it.
+            // A stale copy is always merged, because after a partition it may be the one with the
+            // acknowledged writes. Of the others, skip one that started empty (under the hollow
+            // term). Also skip one that has the same term as this node's copy, if this node began
+            // that term: no other node wrote under it.
             if held.is_stale || !held.term.is_hollow() && !is_own_term {
                 self.copies.entry(node).or_default().push((slot, held.digest));
             }
@@ -92,9 +93,9 @@ impl Claim {
         Some((node, digests))
     }
 
-    /// Truncates `differing` to `PULLS_PER_ROUND_MAX` slots, because the round waits for the pull.
-    /// The claim gives up the other slots, which a later round can claim again. Returns whether
-    /// there were any such slots.
+    /// Truncates `differing` to `PULLS_PER_ROUND_MAX` slots, because the round waits for the pull,
+    /// so a long pull would delay the takeover of all claimed slots. The claim gives up the other
+    /// slots, which a later round can claim again. Returns whether there were any such slots.
     pub(super) fn defer_excess(&mut self, differing: &mut Vec<Slot>) -> bool {
         let later = differing.split_off(differing.len().min(PULLS_PER_ROUND_MAX));
         if !later.is_empty() {

@@ -20,9 +20,11 @@ use crate::types::{NodeId, Slot, SlotSet, WallMillis};
 pub(in crate::cluster) enum Effect {
     /// Record that a member answered a ping.
     NoteAnswered(NodeId),
-    /// Read how many answers these members have given so far, for `handle_answer_counts`.
+    /// Read how many calls each of these members has answered so far, for `handle_answer_counts`. A
+    /// higher count than before shows that the member has answered in between.
     CountAnswers(Vec<NodeId>),
-    /// Stop waiting for the acknowledgements and handovers of the unreachable members.
+    /// Stop waiting for the unreachable members to acknowledge writes, and abandon the handovers
+    /// that this node has requested from them.
     GiveUpUnreachable,
     /// Begin an exchange of slot reports with these members, for `handle_exchange_begun`.
     BeginExchange(Vec<NodeId>),
@@ -32,20 +34,21 @@ pub(in crate::cluster) enum Effect {
     SetClock,
     /// Read the current [`Epoch`], for `handle_epoch`.
     ReadEpoch,
-    /// Read the slot reports and mark doubtful copies for repair, for `handle_reports`.
+    /// Read the peers' slot reports, for `handle_reports`. Also mark for repair the doubtful copies
+    /// that they report, in the slots of which this node is the primary.
     ReviewReports,
     /// List the copies that were in sync at the last fence, for `handle_fenced_slots`.
     ListFencedSlots,
     /// Check this node's copies of `slots` against the other members' terms, and lift the fence.
-    /// `count` is the number of fences so far: if another has occurred since it was read, the node
-    /// stays fenced.
+    /// `count` is the number of fences that `ListFencedSlots` read. If the node has been fenced
+    /// again since then, it stays fenced.
     LiftFence { count: u64, slots: SlotSet, terms: BTreeMap<NodeId, Terms> },
     /// Make a plan from these slot reports, for `handle_plan`.
     MakePlan(BTreeMap<NodeId, PeerReport>),
     /// Carry out the local part of a plan, for `handle_plan_started`.
     StartPlan(Box<RoundPlan>),
-    /// Compare these copies with this node's, and record their terms in this node's slot headers,
-    /// for `handle_comparisons`.
+    /// Compare these copies with this node's, for `handle_comparisons`. Also record their terms in
+    /// this node's slot headers, so that it chooses a higher term if it becomes the primary.
     CompareCopies(Vec<PeerCopy>),
     /// Find the slots in which this node's digest differs from the given node's, for
     /// `handle_differing_slots`.
@@ -67,7 +70,7 @@ pub(in crate::cluster) struct Epoch {
 #[derive(Debug)]
 pub(in crate::cluster) struct SilentMember {
     pub(in crate::cluster) node: NodeId,
-    /// The number of answers that it has given so far.
+    /// The number of this node's calls that it has answered so far.
     pub(in crate::cluster) answers: u64,
     /// The members through which it is pinged; `None` if it is not pinged at all, because its peer
     /// address is unknown.
@@ -78,7 +81,7 @@ pub(in crate::cluster) struct SilentMember {
 #[derive(Debug)]
 pub(in crate::cluster) struct RoundPlan {
     pub(in crate::cluster) plan: Plan,
-    /// The slots of which this node was the primary.
+    /// The slots of which this node was the primary when it made the plan.
     pub(in crate::cluster) primary: SlotSet,
     pub(in crate::cluster) peers: BTreeMap<NodeId, PeerReport>,
 }
@@ -88,8 +91,8 @@ pub(in crate::cluster) struct RoundPlan {
 pub(in crate::cluster) struct PlanStart {
     /// The replication queues that have something to send.
     pub(in crate::cluster) to_drive: ToDrive,
-    /// Whether former members of a replica set must still keep their copies, until queued writes or
-    /// repairs complete.
+    /// Whether a former replica of one of this node's primary slots may drop its copy as soon as
+    /// queued writes or repairs complete. The round then does not count as idle.
     pub(in crate::cluster) is_settling: bool,
     /// The handovers that are now registered as pending.
     pub(in crate::cluster) handovers: Vec<(NodeId, Arc<SlotSet>)>,
@@ -113,7 +116,7 @@ pub(in crate::cluster) struct CopyComparison {
     pub(in crate::cluster) copy: PeerCopy,
     /// Whether both have the same digest.
     pub(in crate::cluster) is_equal: bool,
-    /// Whether both follow the same term, and this node began that term.
+    /// Whether both copies have the same term, and this node was the primary under that term.
     pub(in crate::cluster) is_own_term: bool,
 }
 

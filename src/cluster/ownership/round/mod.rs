@@ -16,9 +16,10 @@
 //!   left, and then passes in the next answer, until the round [is over](Round::is_over)
 //!   (`reconcile`).
 //!
-//! The round is abandoned if the members change while it waits for answers: the answers may show a
-//! slot without a primary although its primary has returned. The next round starts from scratch, so
-//! a lost message only causes a delay of one round, and never loses a slot.
+//! The round is abandoned if the members change or this node is fenced while the round waits for
+//! answers: the answers may show a slot without a primary although its primary has returned. The
+//! next round starts from scratch, so a lost message only causes a delay of one round, and never
+//! loses a slot.
 
 mod claim;
 pub(super) mod effect;
@@ -93,7 +94,8 @@ pub(in crate::cluster) enum Subject {
     PresenceOf(NodeId),
     /// The node's slot report.
     Report,
-    /// The node's copies and their terms.
+    /// The descriptions of the node's copies, with their terms and digests. The request is named
+    /// `Terms`, and this module calls its answer *the terms* of the slots.
     Terms,
 }
 
@@ -117,7 +119,7 @@ enum Step {
 pub(in crate::cluster) struct Round {
     view: Arc<View>,
     fences: u64,
-    /// Extra news that the requests for slot reports carry: this node's changed statistics, or an
+    /// The notice that the requests for slot reports carry: this node's changed statistics, or an
     /// alarm that makes the receiver ask all members for their reports.
     notice: Option<RoundNotice>,
     step: Step,
@@ -267,7 +269,8 @@ impl Round {
         self.step = Step::Over;
     }
 
-    /// Returns whether the answers of this round may no longer be true.
+    /// Returns whether the answers of this round may no longer be true: since it began, this node
+    /// has been fenced or the member table has been replaced.
     fn is_outdated(&self, epoch: &Epoch) -> bool {
         epoch.fences != self.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
     }
@@ -355,7 +358,7 @@ impl Round {
         }
     }
 
-    /// Starts a plan, unless the round became outdated while it was made.
+    /// Starts a plan, unless the round became outdated while the plan was being made.
     pub(super) fn handle_plan(&mut self, plan: RoundPlan, epoch: &Epoch) {
         if self.is_outdated(epoch) {
             return self.end();

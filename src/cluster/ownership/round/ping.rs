@@ -66,7 +66,7 @@ mod tests {
         let mut pinged = PingState::new(witnesses.len(), is_sure);
         for said in witnesses {
             pinged.handle_witness(*said);
-            assert!(!pinged.is_final(), "it may answer this node yet");
+            assert!(!pinged.is_final(), "the direct ping is still in flight");
         }
         pinged.handle_own(false);
         assert!(pinged.is_final());
@@ -76,10 +76,10 @@ mod tests {
     #[test]
     fn a_member_is_unreachable_only_if_a_witness_finds_it_so_too() {
         assert!(is_unreachable(false, &[None, Some(false)]));
-        assert!(!is_unreachable(false, &[Some(false), Some(true)]), "it is well");
+        assert!(!is_unreachable(false, &[Some(false), Some(true)]), "a witness got an answer");
         assert!(!is_unreachable(false, &[None, None]), "this node is the one that is cut off");
-        assert!(!is_unreachable(false, &[]), "one of the last two, where others are missed");
-        assert!(is_unreachable(true, &[]), "there were only two");
+        assert!(!is_unreachable(false, &[]), "no witness is left, and members are dead");
+        assert!(is_unreachable(true, &[]), "the cluster has only two members");
     }
 
     #[test]

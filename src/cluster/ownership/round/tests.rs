@@ -89,7 +89,7 @@ impl Simulation {
 
     /// Starts a round on a node, or performs the round's next action.
     fn advance(&mut self, node: NodeId) {
-        let (shared, round) = self.nodes.get_mut(&node).expect("it runs");
+        let (shared, round) = self.nodes.get_mut(&node).expect("the node is running");
         let act = match round {
             Some(running) if running.is_over() => return *round = None,
             Some(running) => running.poll(),
@@ -139,7 +139,7 @@ impl Simulation {
             Message::AskHandover { of, from, slots, attempt } => {
                 let Some((shared, _)) = self.nodes.get(&of) else { return };
                 // This test runs no repair, so clear the dirty slots by hand.
-                let link = shared.replication.link(from).expect("it is known");
+                let link = shared.replication.link(from).expect("the peer has a link");
                 slots.iter().for_each(|slot| link.dirty_slots().clear(slot));
                 let given = shared.hand_over(&shared.view(), from, &slots);
                 self.in_flight.push(Message::HandedOver {
@@ -179,7 +179,7 @@ impl Simulation {
         for (node, (shared, _)) in &self.nodes {
             let mut table = table_of(*node, &[0, 1, 2].map(|node| (node, Phase::Active)));
             let of_dead = table.members.iter_mut().find(|it| it.identity.node == dead);
-            of_dead.expect("it was a member").state = MemberState::Dead;
+            of_dead.expect("the dead node is a member").state = MemberState::Dead;
             shared.publish(table.into());
         }
     }
@@ -187,7 +187,7 @@ impl Simulation {
 
 /// Returns a node's answer to a request.
 fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
-    match Request::decode(request).expect("it is understood") {
+    match Request::decode(request).expect("a valid request") {
         Request::SlotReport { known, heard, .. } => shared.answer_report(known, heard),
         Request::Terms { slots, claims } => Response::Terms(shared.ownership.describe_copies(
             &shared.store,
@@ -253,7 +253,7 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
         while !is_given(&sim) {
             sim.step();
         }
-        assert!(slots.iter().all(|slot| sim.primaries(*slot).is_empty()), "nobody has them now");
+        assert!(slots.iter().all(|slot| sim.primaries(*slot).is_empty()), "no primary yet");
         sim.kill(NodeId(0));
         for _ in 0..200 {
             sim.step();
@@ -270,7 +270,7 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         let sim = Simulation::new(0);
         let other = NodeId(1);
         let shared = sim.of(NodeId(0));
-        let link = shared.replication.link(other).expect("it is known");
+        let link = shared.replication.link(other).expect("the peer has a link");
         let mut round = begin_round(shared, None);
         round.answers.insert(other, link.health.answers());
         round.step = Step::Pings([(other, PingState::new(0, true))].into());

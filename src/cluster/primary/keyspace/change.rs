@@ -70,8 +70,9 @@ impl SlotKeyspace<'_> {
             is_empty = noting.is_changed && collections::is_empty(noting.blocks.view());
             noting.is_changed
         };
-        // A command is not refused for lack of memory if it removes data, or if its operation has
-        // already written something.
+        // A command is not refused for lack of memory if it has no `DENYOOM` flag (for example, a
+        // command that removes data), if its operation has already written something, or if
+        // `may_exceed_limit` allows it.
         let command = self.command;
         let may_pass = self.wrote || self.may_exceed_limit(false, 0);
         let takes = || !command.row().needs_memory();

@@ -2,8 +2,8 @@
 //!
 //! It stamps versions, reserves memory, and records writes for replication. An edit reports how
 //! much memory it needs. If that is not available and the operation has written nothing yet, the
-//! operation runs again after eviction. The submodule `change` edits collections, and `event` names
-//! the keyspace events.
+//! operation runs again after eviction, provided that `may_repeat` is set. The submodule `change`
+//! edits collections, and `event` names the keyspace events.
 
 mod change;
 mod event;
@@ -40,8 +40,9 @@ use crate::types::{
 
 use super::execute::{Operation, ReplyTo};
 
-/// The size of the smallest value whose edits are replicated as deltas. Smaller ones are sent
-/// whole.
+/// The size of the smallest value whose edits are replicated as deltas. A *delta* has only the
+/// changed bytes, and applies to one version of the value, its *base version*. Smaller values are
+/// sent whole.
 const DELTA_VALUE_MIN: usize = 512;
 /// The size from which a collection's deltas are sent even to nodes that may lack the base version.
 /// Such a node reports that, and receives the full value once.
@@ -211,7 +212,8 @@ impl<'a> SlotKeyspace<'a> {
     fn wake_blocked(&self, name: &[u8]) {
         if self.shared.waits.has_waiters() {
             let there = self.live(name).and_then(EntryRef::kind);
-            // Treat the stream as gone, so that all consumers of a destroyed group wake up.
+            // After `XGROUP DESTROY`, report the stream as missing, so that all consumers of the
+            // destroyed group wake up.
             let there = there.filter(|_| self.command != Id::XGroupDestroy);
             let is_taken = blocking::awaited_kind(self.command.row()).is_some();
             self.shared.waits.key_changed(self.place(name).stored(), there, is_taken);
@@ -372,8 +374,10 @@ impl<'a> SlotKeyspace<'a> {
         Ok(())
     }
 
-    /// Returns whether the store may briefly exceed its limit. With eviction enabled, that is
-    /// better than refusing an operation that cannot run again.
+    /// Returns whether the store may briefly exceed its limit. With eviction enabled, it may do so
+    /// for an operation that cannot run again, if eviction could free `bytes` afterwards: that is
+    /// better than refusing the operation. It may also do so if `is_light`, which means that the
+    /// edit writes no bytes of the value.
     fn may_exceed_limit(&self, is_light: bool, bytes: usize) -> bool {
         let store = &self.shared.store;
         // These commands remove their source key under the same lock, so they need no additional
@@ -436,8 +440,9 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Returns whether a delta may be replicated instead of the value: most of the value is
     /// unchanged, and every receiver is in sync. `value` and `part` are the lengths of the whole
-    /// value and of its changed part. The edits of a collection of at least `LARGE_COLLECTION`
-    /// bytes are sent as deltas without this check.
+    /// value and of its changed part. `edit_collection` does not call this for a collection of at
+    /// least `LARGE_COLLECTION` bytes: it sends a small change to such a collection as a delta even
+    /// to receivers that are out of sync.
     fn can_send_delta(&self, value: usize, part: usize) -> bool {
         let Some(view) = self.view.filter(|_| value >= DELTA_VALUE_MIN && part <= value / 2) else {
             return false;

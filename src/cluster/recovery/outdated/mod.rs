@@ -1,10 +1,11 @@
 //! Decides whether an *outdated* snapshot may be used: one that is older than `tombstone_grace`, or
 //! whose time is ahead of this node's clock.
 //!
-//! The tombstones of later deletions may be gone everywhere, so such a snapshot is safe only if the
-//! cluster has not served clients since the snapshot was taken. The evidence is in the slot
-//! reports: until every slot has a primary again, a restarted node reports in `SlotReport::kept`
-//! the clock that its previous run had reached. Afterwards it reports 0.
+//! Keys may have been deleted after the snapshot, and their tombstones may be gone from all nodes,
+//! so the snapshot could bring those keys back. It is therefore safe only if the cluster has not
+//! served clients since the snapshot was taken. The evidence is in the slot reports: until every
+//! slot has a primary again, a restarted node reports in `SlotReport::kept` the clock that its
+//! previous run had reached. Afterwards it reports 0.
 //!
 //! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes do
 //! not become the primary of the slots for which this node reports the newest copy.
@@ -33,7 +34,8 @@ pub struct OutdatedSnapshot {
 /// The decision on an outdated snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotFate {
-    /// All former members are back, and none of them kept running after the snapshot.
+    /// All former members are back, and none of them kept running for longer than
+    /// `Evidence::tolerance` after the snapshot.
     Usable,
     /// The cluster continued without this node, and other nodes have the later state.
     Superseded,

@@ -1,4 +1,5 @@
-//! Tests of the decision on an outdated snapshot, with synthetic slot reports.
+//! Tests of the decision whether a node may use an *outdated* snapshot: one that is older than
+//! `tombstone_grace`, or whose time is ahead of the node's clock. The slot reports are synthetic.
 
 use crate::types::SlotSet;
 
@@ -55,7 +56,7 @@ fn fate(reports: &[SlotReport]) -> Option<SnapshotFate> {
 fn a_snapshot_is_usable_if_no_member_ran_on() {
     assert_eq!(fate(&[stopped(-DAY), stopped(60)]), Some(Usable));
     assert_eq!(fate(&[stopped(5), crashed(10)]), Some(Usable));
-    assert_eq!(fate(&[stopped(5), serving(stopped(9))]), Some(Usable), "it has decided first");
+    assert_eq!(fate(&[stopped(5), serving(stopped(9))]), Some(Usable), "a peer decided first");
     assert_eq!(fate(&[stopped(5), stopped(9), SlotReport::default()]), Some(Usable), "a new node");
 }
 

@@ -82,8 +82,9 @@ enum ExistingCopy {
         /// The clock up to which the copy should have every write.
         as_of: u64,
     },
-    /// A copy that could not be proved equal. If the target has entries that the source lacks, a
-    /// later repair transfers them, not the sync.
+    /// A copy that could not be proved equal. The sync does not handle entries that only the target
+    /// has. A later repair transfers them to the source, or removes them if they are not newer than
+    /// `as_of`.
     Something {
         /// The clock up to which the target had every write. If the source lacks an entry that is
         /// not newer than this clock, the entry was deleted or evicted.
@@ -252,8 +253,8 @@ impl ClusterHandle {
 
     /// Returns a future for the final item of a scanned slot (`Synced` or `Declined`). It is ready
     /// once the writes queued for the target during the scan have been answered or lost. Returns
-    /// `None` if one of those writes was already lost, or if this node has lost or retaken the
-    /// primary role.
+    /// `None` if one of those writes was already lost, if this node is no longer the primary under
+    /// `term`, or if it has stopped replicating the slot to the target.
     fn close_slot(
         &self,
         link: Arc<Link>,
@@ -275,8 +276,9 @@ impl ClusterHandle {
         if let SyncScope::AllThenRepair(until) = part {
             link.set_dirty(slot);
             if !term.is_hollow() {
-                // Cap the watermark, so that a target whose clock was wrong cannot push the slot's
-                // future versions ahead.
+                // `until` comes from the target, and the slot's new versions must exceed every
+                // watermark. Cap `until` at this node's clock, so that a target whose clock was
+                // wrong cannot push those versions into the future.
                 watermarks::raise(header, target, until.min(as_of));
             }
         } else {
@@ -431,9 +433,9 @@ struct WalkPosition {
 }
 
 impl ClusterState {
-    /// Returns whether this node still replicates the slot to `target` under `term`. In the
-    /// meantime, the target may have answered an earlier write by saying that it does not hold the
-    /// slot. This node has then stopped sending it writes.
+    /// Returns whether this node still replicates the slot to `target` under `term`. Replication
+    /// can end during a sync even if the term stays the same: if the target answers an earlier
+    /// write by saying that it does not hold the slot, this node stops sending it writes.
     fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
         let follows =
             header.followers.contains(&target) || self.view.load().placement.holds(target, slot);
@@ -462,7 +464,8 @@ impl ClusterState {
                 return None;
             }
             // Only a stale copy can have writes that the source never saw. A copy from before a
-            // restart got all its writes from a primary.
+            // restart got all its writes from a primary. `u64::MAX` therefore tells the source that
+            // every entry that only this copy has was deleted or evicted.
             Some((slot, ExistingCopy::Something { as_of: u64::MAX }))
         });
         had.collect()

@@ -72,7 +72,9 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
     }
 }
 
-/// If the source kept its role, a slot without writes would be requested and refused forever.
+/// Without writes to the slot, no answer to a write tells the source of the higher term. If the
+/// sync did not depose it either, the target would request the slot and reject the source's data
+/// forever.
 #[tokio::test(start_paused = true)]
 async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     let (source, target) = source_and_target();
@@ -104,11 +106,11 @@ fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     shared.store.lock(stale).header_mut(stale).copy = copy;
     let slots = slots.into_iter().collect();
     let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.existing_copies(&slots)).collect();
-    let had = tries.last().expect("there are some");
+    let had = tries.last().expect("the range of tries is not empty");
     assert!(matches!(had[&kept], ExistingCopy::Something { as_of: u64::MAX }));
     assert!(
         matches!(had[&stale], ExistingCopy::Something { as_of: 5 }),
-        "its clock when it became stale"
+        "a stale copy reports the clock at which it became stale"
     );
 }
 
@@ -127,7 +129,7 @@ async fn a_message_is_sent_before_it_is_too_old() {
     sender.mark_read_time();
     sender.buffer.push(0);
     sender.end_step().await.unwrap();
-    assert!(sent.try_recv().is_err(), "it is young");
+    assert!(sent.try_recv().is_err(), "the buffer is younger than `MESSAGE_AGE_MAX`");
     clock.skip(MESSAGE_AGE_MAX);
     sender.end_step().await.unwrap();
     assert_eq!(sent.try_recv().unwrap().bytes.len(), 1);

@@ -1,4 +1,4 @@
-//! Builds a value from a payload in the format of Redis or Valkey.
+//! Builds a value from a `DUMP` payload in the format of Redis or Valkey.
 
 use crate::collections::{
     EntryId, Group, HashMut, ListMut, Pending, SetMut, SortedMut, StreamHead, StreamMut,
@@ -133,7 +133,7 @@ impl ValueBuilder {
                 let pending = Pending { consumer: self.consumer, since: delivered_at.0, count };
                 StreamMut::new(blocks).set_pending(group.number, entry_id(id), pending);
             }
-            // Drop these records: Redis needs them only for the idempotent forms of `XADD`.
+            // A stream's producers are dropped: Redis needs them only for idempotent `XADD`.
             Item::Producers(_) => {}
         }
         Some(())

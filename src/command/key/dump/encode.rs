@@ -1,4 +1,4 @@
-//! Turns a value into a payload in the format of Redis.
+//! Encodes a value as the payload that `DUMP` returns, in Redis's RDB format.
 
 use std::collections::BTreeMap;
 

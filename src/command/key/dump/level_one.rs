@@ -4,7 +4,7 @@
 //! hash seed. Sizes are in bytes:
 //!
 //! ```text
-//! version (1) │ type (1) │ items, each after its length (4) │ hash of the rest (8)
+//! version (1) │ type (1) │ items, each after its length (4) │ hash of all preceding bytes (8)
 //! ```
 
 use xxhash_rust::xxh3::xxh3_64;

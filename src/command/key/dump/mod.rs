@@ -1,8 +1,9 @@
 //! `DUMP` and `RESTORE`.
 //!
 //! A payload has the format of Redis, which `encode` writes and `decode` reads. At cluster level 1,
-//! `DUMP` writes the format of `level_one` instead: nodes of the first release read only that
-//! format, and they fetch values from their peers with `DUMP`. `RESTORE` reads both at every level.
+//! `DUMP` writes Chickadee's own format instead (submodule `level_one`): nodes of the first release
+//! read only that format, and they fetch values from their peers with `DUMP`. `RESTORE` reads both
+//! formats at every level.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 

@@ -1,5 +1,5 @@
-//! Tests of payloads that no real server would write. `tests/nodes/export.rs` tests ordinary
-//! payloads against real servers.
+//! Tests of `DUMP` and `RESTORE`: format versions, size limits, and payloads that no real server
+//! would write. `tests/nodes/export.rs` tests ordinary payloads against real servers.
 
 use crate::command::{MemoryKeyspace, OwnedEntries, execute, table};
 use crate::rdb::format::{TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};

@@ -142,7 +142,7 @@ fn split_and_heal(nodes: usize, seed: u64) -> f64 {
     for observer in 0..nodes {
         let gone = net.core(observer).members().filter(|member| member.is_gone()).count();
         let other = if observer < nodes / 2 { nodes - nodes / 2 } else { nodes / 2 };
-        assert_eq!(gone, other, "seed {seed}: the halves hold each other for dead");
+        assert_eq!(gone, other, "seed {seed}: each half considers the other dead");
     }
     for host in &mut net.hosts {
         host.side = 0;
@@ -201,7 +201,7 @@ fn a_leaving_node_is_known_to_have_left_in_a_second() {
             assert_eq!(net.count(MemberState::Dead), 0, "left is not dead");
             net.crash(1);
             net.run(Duration::from_mins(1));
-            assert!(net.all_see(1, MemberState::Left), "who left does not come back");
+            assert!(net.all_see(1, MemberState::Left), "a member that left stays left");
         }
         println!("N={nodes}, loss {loss}: leave known to all, worst {worst:.2} s");
         assert!(worst <= goal);
@@ -249,7 +249,7 @@ fn a_dead_member_loses_its_place_everywhere_after_the_grace() {
     net.run(Duration::from_secs(6));
     let observers: std::collections::BTreeSet<usize> =
         net.removed.iter().map(|(_, observer, _)| *observer).collect();
-    assert_eq!((observers.len(), net.removed.len()), (9, 9), "each member hears it once");
+    assert_eq!((observers.len(), net.removed.len()), (9, 9), "each member sees one removal");
     let times = || net.removed.iter().map(|(at, ..)| at.since_origin().as_secs_f64());
     let spread = times().fold(0.0, f64::max) - times().fold(f64::INFINITY, f64::min);
     println!("Removed is known to all {spread:.2} s after the first");
@@ -257,7 +257,7 @@ fn a_dead_member_loses_its_place_everywhere_after_the_grace() {
     net.start(1);
     net.join(1, 0);
     net.run(Duration::from_secs(2));
-    assert!(net.core(0).members().all(|member| !member.removed), "a new generation has a place");
+    assert!(net.core(0).members().all(|member| !member.removed), "a restart rejoins the ring");
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn a_stalled_node_accuses_nobody() {
         net.with(1, Membership::handle_timeout);
         net.run(Duration::from_secs(30));
         let wrong = net.sightings.iter().filter(|seen| seen.observer == 1 && seen.wrong).count();
-        assert_eq!(wrong, 0, "held up for {held} s");
-        assert!(net.is_exact(), "held up for {held} s");
+        assert_eq!(wrong, 0, "stalled for {held} s");
+        assert!(net.is_exact(), "stalled for {held} s");
     }
 }

@@ -15,7 +15,7 @@ fn assert_ignored(net: &mut Network, datagram: &[u8]) {
     let core = net.hosts[0].core.as_mut().unwrap();
     let before = fingerprint(core);
     core.handle_packet(now, "10.9.9.9:1".parse().unwrap(), &mut datagram.to_vec());
-    assert_eq!(core.poll_transmit(), None, "never answered");
+    assert_eq!(core.poll_transmit(), None, "the datagram must not be answered");
     assert_eq!(core.poll_event(), None);
     assert_eq!(fingerprint(core), before);
 }

@@ -1,11 +1,11 @@
 //! A seeded discrete-event simulation of a network of [`Membership`] state machines.
 //!
-//! Datagrams take 0.1 to 1 ms and are lost with a given probability. The service's QUIC calls
-//! (join, push-pull, fallback ping, renew notice) have the same latency but are never lost: each
-//! lost packet adds a retransmission delay, which starts at 100 ms and doubles. Nothing crosses a
-//! partition. The exchanged member tables are merged by the production code. A *fallback ping* goes
-//! to a member that has not answered a probe over UDP. A *renew notice* tells a member to take a
-//! higher generation.
+//! Datagrams take 0.1 to 1 ms and are lost with a given probability. The QUIC calls of the
+//! membership service (join, push-pull, fallback ping, renew notice) have the same latency but are
+//! never lost: each lost packet adds a retransmission delay, which starts at 100 ms and doubles.
+//! Nothing crosses a partition. The exchanged member tables are merged by the production code. A
+//! *fallback ping* goes to a member that has not answered a probe over UDP. A *renew notice* tells
+//! a member to take a higher generation.
 //!
 //! `goals` measures detection and healing times, and `hostile` tests forged datagrams.
 
@@ -225,8 +225,8 @@ impl Network {
             && self.hosts[from].side == self.hosts[to].side
     }
 
-    /// Takes the pending datagrams, events and next timeout from a node's state machine, as its
-    /// owner must after every call.
+    /// Takes the pending datagrams, events and next timeout from a node's state machine, as the
+    /// membership service must after every call into it.
     fn drain_core(&mut self, node: usize) {
         let Some(mut core) = self.hosts[node].core.take() else { return };
         let own_addr = core.identity().gossip;

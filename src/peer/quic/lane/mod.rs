@@ -204,8 +204,8 @@ impl Lane {
         Ok(())
     }
 
-    /// Fails all calls because the peer is dead. This does not close the connection: the caller
-    /// closes it through `Context::connections`.
+    /// Fails all calls because the peer is dead. This does not close the connection:
+    /// `Transport::disconnect` closes it through `Context::connections`.
     pub(super) fn abandon(&self) {
         let (waiting, in_flight) = self.lock().take_all();
         end_all(waiting, in_flight, &CallError::Unreachable("peer is dead".to_owned()));
@@ -271,7 +271,8 @@ impl Lane {
         self.dialer.dial_lane(address, self.node).await
     }
 
-    /// Dials again once the peer has dialled this node, which shows that the peer is back.
+    /// Starts a second dial, alongside the pending one, once the peer has dialled this node, which
+    /// shows that the peer is back. It first gives the pending dial a short time to finish.
     /// Connections are numbered in ascending order, and only one numbered `first` or higher counts.
     /// A dial that began while the peer was down would take too long: it retransmits at growing
     /// intervals, while writes are already waiting for the peer.
@@ -398,6 +399,7 @@ impl Lane {
             if !out.is_empty() {
                 // A write that waits for flow control sends nothing, so the module `silence`, which
                 // looks for unacknowledged packets, cannot tell whether the peer is still there.
+                // The write therefore needs its own timeout.
                 match tokio::time::timeout(REQUEST_STALE, send.write_all(&out)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return error.into(),

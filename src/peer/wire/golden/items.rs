@@ -30,7 +30,8 @@ fn item(op: ReplicationOp<'static>) -> Item<'static> {
     Item { slot: slot(0x1112), term: TERM, op }
 }
 
-/// Returns a buffer of `length` zeros with `kind` at the offset `at`.
+/// Returns a buffer of `length` zeros with `kind` at the offset `at`. The tests decode such buffers
+/// to find all kinds that a decoder accepts, each of which must have a sample.
 fn probe(length: usize, at: usize, kind: u8) -> Vec<u8> {
     (0..length).map(|offset| if offset == at { kind } else { 0 }).collect()
 }

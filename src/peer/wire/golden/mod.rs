@@ -1,4 +1,5 @@
-//! Pins the bytes of everything that travels between nodes over QUIC (see `crate::golden`).
+//! Golden tests of everything that travels between nodes over QUIC: they compare the encodings of
+//! sample values with recorded bytes (see `crate::golden`).
 //!
 //! Neighbouring fields of a sample have different values, so that a test fails if two fields are
 //! swapped.

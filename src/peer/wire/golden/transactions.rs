@@ -80,7 +80,8 @@ fn the_ledger_keeps_its_bytes() {
         changes.map(|it| golden.check(&names.next(&it), &postcard::to_stdvec(&it).unwrap()));
     assert_all_variants::<Change<'_>>(&pinned);
 
-    // The pinned bytes of `Writes` contain only the `Change` variants up to `Remove`.
+    // The pinned bytes of `Writes` must not change, and contain only the `Change` variants up to
+    // `Remove`. So leave out `Announce`.
     let [changes @ .., _] = changes;
     let effects = changes.map(|change| Effect { key: 0, command: 414, change });
     let mut encoded = vec![];

@@ -297,8 +297,9 @@ impl Compiler<'_> {
         }
     }
 
-    /// Evaluates `wanted` values of a multi-valued expression into the registers from `to` on. `to`
-    /// must be the last register in use.
+    /// Evaluates `wanted` values of a multi-valued expression into consecutive registers, starting
+    /// at `to`. If `wanted` is `OPEN`, evaluates all its values. `to` must be the last register in
+    /// use.
     pub(super) fn results(
         &mut self,
         expression: &Expression,
@@ -312,7 +313,8 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Compiles an expression with index and call suffixes. A final call yields `wanted` values.
+    /// Compiles an expression with index and call suffixes. If the last suffix is a call, it yields
+    /// `wanted` values, or all its values if `wanted` is `OPEN`.
     pub(super) fn suffixed(
         &mut self,
         first: &Expression,
@@ -376,9 +378,9 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Reserves the register `free` again. Releases all registers above it. An intermediate result
-    /// in that register is kept. There is none if the result so far is a variable, which has its
-    /// own register.
+    /// Reserves the register `free` for the result of the next suffix, and releases all registers
+    /// above it. The contents of `free` are kept: it holds the value to which that suffix applies,
+    /// unless that value is a local variable in its own register.
     fn reserve_again(&mut self, free: Register) -> Result<Register> {
         self.free = free;
         self.reserve()

@@ -227,8 +227,8 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Compiles a loop body, then its continuation with `continuation`, and patches the jumps out
-    /// of the loop.
+    /// Compiles a loop body, and calls `continuation` to emit the code that starts the next
+    /// iteration. Then points the jumps in `out` and those of `break` statements past the loop.
     fn loop_body(
         &mut self,
         body: &Block,

@@ -126,7 +126,7 @@ impl Parser<'_> {
         function.tree.locals.len() - 1
     }
 
-    /// Brings the variables from `first` on into scope.
+    /// Brings the local variable with the number `first`, and all declared after it, into scope.
     fn bring_into_scope(&mut self, first: usize) -> Result<()> {
         let Some(function) = self.function() else { return Ok(()) };
         let new = function.tree.locals.iter().enumerate().skip(first);

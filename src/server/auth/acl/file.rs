@@ -15,7 +15,7 @@ use crate::server::auth::acl::user::{DEFAULT, User};
 use crate::server::auth::password::{Passwords, PasswordsError, ambiguous_lines};
 use crate::types::text_file::{self, EncodingError};
 
-/// An error in reading the users. A starting node must exit; a running node keeps its current
+/// An error in reading the users. At startup it is fatal. On a reload, the node keeps its current
 /// users.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -143,7 +143,8 @@ fn read(setting: &'static str, path: &Path) -> Result<Zeroizing<String>, UsersEr
 
 /// Returns the line number and the cause for each line of an ACL file that may be parsed
 /// differently from how it looks. Comment lines are checked only if they contain a carriage return,
-/// because only then can they hide the rules that follow.
+/// which an editor may show as a line break although the parser does not: the text after it then
+/// looks like a rule, but is part of the comment.
 pub(super) fn ambiguous_rules(text: &str) -> impl Iterator<Item = (usize, &'static str)> {
     let lines = text_file::lines(text);
     let lines =
@@ -151,8 +152,9 @@ pub(super) fn ambiguous_rules(text: &str) -> impl Iterator<Item = (usize, &'stat
     lines.filter_map(|(number, line)| Some((number, text_file::hidden_character(line)?)))
 }
 
-/// Parses an ACL file. The error is a line number and a message. The message quotes no word,
-/// because any word may be a mistyped password, or part of a password that contains a space.
+/// Parses an ACL file. The error is a line number and a message. The message never quotes the
+/// file's text, because any word may be a mistyped password, or part of a password that contains a
+/// space.
 pub(super) fn parse(text: &str) -> Result<Vec<User>, (usize, String)> {
     let mut users = Vec::new();
     let mut names = BTreeMap::new();

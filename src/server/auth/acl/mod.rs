@@ -5,6 +5,8 @@
 //!   password file ─► the user `default`, unless the acl file defines it
 //! ```
 //!
+//! In the diagram's first line, each arrow points to the module that does the next step.
+//!
 //! [`Users`] is immutable. A reload replaces it, and each connection looks up its user again by
 //! name before it runs its next requests. If that user has all rights, the requests skip the
 //! permission checks.

@@ -6,7 +6,8 @@ use crate::command::table;
 use crate::limits::PATTERN_MAX;
 use crate::server::auth::acl::foreign;
 
-/// Categories that Redis knows; some have no command here.
+/// The ACL categories of Redis. A rule may name any of them, even one in which Chickadee has no
+/// command.
 pub(in crate::server) const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",
@@ -32,7 +33,8 @@ pub(in crate::server) const CATEGORIES: [&str; 21] = [
 ];
 
 /// Commands that are `@blocking` in Redis 8 and Valkey, but not in Redis 7.0. An ACL file does not
-/// say which server wrote it, so `-@blocking` denies them and `+@blocking` does not allow them.
+/// say which server wrote it, so the more restrictive reading applies: `-@blocking` denies them and
+/// `+@blocking` does not allow them.
 const BLOCKING_ON_SOME_SERVERS: [&str; 2] = ["wait", "waitaof"];
 
 /// A selector, and the rules that describe it.
@@ -149,8 +151,8 @@ impl SelectorRules {
                 Ok(())
             }
             // This `)` is left over if an earlier pattern that ends with `)` has closed the
-            // selector too soon. Fail, so that the selector's remaining rules do not apply to the
-            // user directly.
+            // selector too soon. Fail, so that the selector's remaining rules are not applied as
+            // the user's own rules, those outside parentheses.
             ("+" | "-", name) if name.ends_with(')') => {
                 Err("has a ) outside a selector".to_owned())
             }
