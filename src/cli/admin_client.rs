@@ -82,7 +82,7 @@ impl AdminClient {
                     Some(socket) if Path::new(socket).exists() => {
                         return Ok(Self::Unix(socket.into()));
                     }
-                    Some(_) => format!("where that is {}", node.at("socket")),
+                    Some(_) => format!("where the socket is {}", node.at("socket")),
                     None => "with --socket".to_owned(),
                 };
                 Err(Failure::Usage(format!(

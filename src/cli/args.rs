@@ -133,7 +133,7 @@ pub(super) enum Verb {
         "chickadee usage --depth 2" => "one level deeper, such as user:*:cart:",
     ])]
     Usage {
-        /// The number of named parts in a prefix; ids do not count
+        /// The number of parts in a prefix, without those that look like ids
         #[arg(long, default_value_t = 1, value_parser = up_to(DEPTH_MAX))]
         depth: u8,
     },
@@ -173,7 +173,7 @@ pub(super) enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// Form a cluster now instead of waiting for a member
+    /// Form a new cluster now instead of waiting to join an existing one
     Form,
     /// Remove a dead member from the cluster now, so that its slots are reassigned
     Forget {
@@ -190,7 +190,7 @@ pub(super) enum Verb {
     #[command(after_help = examples![
         "chickadee keygen --out new" => "first a new secret, then",
         "chickadee keys add new" => "every node can decrypt packets with it, and",
-        "chickadee keys use 2" => "encrypts with it; then the old one can go:",
+        "chickadee keys use 2" => "every node encrypts with it; then remove the old key:",
         "chickadee keys remove 1" => "",
     ])]
     Keys {

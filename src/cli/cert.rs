@@ -28,7 +28,8 @@ pub(super) fn cert(verb: &CertVerb, output: Output) -> Result<(), Failure> {
             let pair = Authority::generate(cluster, validity(*valid)).map_err(failed)?;
             let [certificate, key] = write(out, CA, &pair)?;
             output::note(&format!(
-                "wrote {} and {}; the key signs nodes: keep it where no node runs",
+                "wrote {} and {}; the key signs node certificates: keep it on a machine that runs \
+                 no node",
                 certificate.display(),
                 key.display()
             ));

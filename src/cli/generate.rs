@@ -79,7 +79,10 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
 fn check(file: Option<&Path>, settings_only: bool) -> Result<(), Failure> {
     let loaded = sources::service_settings(file, &[])?;
     if let Some(variables) = sources::ignored_variables() {
-        output::note(&format!("ignored, they describe a Kubernetes service: {variables}"));
+        output::note(&format!(
+            "these environment variables are ignored, because Kubernetes set them to describe a \
+             service: {variables}"
+        ));
     }
     let reports = if settings_only { Vec::new() } else { file_reports(&loaded) };
     let mut errors = Vec::new();

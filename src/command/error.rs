@@ -71,7 +71,8 @@ pub enum CommandError {
     ChannelTooLong,
     /// The client has reached its limit of subscriptions.
     #[error(
-        "ERR a client may listen to {SUBSCRIPTIONS_MAX} channels and patterns: use another one"
+        "ERR a connection may subscribe to at most {SUBSCRIPTIONS_MAX} channels and patterns: use \
+         another connection"
     )]
     TooManyChannels,
     /// The client's patterns together exceed the length limit, which bounds the cost of matching
@@ -106,8 +107,8 @@ pub enum CommandError {
     /// Deleting a missing key also stores a tombstone, and there is no capacity for another one.
     /// Redis has no such error, because it keeps no tombstones.
     #[error(
-        "OOM too many deletes are remembered: this one, of a key that is not there, is refused until \
-         older ones are forgotten, a minute after them"
+        "OOM too many tombstones: deleting a missing key is refused until older tombstones \
+         expire, a minute after their deletion"
     )]
     TooManyTombstones,
     /// The reply, together with the client's unsent replies, exceeds the output buffer limit. Redis

@@ -58,7 +58,7 @@ const HOW_TO_SET: &str = "\
 Each setting can be given as a key in its section of the file, as an environment variable, or on the
 command line of `serve` as a flag or as `--set section.key=value`. Flags override variables,
 variables override the file, and the file overrides the defaults. An unknown name is an error.
-Numbers and booleans may be bare or quoted, and quoted words have any case. Durations are written
+Numbers and booleans may be bare or quoted, and quoted words are case-insensitive. Durations are written
 `250ms`, `5s`, `10m`, `1h30m`, and sizes `512MiB`, `4Gi`, `4gb`, all in powers of 1024. A path may
 begin with `~/` for `HOME`, unless the working folder has a folder named `~`, which is then used.
 All settings take effect when the node starts. Those marked *reloads* also

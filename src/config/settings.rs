@@ -433,8 +433,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "0",
         doc: "A ceiling for the size of packets between peers, with their IP and UDP headers.",
         more: "A connection starts with 1,200 bytes of payload, the least that QUIC allows, and \
-               probes for more. Set this only if the network mishandles larger probes. The path \
-               must carry packets of 1,228 bytes, or 1,248 with IPv6.",
+               probes for more. Set this only if the network mishandles larger probes. Even with \
+               a lower ceiling, the path must carry packets of 1,228 bytes, or 1,248 with IPv6.",
         put: |c, v| c.peer.max_mtu = v.count(),
         get: |c| Value::Count(c.peer.max_mtu.into()),
         ..BLANK

@@ -209,7 +209,7 @@ family! {
     /// The store.
     StoreMetrics {
         Gauge "chickadee_keys" {
-            "Live keys, including expired ones that were not removed yet."
+            "Keys in the store, without tombstones; expired keys count until they are removed."
             keys;
         }
         Gauge "chickadee_keys_with_ttl" {

@@ -35,7 +35,8 @@ rows! {
     PLACEMENT_INFO = "chickadee_placement_info" ["placement_id"]
         "The placement of this node's view; equal on nodes that agree.";
     FENCED = "chickadee_fenced" ["reason"]
-        "1 while the node is primary of no slot, until its peers have reported the current primaries.";
+        "1 while the node is fenced: it has dropped its primary roles, and waits for its peers to \
+         report the current primaries.";
     PEER_INFO = "chickadee_peer_info" ["peer", "addr", "zone", "version"]
         "A peer: its address for QUIC, its zone, and the version of its program.";
     PEER_STATE = "chickadee_peer_state" ["peer", "state"] "1 for the state a peer is in.";

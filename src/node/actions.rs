@@ -64,8 +64,8 @@ impl Actions for NodeSource {
             let node = found.identity.node;
             match found.state {
                 MemberState::Alive | MemberState::Suspect => Err(format!(
-                    "{member} is {}: only a dead member is forgotten; \
-                     `chickadee leave` there takes it out in order",
+                    "{member} is {}: only a dead member can be forgotten; run `chickadee leave` \
+                     on that node to remove it gracefully",
                     found.state
                 )),
                 MemberState::Dead if self.0.members.forget(node).await => Ok(()),

@@ -122,7 +122,8 @@ impl Ports {
             tracing::warn!(
                 settings = lost.join(", "),
                 told = %host.any.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()),
-                "no address to advertise was found on the way to a seed: a guess is used, set these settings"
+                "no address to advertise was found from the routes to the seeds: using a guess; \
+                 set these settings"
             );
         }
         warn_of_hidden_admin(admin, peer);

@@ -20,7 +20,8 @@ pub(super) fn has_disk_faults(scene: &Scene) -> Option<Verdict> {
     };
     let cost = format!("{first} {fault}. A stop may lose its keys, and its next start may fail.");
     let advice = format!(
-        "Do not restart {subjects}. Free space in `node.data_dir` or repair it first; the log has the \
+        "Do not restart {subjects}. First free space in `node.data_dir`, or repair the disk; the \
+         log has the \
          error."
     );
     Some(Verdict { level: Level::Care, said, cost, advice })

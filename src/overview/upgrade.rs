@@ -17,7 +17,9 @@ pub fn pending_upgrade(report: &LevelReport) -> Option<String> {
         format!("{upgrade}: it waits for {members} to run a newer release.")
     } else if let Some(at) = report.raise_at {
         let at = time(at);
-        format!("{upgrade}: rollback works until {at} or `chickadee cluster upgrade`.")
+        format!(
+            "{upgrade}: rollback works until {at}, or until you run `chickadee cluster upgrade`."
+        )
     } else {
         format!("{upgrade}: all members support it.")
     })

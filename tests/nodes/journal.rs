@@ -98,7 +98,10 @@ fn with_journal(folder: &Path) -> Option<Command> {
     match trial.output() {
         Ok(done) if done.status.success() => {}
         Ok(done) => {
-            skip(&format!("no mounts here: {}", String::from_utf8_lossy(&done.stderr)));
+            skip(&format!(
+                "cannot mount in a private namespace: {}",
+                String::from_utf8_lossy(&done.stderr)
+            ));
             return None;
         }
         Err(error) => {

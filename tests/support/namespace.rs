@@ -47,7 +47,7 @@ pub(crate) fn run_inside() {
 /// Returns the reason why this machine cannot run the test, if there is one.
 fn missing() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
-        return Some("only root makes networks".to_owned());
+        return Some("creating a network namespace requires root".to_owned());
     }
     let runs = |words: &[&str]| {
         let mut command = Command::new("unshare");

@@ -149,7 +149,7 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
             CHECK,
             format!("the node is in {}, the settings say {name}", node.status.cluster),
             format!(
-                "set {} to the cluster's name, or start with another folder",
+                "set {} to the cluster's name, or start the node with another data folder",
                 keys::CLUSTER_NAME
             ),
         ));
@@ -263,7 +263,11 @@ pub(super) fn largest_value(facts: &Facts) -> Vec<Finding> {
     let found = format!("{bytes}: {} in database {}", largest.key, largest.db);
     let is_large = largest.bytes > node.status.store.limit_bytes / LARGE_VALUE_DIVISOR;
     vec![if is_large && largest.bytes > LARGE_VALUE_MIN.0 {
-        Finding::warn(CHECK, found, "divide it among several keys: the nodes share them")
+        Finding::warn(
+            CHECK,
+            found,
+            "split it into several keys, which can be spread over the nodes",
+        )
     } else {
         Finding::ok(CHECK, found)
     }]
@@ -301,7 +305,10 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
         let weight = keys::WEIGHT;
         Finding::warn(
             CHECK,
-            format!("{found}: it evicts while others have free memory"),
+            format!(
+                "{found}: the node with the least memory per weight evicts while others have free \
+                 memory"
+            ),
             format!("let {weight} follow {limit}: twice the memory, twice the weight"),
         )
     } else {

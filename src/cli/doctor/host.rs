@@ -33,7 +33,8 @@ pub(super) fn receive_buffer(facts: &Facts) -> Vec<Finding> {
     vec![Finding::warn(
         CHECK,
         found,
-        "sysctl -w net.core.rmem_max=7500000 (deploy/systemd/60-chickadee.conf keeps it), then restart the node",
+        "sysctl -w net.core.rmem_max=7500000 (deploy/systemd/60-chickadee.conf sets it at boot), \
+         then restart the node",
     )]
 }
 
@@ -94,7 +95,10 @@ pub(super) fn huge_pages(facts: &Facts) -> Vec<Finding> {
     vec![if mode == "always" {
         Finding::warn(
             CHECK,
-            format!("{found}: memory is taken in pieces of 2 MiB, more than the limit shows"),
+            format!(
+                "{found}: memory is allocated in pages of 2 MiB, so a node can use more than its \
+                 limit suggests"
+            ),
             "echo madvise > /sys/kernel/mm/transparent_hugepage/enabled, and at boot transparent_hugepage=madvise",
         )
     } else {
@@ -135,7 +139,8 @@ pub(super) fn data_folder(facts: &Facts) -> Vec<Finding> {
         Finding::warn(
             CHECK,
             format!("{found}: the snapshot of a full node ({limit}) does not fit"),
-            "free space, or a restart of a full node fetches all its data from the others",
+            "free disk space; otherwise a full node must fetch all its data from the others after \
+             a restart",
         )
     }]
 }
@@ -153,7 +158,7 @@ pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
         figure("node_file_consecutive_failures")
             .map(|_| "the node file cannot be written".to_owned()),
         figure("disk_shortfall_bytes")
-            .map(|bytes| format!("{} too little space for a restart", ByteSize(bytes))),
+            .map(|bytes| format!("a restart needs {} more disk space", ByteSize(bytes))),
     ];
     faults.into_iter().flatten().map(|found| Finding::fail(CHECK, found, FIX)).collect()
 }
@@ -170,7 +175,7 @@ pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
     let names: Vec<String> = files.unused.iter().map(|path| path.display().to_string()).collect();
     let names =
         if names.is_empty() { "see the node's data folder".to_owned() } else { names.join(", ") };
-    let found = format!("{unused} not loaded whole, so keys may be missing: {names}");
+    let found = format!("{unused} not loaded completely, so keys may be missing: {names}");
     let mut findings = Vec::new();
     if unused >= UNUSED_SNAPSHOTS_MAX as u64 {
         findings.push(Finding::fail(CHECK, format!("{found}; no snapshot is written"), FIX));

@@ -173,8 +173,8 @@ impl Counts {
         }
         if self.large_values > 0 {
             notes.push(format!(
-                "Values that exceed one reply: {}. They were read in pieces, so they may have a \
-                 part of the changes made meanwhile.",
+                "Values that exceed one reply: {}. They were read in pieces, so they may contain \
+                 only some of the changes made while they were read.",
                 self.large_values
             ));
         }

@@ -117,6 +117,6 @@ impl ClusterHandle {
             return run.await;
         }
         let done = shared.scripts.offload(run).await;
-        done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node ends")))
+        done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node is stopping")))
     }
 }

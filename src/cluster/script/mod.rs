@@ -47,8 +47,8 @@ use running::{RunningFunctions, RunningGuard};
 
 /// The error for a script that timed out while it waited for other scripts.
 pub(super) const SCRIPTS_BUSY: &str =
-    "TRYAGAIN other scripts took all its time (script.time_limit)";
-pub(super) const NODE_STOPPING: &str = "this node ends";
+    "TRYAGAIN the script timed out while waiting for other scripts (script.time_limit)";
+pub(super) const NODE_STOPPING: &str = "this node is stopping";
 /// The error for a script that needs more than one slot. If the client is connected to the client
 /// port, and not to the cluster port, the coordinator intercepts the error, and runs the script
 /// again over several slots.

@@ -464,7 +464,9 @@ impl<'c> Coordinator<'c> {
         // These two errors are not passed to the script, which could not handle them: the command
         // may or may not have written.
         if errors::is_outcome_unknown(&reply) {
-            return Err(Interruption::Unknown("a flush of the script was not acknowledged"));
+            return Err(Interruption::Unknown(
+                "a FLUSHDB or FLUSHALL that the script called was not acknowledged",
+            ));
         }
         if reply.starts_with(b"-TRYAGAIN") {
             return Err(Interruption::Retry(super::attempt::NO_PRIMARY));

@@ -49,8 +49,9 @@ pub(in crate::server) fn run(
 const COUNT_TOO_SMALL: &str = "ERR count should be greater than or equal to -1";
 
 const LATENCY_ADVICE: &str = "No events are recorded one by one. LATENCY HISTOGRAM shows how long \
-                              commands took. SLOWLOG GET shows which held up the node that was \
-                              asked, but for scripts and commands that it passed on. `chickadee \
+                              commands took. SLOWLOG GET shows which commands delayed this node, \
+                              except scripts and commands that it proxied to other nodes. \
+                              `chickadee \
                               doctor` looks for what is wrong with the machine.\n";
 
 fn slow_log(
@@ -114,7 +115,7 @@ fn histogram(names: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "parts are shown")]
+#[expect(clippy::cast_precision_loss, reason = "the ratios are only displayed")]
 fn memory_stats(facts: &ServerFacts, context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let used = facts.memory_used.0;
     let peak = facts.memory_peak.0.max(used);
