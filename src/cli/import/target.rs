@@ -56,8 +56,10 @@ impl Outcome {
                 None => Self::Done(replies),
             };
         };
-        if NOT_RUN.iter().any(|code| error.starts_with(code)) {
-            Self::Interrupted { why: error, may_have_run: replies.len() > 1 || lost.is_some() }
+        let has_not_run = |error: &str| NOT_RUN.iter().any(|code| error.starts_with(code));
+        if has_not_run(&error) {
+            let none_ran = replies.iter().all(|reply| reply.as_error().is_some_and(has_not_run));
+            Self::Interrupted { why: error, may_have_run: !none_ran || lost.is_some() }
         } else if error.starts_with(MAY_HAVE_RUN) {
             Self::Interrupted { why: error, may_have_run: true }
         } else {
@@ -365,8 +367,11 @@ mod tests {
     /// So the import can repeat a write that is not idempotent, such as a piece of a list.
     #[test]
     fn a_write_that_lacked_replicas_has_not_run() {
-        let outcomes = outcomes_of_two(vec![Reply::error(NOREPLICAS)]);
-        assert!(matches!(outcomes[0], Outcome::Interrupted { may_have_run: false, .. }));
+        let refused = || Reply::error(NOREPLICAS);
+        let outcome = Outcome::of([refused(), refused()].into_iter().collect(), None);
+        assert!(matches!(outcome, Outcome::Interrupted { may_have_run: false, .. }));
+        let outcome = Outcome::of([refused(), Reply::Null].into_iter().collect(), None);
+        assert!(matches!(outcome, Outcome::Interrupted { may_have_run: true, .. }));
     }
 
     #[test]
