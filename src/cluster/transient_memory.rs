@@ -96,15 +96,21 @@ impl TransientMemory {
     /// same time may both pass it, and together exceed the limit. Reserves nothing for a payload
     /// that fits a lane.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
-        (bytes > LANE_PAYLOAD_MAX).then(|| {
-            self.gauge.set(level(self.reserved.fetch_add(bytes, Ordering::Relaxed) + bytes));
-            MemoryPermit { transient_memory: Arc::clone(self), bytes }
-        })
+        (bytes > LANE_PAYLOAD_MAX).then(|| self.reserve_unchecked(bytes))
     }
 
-    /// Adds `bytes` to a command's reservation, under the rules of [`TransientMemory::charge`].
+    /// Adds `bytes` to a command's permit without checking the limit. If the command has no permit
+    /// yet, this is [`TransientMemory::charge`].
     pub(super) fn charge_more(self: &Arc<Self>, permit: &mut Option<MemoryPermit>, bytes: usize) {
-        *permit = permit.take().into_iter().chain(self.charge(bytes)).reduce(MemoryPermit::join);
+        *permit = match permit.take() {
+            Some(permit) => Some(permit.join(self.reserve_unchecked(bytes))),
+            None => self.charge(bytes),
+        };
+    }
+
+    fn reserve_unchecked(self: &Arc<Self>, bytes: usize) -> MemoryPermit {
+        self.gauge.set(level(self.reserved.fetch_add(bytes, Ordering::Relaxed) + bytes));
+        MemoryPermit { transient_memory: Arc::clone(self), bytes }
     }
 
     /// Returns the budget of all commands together, in bytes. `charge` and `fits` describe when it
@@ -340,10 +346,10 @@ mod tests {
     fn every_growth_of_a_command_that_must_complete_is_counted() {
         let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
         let mut permit = None;
-        for _ in 0..3 {
-            transient_memory.charge_more(&mut permit, TRANSIENT_MEMORY_MIN);
+        for bytes in [TRANSIENT_MEMORY_MIN, TRANSIENT_MEMORY_MIN, 1] {
+            transient_memory.charge_more(&mut permit, bytes);
         }
-        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 3 * TRANSIENT_MEMORY_MIN);
+        assert_eq!(transient_memory.reserved.load(Ordering::Relaxed), 2 * TRANSIENT_MEMORY_MIN + 1);
         drop(permit);
         assert!(transient_memory.is_empty());
     }

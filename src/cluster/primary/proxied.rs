@@ -54,9 +54,8 @@ impl ClusterHandle {
             if is_exec {
                 // Some commands of the `EXEC` have already run, so it must not be refused for lack
                 // of transient memory. Only the client's reply limit bounds the reply.
-                // `charge_more` ignores amounts up to `LANE_PAYLOAD_MAX`, and the reply already has
-                // that many bytes at its first growth. `hold` releases the excess.
-                self.shared.transient_memory.charge_more(permit, more + LANE_PAYLOAD_MAX);
+                let uncounted = if permit.is_none() { LANE_PAYLOAD_MAX } else { 0 };
+                self.shared.transient_memory.charge_more(permit, more + uncounted);
             } else if let Some(room) = permit {
                 is_busy = !room.grow(more);
             } else {
