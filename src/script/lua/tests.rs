@@ -57,7 +57,7 @@ fn run(source: &str) -> String {
 
 #[test]
 fn a_long_set_in_a_pattern_counts_as_work() {
-    for pattern in ["'[' .. set .. 'a]-c'", "'%f[' .. set .. ']'"] {
+    for pattern in ["'^[' .. set .. 'a]-c'", "'%f[' .. set .. ']'"] {
         let script = format!("local set = ('b'):rep(1e5) return (('a'):rep(1000)):find({pattern})");
         assert_eq!(run(&script), "Time", "{pattern}");
     }
