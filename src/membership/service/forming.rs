@@ -167,7 +167,12 @@ impl ClusterSearch {
         kind: RefuserKind,
         why: String,
     ) {
-        if self.rejections.len() < STARTERS_MAX || self.rejections.contains_key(&at) {
+        let may_record = match self.rejections.get(&at) {
+            // A member's refusal never expires, so an answer that does must not replace it.
+            Some(earlier) => earlier.kind != RefuserKind::Member || kind == RefuserKind::Member,
+            None => self.rejections.len() < STARTERS_MAX,
+        };
+        if may_record {
             self.rejections.insert(at, Rejection { node, kind, why, last_seen: now });
         }
     }
@@ -377,6 +382,16 @@ mod tests {
             // The member returns as a starter.
             first.note_starter(at(9999), peer(9), NodeId(7), false);
             assert_eq!(first.decide(at(9999)), Decision::Form);
+        }
+    }
+
+    #[test]
+    fn the_refusal_of_a_member_outlasts_its_later_answers() {
+        for later in [RefuserKind::Unclear, RefuserKind::Stranger] {
+            let mut first = forming(1, &[SeedState::Myself, failed()]);
+            refused(&mut first, 1, RefuserKind::Member);
+            refused(&mut first, 2, later);
+            assert!(matches!(first.decide(at(9999)), Decision::Wait(_)), "{later:?}");
         }
     }
 
