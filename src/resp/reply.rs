@@ -113,18 +113,7 @@ pub(crate) fn elements(reply: &Bytes) -> Option<Vec<Bytes>> {
     let mut found = Vec::with_capacity(count.min(reader.capacity_hint()));
     for _ in 0..count {
         let start = reader.at;
-        match reader.line()?.split_first()? {
-            (b'$', text) => {
-                if let Some(length) = length(text).ok()? {
-                    reader.string(length).ok()??;
-                }
-            }
-            (b'_', _) => {}
-            _ => {
-                reader.at = start;
-                reader.reply(limits::REPLY_DEPTH_MAX).ok()??;
-            }
-        }
+        reader.skip_reply()?;
         found.push(reply.slice(start..reader.at));
     }
     (reader.at == reply.len()).then_some(found)
@@ -149,6 +138,30 @@ macro_rules! needed {
 }
 
 impl<'a> Reader<'a> {
+    /// Skips one reply. Unlike decoding, this needs no recursion, so it accepts any depth.
+    fn skip_reply(&mut self) -> Option<()> {
+        let mut left = 1_usize;
+        while let Some(rest) = left.checked_sub(1) {
+            let (kind, text) = self.line()?.split_first()?;
+            let parts = match kind {
+                b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(' => 0,
+                b'$' | b'!' | b'=' => {
+                    if let Some(length) = length(text).ok()? {
+                        self.string(length).ok()??;
+                    }
+                    0
+                }
+                b'*' | b'~' | b'>' => length(text).ok()?.unwrap_or(0),
+                b'%' => some_length(text).ok()?.checked_mul(2)?,
+                // The pairs of an attribute are followed by the reply that they describe.
+                b'|' => some_length(text).ok()?.checked_mul(2)?.checked_add(1)?,
+                _ => return None,
+            };
+            left = rest.checked_add(parts)?;
+        }
+        Some(())
+    }
+
     fn reply(&mut self, depth: usize) -> Read<Reply> {
         let Some(below) = depth.checked_sub(1) else { return Err(DecodeError::TooDeep) };
         let line = needed!(self.line());
@@ -351,6 +364,13 @@ mod tests {
     fn a_reply_nested_without_end_is_refused() {
         let bytes = b"*1\r\n".repeat(1000);
         assert_eq!(Reply::decode(&bytes), Err(DecodeError::TooDeep));
+    }
+
+    #[test]
+    fn an_array_is_split_however_deep_its_elements_are() {
+        let deep = "*1\r\n".repeat(1000) + "%1\r\n+a\r\n|1\r\n+b\r\n_\r\n=5\r\ntxt:c\r\n";
+        let reply = Bytes::from(format!("*2\r\n{deep}:1\r\n"));
+        assert_eq!(elements(&reply).unwrap(), [deep.as_str(), ":1\r\n"]);
     }
 
     #[test]
