@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 
 use crate::cluster::coordinator::call::error_reply;
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall, StartResult};
@@ -20,6 +21,10 @@ use crate::runtime::tasks::lock;
 use crate::script::{self, Sha};
 
 use super::{NODE_STOPPING, Scripts};
+
+/// The number of hashes that one `SCRIPT EXISTS` looks up at a time. Each lookup may call every
+/// peer, and must leave capacity in the lanes for other clients.
+const LOOKUPS_IN_FLIGHT: usize = 64;
 
 impl ClusterHandle {
     /// Starts a subcommand of `SCRIPT`, or `FUNCTION KILL`.
@@ -38,11 +43,11 @@ impl ClusterHandle {
             (Id::ScriptExists, [_, _, hashes @ ..]) => {
                 let hashes: Vec<Option<Sha>> = hashes.iter().map(|hash| Sha::parse(hash)).collect();
                 StartResult::Waiting(Box::pin(async move {
-                    let found = join_all(hashes.into_iter().map(async |sha| match sha {
+                    let found = stream::iter(hashes).map(async |sha| match sha {
                         Some(sha) => cache.find_text(sha).await.is_some(),
                         None => false,
-                    }));
-                    let found = found.await;
+                    });
+                    let found: Vec<bool> = found.buffered(LOOKUPS_IN_FLIGHT).collect().await;
                     let mut out = Vec::new();
                     let mut reply = Encoder::new(&mut out, proto);
                     reply.array(found.len());
