@@ -87,7 +87,7 @@ fn open_address(client: &ClientConfig) -> Option<SocketAddr> {
     let tls = client.tls_listen.iter().chain(&client.cluster_tls_listen);
     let tls = tls.filter(|_| client.tls_client_ca_file.is_none());
     let all = client.listen.iter().chain(&client.cluster_listen).chain(tls);
-    all.copied().find(|address| !address.ip().is_loopback())
+    all.copied().find(|address| !address.ip().to_canonical().is_loopback())
 }
 
 fn finding_of(check: &'static str, state: &SecretFileState, path: &str, make: &str) -> Finding {
