@@ -239,10 +239,30 @@ impl Changes {
 fn changed_key(channel: &[u8], message: &[u8]) -> Option<SourceKey> {
     let (kind, rest) = channel.split_at_checked("__keyevent@".len())?;
     let (db, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'_')?);
-    let name = match kind {
-        b"__keyevent@" => message,
-        b"__keyspace@" => rest.strip_prefix(b"__:")?,
+    let in_channel = rest.strip_prefix(b"__:")?;
+    let (event, name) = match kind {
+        b"__keyevent@" => (in_channel, message),
+        b"__keyspace@" => (message, in_channel),
         _ => return None,
     };
+    // A miss changes nothing, and fetching the key would cause the next miss.
+    if event == b"keymiss" {
+        return None;
+    }
     Some(SourceKey { db: str::from_utf8(db).ok()?.parse().ok()?, name: name.to_vec() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_miss_is_no_change() {
+        for (event, key) in [("set", Some(b"k".to_vec())), ("keymiss", None)] {
+            let by_event = changed_key(format!("__keyevent@3__:{event}").as_bytes(), b"k");
+            let by_key = changed_key(b"__keyspace@3__:k", event.as_bytes());
+            assert_eq!(by_event.map(|it| it.name), key);
+            assert_eq!(by_key.map(|it| it.name), key);
+        }
+    }
 }
