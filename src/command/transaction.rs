@@ -220,8 +220,8 @@ pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
 }
 
 /// Returns whether an unanswered transaction may be sent again. This is safe if the transaction has
-/// only repeatable reads, or if it has no script and its first use of each key overwrites that key.
-/// A second run then has the same result as the first.
+/// only repeatable reads, or if it uses only the keys that it names and its first use of each key
+/// overwrites that key. A second run then has the same result as the first.
 pub(super) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
     if !steps().any(|step| step.row.is_write()) {
@@ -232,6 +232,12 @@ pub(super) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     }
     let mut set = BTreeSet::new();
     steps().all(|step| {
+        // `MOVE` and `COPY` may use a key of another database, which `parse::keys` does not report.
+        if matches!(step.row.id, Id::Move | Id::Copy)
+            || parse::reads_other_keys(step.row, step.args)
+        {
+            return false;
+        }
         let mut keys = parse::keys(step.row, step.args).map(|key| (step.db, key));
         if parse::overwrites(step.row, step.args) {
             set.extend(keys);
@@ -295,5 +301,12 @@ mod tests {
             assert!(!repeatable(&[fails, "incr a"]), "{fails}");
         }
         assert!(!repeatable(&["set a 1", "get b"]) && !repeatable(&["set a 1 nx", "get a"]));
+    }
+
+    #[test]
+    fn a_transaction_that_uses_keys_it_does_not_name_is_not_repeatable() {
+        for command in ["move a 1", "copy a b db 1", "sort a by w* store b", "sort_ro a get w*"] {
+            assert!(!with(&operation(&["mset a 1 b 2", command]), is_repeatable), "{command}");
+        }
     }
 }
