@@ -191,6 +191,24 @@ impl RandomSelection {
     }
 }
 
+/// Returns the options of a scan other than `NOVALUES`, and whether `NOVALUES` was among them.
+fn split_no_values(mut options: Args<'_>) -> (Vec<&[u8]>, bool) {
+    let mut others = Vec::new();
+    let mut omits = false;
+    while let [name, rest @ ..] = options {
+        options = rest;
+        if name.eq_ignore_ascii_case(b"NOVALUES") {
+            omits = true;
+        } else {
+            // Every other option has a value, which may itself be the word `NOVALUES`.
+            others.push(*name);
+            others.extend(rest.first().copied());
+            options = rest.get(1..).unwrap_or_default();
+        }
+    }
+    (others, omits)
+}
+
 /// Writes one page of `HSCAN`, `SSCAN` or `ZSCAN`. `may_omit` allows the `NOVALUES` option.
 pub(super) fn scan<'a, I: Items<'a>>(
     items: I,
@@ -203,16 +221,11 @@ pub(super) fn scan<'a, I: Items<'a>>(
         Scan::reply::<&[u8]>(0, &[], reply);
         return Ok(());
     }
-    let (options, omits) = match options {
-        [rest @ .., last] if options.len() % 2 == 1 && last.eq_ignore_ascii_case(b"NOVALUES") => {
-            (rest, true)
-        }
-        _ => (options, false),
-    };
+    let (options, omits) = split_no_values(options);
     if omits && !may_omit {
         return Err(CommandError::Refused("ERR NOVALUES option can only be used in HSCAN"));
     }
-    let Scan { count, pattern, kind: None, .. } = Scan::parse(b"0", options)? else {
+    let Scan { count, pattern, kind: None, .. } = Scan::parse(b"0", &options)? else {
         return Err(CommandError::Syntax);
     };
     let scanned = items.scan_page(cursor, usize::try_from(count).unwrap_or(usize::MAX));

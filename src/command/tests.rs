@@ -415,3 +415,16 @@ fn a_row_that_does_not_run_at_a_slot_is_refused() {
     execute(row, &[b"ping"], &mut Memory::at(1), &mut Encoder::new(&mut out, Proto::Resp2));
     assert!(out.starts_with(b"-ERR "));
 }
+
+#[test]
+fn novalues_may_stand_anywhere_among_the_options_of_hscan() {
+    Memory::at(1).script(
+        "hset h novalues 1 => :1
+         hscan h 0 novalues count 10 => *2~$1~0~*1~$8~novalues
+         hscan h 0 count 10 novalues match n* novalues => *2~$1~0~*1~$8~novalues
+         hscan h 0 match novalues => *2~$1~0~*2~$8~novalues~$1~1
+         hscan h 0 novalues count => -ERR syntax error
+         sadd s a => :1
+         sscan s 0 novalues count 10 => -ERR NOVALUES option can only be used in HSCAN",
+    );
+}
