@@ -428,3 +428,20 @@ fn novalues_may_stand_anywhere_among_the_options_of_hscan() {
          sscan s 0 novalues count 10 => -ERR NOVALUES option can only be used in HSCAN",
     );
 }
+
+#[test]
+fn sorted_sets_combine_alike_wherever_the_smallest_stands() {
+    Memory::at(1).script(
+        "zadd large 1 a 2 b 3 c => :3
+         zadd small 5 b 7 x => :2
+         sadd plain b => :1
+         set text v => +OK
+         zinter 2 large small weights 2 10 withscores => *2~$1~b~$2~54
+         zinter 2 small large weights 10 2 withscores => *2~$1~b~$2~54
+         zinter 3 large plain small aggregate min withscores => *2~$1~b~$1~1
+         zintercard 2 large none => :0
+         zdiff 3 small none large withscores => *2~$1~x~$1~7
+         zunion 2 small plain withscores => *4~$1~b~$1~6~$1~x~$1~7
+         zinter 2 none text => -WRONGTYPE Operation against a key holding the wrong kind of value",
+    );
+}

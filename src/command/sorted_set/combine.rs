@@ -3,11 +3,12 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 
 use crate::collections::{SetRef, SortedRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
-use crate::command::keyspace::Value;
+use crate::command::keyspace::{EntryView, Value};
 use crate::command::number::{counted_keys, parse_integer, refuse_repeats};
 use crate::command::set::limit_of;
 use crate::command::sorted_set::answer_pairs;
@@ -15,7 +16,7 @@ use crate::command::sorted_set::range::store;
 use crate::command::sorted_set::score::parse_score;
 use crate::command::table::Id;
 use crate::resp::Proto;
-use crate::types::Kind;
+use crate::types::{BlocksRef, Kind};
 
 /// The operation that combines several sorted sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,20 +110,49 @@ impl<'a> CombineQuery<'a> {
     }
 }
 
-/// Returns the members and scores at a key. The members of a plain set have the score 1.
-fn scored(call: &mut Call<'_, '_>, key: &[u8]) -> Result<BTreeMap<Vec<u8>, f64>, CommandError> {
-    let seed = call.keyspace.seed();
-    match call.keyspace.get(key).map(|entry| entry.value) {
-        None => Ok(BTreeMap::new()),
-        Some(Value::Collection(Kind::Sorted, blocks)) => {
-            let members = SortedRef::new(blocks, seed).from(0);
-            Ok(members.map(|(member, score)| (member.to_vec(), score)).collect())
+/// The value at an input key. The members of a plain set have the score 1.
+#[derive(Clone, Copy, Debug)]
+enum Operand<'a> {
+    Sorted(SortedRef<'a>),
+    Plain(SetRef<'a>),
+}
+
+impl<'a> Operand<'a> {
+    fn new(entry: Option<EntryView<'a>>, seed: u64) -> Result<Self, CommandError> {
+        match entry.map(|entry| entry.value) {
+            None => Ok(Self::Plain(SetRef::new(BlocksRef::One(&[]), seed))),
+            Some(Value::Collection(Kind::Sorted, blocks)) => {
+                Ok(Self::Sorted(SortedRef::new(blocks, seed)))
+            }
+            Some(Value::Collection(Kind::Set, blocks)) => {
+                Ok(Self::Plain(SetRef::new(blocks, seed)))
+            }
+            Some(_) => Err(CommandError::WrongType),
         }
-        Some(Value::Collection(Kind::Set, blocks)) => {
-            let members = SetRef::new(blocks, seed);
-            Ok(members.iter().map(|member| (member.to_vec(), 1.0)).collect())
+    }
+
+    fn len(self) -> usize {
+        match self {
+            Self::Sorted(set) => set.len(),
+            Self::Plain(set) => set.len(),
         }
-        Some(_) => Err(CommandError::WrongType),
+    }
+
+    fn score(self, member: &[u8]) -> Option<f64> {
+        match self {
+            Self::Sorted(set) => set.score(member),
+            Self::Plain(set) => set.has(member).then_some(1.0),
+        }
+    }
+
+    /// Copies all members, with their scores passed through `weighted`.
+    fn scores(self, weighted: impl Fn(f64) -> f64) -> BTreeMap<Vec<u8>, f64> {
+        match self {
+            Self::Sorted(set) => {
+                set.from(0).map(|(member, score)| (member.to_vec(), weighted(score))).collect()
+            }
+            Self::Plain(set) => set.iter().map(|member| (member.to_vec(), weighted(1.0))).collect(),
+        }
     }
 }
 
@@ -132,26 +162,36 @@ fn combined(
     query: &CombineQuery<'_>,
     operation: SetOperation,
 ) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
-    let mut all = BTreeMap::<Vec<u8>, f64>::new();
+    let seed = call.keyspace.seed();
+    // This pass checks the types, and counts one access for each key.
+    let mut lengths = Vec::with_capacity(query.keys.len());
+    for key in query.keys {
+        lengths.push(Operand::new(call.keyspace.get(key), seed)?.len());
+    }
+    // An intersection copies only its smallest operand, and looks those members up in the others.
+    // The scores are still joined in the order of the keys, on which the rounding of a sum depends.
+    let smallest = (0..lengths.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);
+    let copied = if operation == SetOperation::Inter { smallest } else { 0 };
+    let mut all = match query.keys.get(copied) {
+        Some(key) if copied > 0 => Operand::new(call.keyspace.peek(key), seed)?.scores(identity),
+        _ => BTreeMap::new(),
+    };
     let aggregate = query.aggregate;
     for (at, (key, weight)) in query.keys.iter().zip(&query.weights).enumerate() {
-        let mut members = scored(call, key)?;
+        let operand = Operand::new(call.keyspace.peek(key), seed)?;
         let weighted =
             |score: f64| if score == 0.0 || *weight == 0.0 { 0.0 } else { score * weight };
-        if operation != SetOperation::Diff {
-            for score in members.values_mut() {
-                *score = weighted(*score);
-            }
-        }
         match operation {
-            _ if at == 0 => all = members,
-            SetOperation::Diff => all.retain(|member, _| !members.contains_key(member)),
+            SetOperation::Diff if at == 0 => all = operand.scores(identity),
+            _ if at == 0 && copied == 0 => all = operand.scores(weighted),
+            SetOperation::Diff => all.retain(|member, _| operand.score(member).is_none()),
             SetOperation::Inter => all.retain(|member, score| {
-                let other = members.get(member);
-                other.inspect(|other| *score = aggregate.join(*score, **other)).is_some()
+                let Some(other) = operand.score(member).map(weighted) else { return false };
+                *score = if at == 0 { other } else { aggregate.join(*score, other) };
+                true
             }),
             SetOperation::Union => {
-                for (member, score) in members {
+                for (member, score) in operand.scores(weighted) {
                     let joined = all.get(&member).map_or(score, |old| aggregate.join(*old, score));
                     all.insert(member, joined);
                 }
