@@ -445,3 +445,22 @@ fn sorted_sets_combine_alike_wherever_the_smallest_stands() {
          zinter 2 none text => -WRONGTYPE Operation against a key holding the wrong kind of value",
     );
 }
+
+#[test]
+fn a_bit_field_that_overflows_still_extends_the_string() {
+    let mut memory = Memory::at(1);
+    memory.script(
+        "bitfield k overflow fail incrby u2 100 9 => *1~$-1
+         strlen k => :13
+         bitfield k overflow fail set u2 0 1 set u2 200 9 get u8 400 => *3~:0~$-1~:0
+         strlen k => :26
+         bitcount k => :1",
+    );
+    // Fields that lie far apart are written one by one.
+    let text = "bitfield k overflow fail get u2 0 set u2 800000 9";
+    let args: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
+    let row = table::parse::resolve(&args).unwrap();
+    let mut keyspace = MemoryKeyspace { max_value_size: 1 << 20, ..memory.slot() };
+    execute(row, &args, &mut keyspace, &mut Encoder::new(&mut Vec::new(), Proto::Resp2));
+    memory.script("strlen k => :100001");
+}

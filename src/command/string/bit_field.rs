@@ -132,9 +132,12 @@ impl Field {
 }
 
 impl Operation {
-    /// Returns the number to store, if any, and the number to reply with.
-    fn apply(self, field: Field, value: &[u8]) -> (Option<i128>, Option<i128>) {
+    /// Returns the number to store, if any, and the number to reply with. `is_past_end` says
+    /// whether the field reaches beyond the end of the string.
+    fn apply(self, field: Field, value: &[u8], is_past_end: bool) -> (Option<i128>, Option<i128>) {
         let old = field.get(value);
+        // As in Redis, a write that fails with an overflow still extends the string.
+        let padding = is_past_end.then_some(old);
         match self {
             Self::Get => (None, Some(old)),
             Self::Set(number, overflow) => {
@@ -142,11 +145,11 @@ impl Operation {
                 let is_large = !field.is_signed && number < 0;
                 let number = if is_large { number.saturating_add(1 << 64) } else { number };
                 let new = field.fit(number, overflow);
-                (new, new.map(|_| old))
+                (new.or(padding), new.map(|_| old))
             }
             Self::Add(by, overflow) => {
                 let new = field.fit(old.saturating_add(by), overflow);
-                (new, new)
+                (new.or(padding), new)
             }
         }
     }
@@ -218,11 +221,13 @@ pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> CommandResult {
         string.map_or((&[][..], None), |string| (string.value, string.expires_at));
     let mut window = value.get(start..end.min(value.len())).unwrap_or_default().to_vec();
     window.resize(end.saturating_sub(start), 0);
+    let length = value.len();
     let mut first = usize::MAX;
     let mut stop = 0;
     for (field, operation) in operations {
+        let is_past_end = field.bytes().1 > length;
         let field = Field { at: field.at.saturating_sub(start.saturating_mul(8)), ..field };
-        let (new, answer) = operation.apply(field, &window);
+        let (new, answer) = operation.apply(field, &window, is_past_end);
         if let Some(new) = new {
             let (at, end) = field.bytes();
             let part = field.put(&window, new);
@@ -258,7 +263,7 @@ fn run_scattered(
         let string = call.keyspace.peek_string(key)?;
         let (value, expires_at) =
             string.map_or((&[][..], None), |string| (string.value, string.expires_at));
-        let (new, answer) = operation.apply(field, value);
+        let (new, answer) = operation.apply(field, value, field.bytes().1 > value.len());
         if let Some(new) = new {
             let part = field.put(value, new);
             call.keyspace.overwrite(key, (field.bytes().0, &part), expires_at)?;
