@@ -75,6 +75,9 @@ fn value_of(
             Kind::List | Kind::Stream => ListMut::new(&mut blocks).push_back(item),
             Kind::Sorted => {
                 let score = f64::from_le_bytes(items.next()?.try_into().ok()?);
+                if score.is_nan() {
+                    return None;
+                }
                 SortedMut::new(&mut blocks, seed).put(item, score);
             }
         }

@@ -117,6 +117,20 @@ fn a_payload_of_level_one_converts_to_the_same_value() {
 }
 
 #[test]
+fn a_payload_of_level_one_with_a_nan_score_is_refused() {
+    let with_score = |score: f64| {
+        let mut body = vec![1, crate::types::Kind::Sorted.number()];
+        crate::types::put_block(&mut body, b"a");
+        crate::types::put_block(&mut body, &score.to_le_bytes());
+        let sum = xxhash_rust::xxh3::xxh3_64(&body);
+        body.extend_from_slice(&sum.to_le_bytes());
+        body
+    };
+    assert!(convert_level_one(&with_score(f64::INFINITY)).is_some());
+    assert!(refusal(&with_score(f64::NAN)).starts_with("ERR "));
+}
+
+#[test]
 fn encoding_stops_at_the_reply_limit() {
     let mut entries = OwnedEntries::new();
     for _ in 0..9 {
