@@ -116,6 +116,8 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
     reply.array(groups.len());
     for (name, group) in groups {
         let consumers: BTreeMap<&[u8], _> = stream.consumers(group.number).collect();
+        let names: BTreeMap<u32, &[u8]> =
+            consumers.iter().map(|(name, consumer)| (consumer.number, *name)).collect();
         let mut of_consumers: BTreeMap<u32, Vec<(EntryId, Pending)>> = BTreeMap::new();
         for (id, pending) in stream.pending(group.number, EntryId::default()) {
             of_consumers.entry(pending.consumer).or_default().push((id, pending));
@@ -131,10 +133,9 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
             stream.pending(group.number, EntryId::default()).take(shown).collect();
         reply.array(pending.len());
         for (id, pending) in pending {
-            let mut names = consumers.iter().filter(|(_, it)| it.number == pending.consumer);
             reply.array(4);
             reply.bulk(text_of(id));
-            reply.bulk(names.next().map_or(&[][..], |(name, _)| name));
+            reply.bulk(names.get(&pending.consumer).copied().unwrap_or_default());
             reply.integer(pending.since.cast_signed());
             reply.integer(i64::from(pending.count));
         }
