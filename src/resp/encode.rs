@@ -385,8 +385,9 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// The magnitude below which a whole number is always written without an exponent: 2^52.
-const WHOLE_MAX: f64 = 4_503_599_627_370_496.0;
+/// The magnitude below which a whole number is always written without an exponent. Up to here,
+/// Redis 7.0 and Redis 8 agree.
+const WHOLE_MAX: f64 = 1e17;
 /// The number of trailing zeros up to which a large number is written without an exponent.
 const ZEROS_MAX: i32 = 7;
 /// A fraction with fewer decimal places than this is always written without an exponent.
@@ -436,6 +437,8 @@ mod tests {
             (3.0, "3"),
             (-2.5, "-2.5"),
             (1e15, "1000000000000000"),
+            (5e15, "5000000000000000"),
+            (-1e16, "-10000000000000000"),
             (1e17, "1e+17"),
             (123_456_789_012_345_680_000.0, "123456789012345680000"),
             (1.5e-7, "1.5e-7"),
