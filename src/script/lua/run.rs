@@ -80,15 +80,10 @@ impl Vm<'_> {
                 Op::Add(operands) => self.compute(site, operands, Add, f64::add)?,
                 Op::Subtract(operands) => self.compute(site, operands, Subtract, f64::sub)?,
                 Op::Multiply(operands) => self.compute(site, operands, Multiply, f64::mul)?,
-                Op::Jump(by) => {
-                    next = jump(next, by);
-                    if by < 0 {
-                        self.charge(1)?;
-                    }
-                }
+                Op::Jump(by) => next = self.take_jump(next, by)?,
                 Op::JumpIf(from, when, by) => {
                     if self.at(base + usize::from(from)).is_true() == when {
-                        next = jump(next, by);
+                        next = self.take_jump(next, by)?;
                     }
                 }
                 Op::Equal(..) | Op::Less(..) | Op::LessEqual(..) => {
@@ -123,6 +118,15 @@ impl Vm<'_> {
             }
         }
         Ok(self.leave(base, 0))
+    }
+
+    /// Returns the target of a jump. A backward jump is charged, so that every loop can be stopped.
+    #[inline]
+    fn take_jump(&mut self, next: usize, by: i32) -> Result<usize, Error> {
+        if by < 0 {
+            self.charge(1)?;
+        }
+        Ok(jump(next, by))
     }
 
     /// Loads a field of the value in register `from` into register `to`.

@@ -183,3 +183,10 @@ fn no_script_ends_stalls_or_fills_the_node() {
         std::thread::Builder::new().stack_size(crate::runtime::tasks::THREAD_STACK).spawn(run_all);
     thread.expect("a thread starts").join().expect("all scripts end");
 }
+
+#[test]
+fn a_repeat_loop_counts_as_work() {
+    for source in ["repeat until false", "local go = true repeat until not go"] {
+        assert_eq!(run(source), "Time", "{source}");
+    }
+}
