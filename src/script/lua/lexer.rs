@@ -131,16 +131,19 @@ impl<'s> Lexer<'s> {
     }
 
     fn number(&mut self) -> Result<Token> {
+        while matches!(self.peek(0), Some(b'0'..=b'9' | b'.')) {
+            self.at += 1;
+        }
+        // Only here does an `e` start an exponent. In `0xFE+1` it is a digit.
+        if matches!((self.peek(0), self.peek(1)), (Some(b'e' | b'E'), Some(b'+' | b'-'))) {
+            self.at += 2;
+        }
         while let Some(byte) = self.peek(0) {
-            let is_exponent = matches!(byte, b'e' | b'E');
-            let is_part = byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_');
-            if !is_part {
+            let is_point = byte == b'.' && self.peek(1) != Some(b'.');
+            if !(byte.is_ascii_alphanumeric() || byte == b'_' || is_point) {
                 break;
             }
             self.at += 1;
-            if is_exponent && matches!(self.peek(0), Some(b'+' | b'-')) {
-                self.at += 1;
-            }
         }
         let text = self.source.get(self.start..self.at).unwrap_or_default();
         number::parse(text).map(Token::Number).ok_or_else(|| self.error("malformed number"))

@@ -190,3 +190,10 @@ fn a_repeat_loop_counts_as_work() {
         assert_eq!(run(source), "Time", "{source}");
     }
 }
+
+#[test]
+fn an_operator_ends_a_hexadecimal_number() {
+    assert_eq!(run("return 0xFE+1"), "255");
+    assert_eq!(run("return 0xfe-1e+2-.5E-1"), "153.95");
+    assert_eq!(run("return 0xA..'x'"), "10x");
+}
