@@ -197,3 +197,10 @@ fn an_operator_ends_a_hexadecimal_number() {
     assert_eq!(run("return 0xfe-1e+2-.5E-1"), "153.95");
     assert_eq!(run("return 0xA..'x'"), "10x");
 }
+
+#[test]
+fn a_method_gets_its_arguments_in_a_function_with_many_constants() {
+    let numbers: Vec<String> = (0..66_000).map(|number| number.to_string()).collect();
+    let source = format!("local t = {{{}}} return ('abc'):sub(2)", numbers.join(","));
+    assert_eq!(run(&source), "bc");
+}

@@ -357,7 +357,8 @@ impl Compiler<'_> {
                     let op = self.emit(Op::Method(register, at, key));
                     self.record_name(op, 0, name.take());
                     name = Some(("method", method.clone()));
-                    self.reserve()?;
+                    // The receiver follows the method, and replaces a key that needed a register.
+                    self.reserve_again(register + 1)?;
                     arguments
                 }
             };
