@@ -199,9 +199,11 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
     /// Matches a back reference to an earlier capture.
     fn back_reference(&mut self, at: usize, digit: u8) -> Result<Option<usize>> {
         let number = usize::from(digit).wrapping_sub(usize::from(b'1'));
-        let Some(PatternCapture::Range(start, end)) = self.capture_stack.get(number).copied()
-        else {
-            return self.fail("invalid capture index");
+        let (start, end) = match self.capture_stack.get(number).copied() {
+            Some(PatternCapture::Range(start, end)) => (start, end),
+            // As in Lua 5.1, a position is a valid capture that matches nothing.
+            Some(PatternCapture::Position(_)) => return Ok(None),
+            Some(PatternCapture::Open(_)) | None => return self.fail("invalid capture index"),
         };
         let earlier = self.text.get(start..end);
         let rest = self.text.get(at..);

@@ -204,3 +204,8 @@ fn a_method_gets_its_arguments_in_a_function_with_many_constants() {
     let source = format!("local t = {{{}}} return ('abc'):sub(2)", numbers.join(","));
     assert_eq!(run(&source), "bc");
 }
+
+#[test]
+fn a_back_reference_to_a_position_matches_nothing() {
+    assert_eq!(run("return string.find('a', '()%1')"), "nil");
+}
