@@ -26,6 +26,8 @@ mod redis;
 mod replies;
 mod shebang;
 mod structs;
+#[cfg(test)]
+mod tests;
 mod texts;
 
 use std::cell::RefCell;

@@ -39,14 +39,19 @@ impl<'t> FormatParser<'t> {
         Self { rest: text, is_big_endian: false, alignment: 1 }
     }
 
-    fn number(&mut self) -> Option<usize> {
-        let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let (digits, rest) = self.rest.split_at_checked(digits)?;
-        self.rest = rest;
-        str::from_utf8(digits)
-            .ok()
-            .filter(|digits| !digits.is_empty())
-            .map(|digits| digits.parse().unwrap_or(usize::MAX))
+    /// Reads a size, or returns `default` if there is none. As in Redis, it must fit a C `int`.
+    fn number(&mut self, vm: &Vm<'_>, default: usize) -> Result<usize, Error> {
+        let mut number = None;
+        while let Some((digit @ b'0'..=b'9', rest)) = self.rest.split_first() {
+            self.rest = rest;
+            let longer = number.unwrap_or(0_usize).saturating_mul(10);
+            let longer = longer.saturating_add(usize::from(digit - b'0'));
+            if i32::try_from(longer).is_err() {
+                return Err(vm.error("integral size overflow"));
+            }
+            number = Some(longer);
+        }
+        Ok(number.unwrap_or(default))
     }
 
     /// Returns the next field; `None` at the end.
@@ -64,10 +69,10 @@ impl<'t> FormatParser<'t> {
                 b'f' => StructField::Float,
                 b'd' => StructField::Double,
                 b'x' => StructField::Padding,
-                b'c' => StructField::Text(self.number().unwrap_or(1)),
+                b'c' => StructField::Text(self.number(vm, 1)?),
                 b's' => StructField::ZeroTerminated,
                 b'i' | b'I' => {
-                    let length = self.number().unwrap_or(4);
+                    let length = self.number(vm, 4)?;
                     if length > INTEGER_MAX {
                         return Err(vm.error(&format!(
                             "integral size {length} is larger than limit of {INTEGER_MAX}"
@@ -85,7 +90,7 @@ impl<'t> FormatParser<'t> {
                     continue;
                 }
                 b'!' => {
-                    let alignment = self.number().unwrap_or(NATIVE_ALIGNMENT);
+                    let alignment = self.number(vm, NATIVE_ALIGNMENT)?;
                     if !alignment.is_power_of_two() {
                         return Err(vm.error("alignment is not a power of 2"));
                     }
@@ -144,8 +149,9 @@ fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
                 continue;
             }
             StructField::Signed(length) | StructField::Unsigned(length) => {
-                let integer = vm.integer(arguments, number)?;
-                put(&mut out, &integer.to_le_bytes(), length, shape.is_big_endian, integer < 0);
+                let bytes = vm.unsigned(arguments, number)?.to_le_bytes();
+                let is_negative = vm.integer(arguments, number)? < 0;
+                put(&mut out, &bytes, length, shape.is_big_endian, is_negative);
             }
             #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
             StructField::Float => {

@@ -66,6 +66,18 @@ impl Vm<'_> {
         self.number(arguments, number).map(|number| number as i64)
     }
 
+    /// Returns a numeric argument, truncated to an unsigned integer. A negative number is in two's
+    /// complement.
+    ///
+    /// # Errors
+    /// The argument is not numeric.
+    #[expect(clippy::cast_possible_truncation, reason = "the truncation is intended")]
+    #[expect(clippy::cast_sign_loss, reason = "the sign is checked")]
+    pub(crate) fn unsigned(&self, arguments: Arguments<'_>, number: usize) -> Result<u64, Error> {
+        let value = self.number(arguments, number)?;
+        Ok(if value < 0.0 { (value as i64).cast_unsigned() } else { value as u64 })
+    }
+
     /// Returns an optional integer argument, or `otherwise` if it is missing or `nil`.
     ///
     /// # Errors

@@ -135,7 +135,7 @@ fn write(
             signed(integer < 0, integer.unsigned_abs().to_string(), shape, out);
         }
         b'u' | b'o' | b'x' | b'X' => {
-            let integer = vm.integer(arguments, number)?.cast_unsigned();
+            let integer = vm.unsigned(arguments, number)?;
             unsigned(integer, letter, shape, out);
         }
         b'e' | b'E' | b'f' | b'g' | b'G' => {
