@@ -93,6 +93,7 @@ impl Writer {
                     return Err(vm.error(&text));
                 }
                 vm.charge(1)?;
+                vm.charge_gaps(table)?;
                 match self.array_length(vm, table)? {
                     Some(length) if length > 0 => {
                         for index in 1..=length {
@@ -160,7 +161,11 @@ impl Writer {
                 self.out.push(b',');
             }
             match &next {
-                Value::Number(number) => quote(self.number(vm, *number)?.as_bytes(), &mut self.out),
+                Value::Number(number) => {
+                    let name = self.number(vm, *number)?;
+                    vm.reserve_append(self.out.len(), name.len())?;
+                    quote(name.as_bytes(), &mut self.out);
+                }
                 Value::Text(name) => {
                     vm.reserve_append(self.out.len(), 2 * name.len())?;
                     quote(name, &mut self.out);

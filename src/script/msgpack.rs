@@ -127,21 +127,17 @@ fn write_number(number: f64, out: &mut Vec<u8>) {
 }
 
 fn write_table(vm: &mut Vm<'_>, table: &Table, depth: usize, out: &mut Vec<u8>) -> Outcome {
-    let mut pairs = Vec::new();
+    vm.reserve_append(out.len(), 0)?;
+    vm.charge_gaps(table)?;
+    let mut count = 0_usize;
     let mut is_array = true;
-    let mut key = Value::Nil;
-    while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
-        is_array &= next.raw_equals(&Value::from(pairs.len() + 1));
-        key = next.clone();
-        pairs.push((next, value));
-        vm.charge(1)?;
+    for (key, _) in table.pairs() {
+        count += 1;
+        is_array &= key.raw_equals(&Value::from(count));
     }
-    if is_array {
-        write_head(out, &ARRAY, pairs.len());
-    } else {
-        write_head(out, &MAP, pairs.len());
-    }
-    for (key, value) in pairs {
+    vm.charge(count)?;
+    write_head(out, if is_array { &ARRAY } else { &MAP }, count);
+    for (key, value) in table.pairs() {
         if !is_array {
             write(vm, &key, depth + 1, out)?;
         }

@@ -88,6 +88,9 @@ fn write(
     reply: &mut Encoder<'_>,
     depth: usize,
 ) -> Result<(), Error> {
+    if reply.is_over() {
+        return Ok(());
+    }
     vm.charge(1)?;
     match value {
         Value::Text(text) => reply.bulk(&**text),
@@ -119,7 +122,12 @@ fn write_table(
         text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }).collect()
     };
     if let Value::Text(text) = part("err") {
-        reply.error(line(&text));
+        if depth == 0 {
+            reply.error(line(&text));
+        } else {
+            // `Encoder::error` ignores the size limit, and a table can repeat one long error.
+            reply.encoded(&[b"-".as_slice(), line(&text).as_slice(), b"\r\n".as_slice()].concat());
+        }
         return Ok(());
     }
     if let Value::Text(text) = part("ok") {
@@ -168,18 +176,15 @@ fn write_keys(
     depth: usize,
     is_map: bool,
 ) -> Result<(), Error> {
-    let mut pairs = Vec::new();
-    let mut key = Value::Nil;
-    while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
-        key = next.clone();
-        pairs.push((next, value));
-    }
+    vm.charge_gaps(table)?;
+    let count = table.pairs().count();
+    vm.charge(count)?;
     if is_map {
-        reply.map(pairs.len());
+        reply.map(count);
     } else {
-        reply.set(pairs.len());
+        reply.set(count);
     }
-    for (key, value) in pairs {
+    for (key, value) in table.pairs() {
         write(vm, &key, reply, depth + 1)?;
         if is_map {
             write(vm, &value, reply, depth + 1)?;

@@ -1,6 +1,6 @@
 //! The `struct` library by Roberto Ierusalimschy: packs numbers and strings as C structures.
 
-use crate::script::lua::{Arguments, Error, Library, Outcome, Value, Vm};
+use crate::script::lua::{Arguments, Error, Library, Outcome, Text, Value, Vm};
 
 /// The maximum size of an integer in bytes.
 const INTEGER_MAX: usize = 32;
@@ -135,8 +135,15 @@ impl StructField {
     }
 }
 
-fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+/// Returns the format string, and charges the work of parsing it.
+fn format_argument(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Text, Error> {
     let text = vm.text(arguments, 0)?;
+    vm.charge(text.len() / 8)?;
+    Ok(text)
+}
+
+fn pack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
+    let text = format_argument(vm, arguments)?;
     let mut shape = FormatParser::new(&text);
     let mut out = Vec::new();
     let mut number = 1;
@@ -191,7 +198,7 @@ fn put(out: &mut Vec<u8>, bytes: &[u8], length: usize, is_big: bool, is_negative
 }
 
 fn size(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let text = vm.text(arguments, 0)?;
+    let text = format_argument(vm, arguments)?;
     let mut shape = FormatParser::new(&text);
     let mut size = 0_usize;
     while let Some(part) = shape.next(vm)? {
@@ -206,7 +213,7 @@ fn size(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let text = vm.text(arguments, 0)?;
+    let text = format_argument(vm, arguments)?;
     let data = vm.text(arguments, 1)?;
     let from = vm.integer_or(arguments, 2, 1)?;
     let Some(mut at) = usize::try_from(from).ok().and_then(|from| from.checked_sub(1)) else {

@@ -61,3 +61,62 @@ fn a_size_in_a_struct_format_fits_an_int() {
         assert!(reply.contains("integral size overflow"), "{reply}");
     }
 }
+
+#[test]
+fn a_library_call_on_a_large_value_counts_as_work() {
+    let repeated = |call: &str| {
+        let source = format!(
+            "local full, holes, negative = {{}}, {{}}, {{}} \
+             for i = 1, 1e4 do full[i] = i holes[i] = i end \
+             for i = 1, 1e4 - 1 do holes[i] = nil end \
+             for i = 1, 200 do negative[-i] = i end \
+             local long = (' '):rep(2e4) local percent, set = long .. '%', '[' .. long \
+             for i = 1, 1000 do pcall({call}) end return 1"
+        );
+        reply_within(&source, 100_000)
+    };
+    assert_eq!(repeated("type, full").unwrap(), ":1\r\n");
+    for call in [
+        "table.maxn, holes",
+        "table.foreach, holes, type",
+        "table.sort, full, error",
+        "string.format, percent",
+        "string.find, '', long",
+        "string.match, '', set",
+        "struct.size, long",
+        "cjson.encode, holes",
+        "cjson.encode, negative",
+        "cmsgpack.pack, holes",
+    ] {
+        assert_eq!(repeated(call), Err(Stop::Time), "{call}");
+    }
+}
+
+#[test]
+fn temporary_copies_count_as_memory() {
+    let captures = "local s, p = ('a'):rep(1e5), ('('):rep(15) .. '.*' .. (')'):rep(15)";
+    for source in [
+        format!("{captures} s:match(p)"),
+        format!("{captures} s:gsub(p, type, 1)"),
+        "local t = {} for i = 1, 1e4 do t[i] = i end \
+         local function f(n) \
+         if n > 0 then pcall(table.sort, t, function() f(n - 1) error() end) end end f(8)"
+            .to_owned(),
+    ] {
+        assert_eq!(reply_of(&source), Err(Stop::Memory), "{source}");
+    }
+}
+
+#[test]
+fn a_map_that_contains_itself_ends_at_the_reply_limit() {
+    let source = "local m = {} for i = 1, 1e4 do m[i] = 1 end \
+                  local t = {map = m} m[1] = t m[2] = t return t";
+    assert!(reply_within(source, 10_000_000).unwrap().len() <= 2 * BYTES_MAX);
+}
+
+#[test]
+fn errors_in_an_array_count_towards_the_reply_limit() {
+    assert_eq!(reply_of("return {{err = 'a\\nb'}}").unwrap(), "*1\r\n-a b\r\n");
+    let source = "local t, e = {}, {err = ('x'):rep(1e5)} for i = 1, 30 do t[i] = e end return t";
+    assert!(reply_of(source).unwrap().len() <= BYTES_MAX);
+}

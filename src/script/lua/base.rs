@@ -198,7 +198,7 @@ fn load(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn next(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.charge(table.gaps() / 64)?;
+    vm.charge_gaps(&table)?;
     let Some((key, value)) = table.next(&vm.argument(arguments, 1)) else {
         return Err(vm.runtime_error("invalid key to 'next'"));
     };

@@ -22,6 +22,8 @@ struct FormatSpec {
 /// Implements `string.format`.
 pub(super) fn format(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let template = vm.text(arguments, 0)?;
+    // An error skips the charge for the result.
+    vm.reserve(template.len())?;
     let mut out = Vec::with_capacity(template.len());
     let mut number = 0;
     let mut rest = &*template;

@@ -252,7 +252,7 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
     }
 
     /// Returns the end of the character class that starts at `part`.
-    fn end_of_class(&self, part: usize) -> Result<usize> {
+    fn end_of_class(&mut self, part: usize) -> Result<usize> {
         match self.pattern_byte(part) {
             Some(b'%') if self.pattern_byte(part + 1).is_none() => {
                 self.fail("malformed pattern (ends with '%')")
@@ -266,7 +266,10 @@ impl<'t, 'v, 'h> Matcher<'t, 'v, 'h> {
                 loop {
                     // The first character always belongs to the set, even if it is `]`.
                     match self.pattern_byte(at) {
-                        None => return self.fail("malformed pattern (missing ']')"),
+                        None => {
+                            self.vm.charge((at - part) / 8)?;
+                            return self.fail("malformed pattern (missing ']')");
+                        }
                         Some(b'%') => at += 2,
                         Some(_) => at += 1,
                     }

@@ -126,6 +126,7 @@ fn substring(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let pattern = vm.text(arguments, 1)?;
+    vm.charge(pattern.len() / 16)?;
     let is_plain = vm.argument(arguments, 3).is_true()
         || !pattern.iter().any(|byte| SPECIAL_CHARACTERS.contains(byte));
     let from = start(vm, arguments, &text)?;
@@ -148,7 +149,7 @@ fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     vm.push_result(found.whole.start + 1);
     vm.push_result(found.whole.end);
     if found.has_explicit_captures {
-        push_captures(vm, &text, &found.captures);
+        push_captures(vm, &text, &found.captures)?;
     }
     Ok(())
 }
@@ -158,7 +159,7 @@ fn first_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let pattern = vm.text(arguments, 1)?;
     let from = start(vm, arguments, &text)?;
     match search(vm, &text, &pattern, from)? {
-        Some(found) => push_captures(vm, &text, &found.captures),
+        Some(found) => push_captures(vm, &text, &found.captures)?,
         None => vm.push_result(Value::Nil),
     }
     Ok(())
@@ -222,8 +223,19 @@ fn capture_value(text: &[u8], taken: PatternCapture) -> Value {
     }
 }
 
-fn push_captures(vm: &mut Vm<'_>, text: &[u8], taken: &[PatternCapture]) {
+/// Reserves memory for copies of the captures. Nested captures can be much larger than the text.
+fn reserve_captures(vm: &mut Vm<'_>, taken: &[PatternCapture]) -> Outcome {
+    let lengths = taken.iter().map(|taken| match *taken {
+        PatternCapture::Range(start, end) => end - start,
+        PatternCapture::Position(_) | PatternCapture::Open(_) => 0,
+    });
+    vm.reserve(lengths.sum())
+}
+
+fn push_captures(vm: &mut Vm<'_>, text: &[u8], taken: &[PatternCapture]) -> Outcome {
+    reserve_captures(vm, taken)?;
     vm.results.extend(taken.iter().map(|taken| capture_value(text, *taken)));
+    Ok(())
 }
 
 fn gmatch(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
@@ -248,7 +260,7 @@ fn next_match(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     // In `gmatch`, a leading `^` is a literal, not an anchor.
     for at in from..=text.len() {
         let Some(found) = match_at(vm, text, pattern, at)? else { continue };
-        push_captures(vm, text, &found.captures);
+        push_captures(vm, text, &found.captures)?;
         // After an empty match, the next one starts one byte later.
         let end = found.whole.end;
         let next = if end == at { end + 1 } else { end };
@@ -324,6 +336,7 @@ fn put_replacement(
         }
         Value::Table(_) => vm.index(by, &value_of(0).unwrap_or_default())?,
         function => {
+            reserve_captures(vm, taken)?;
             let passed: Vec<Value> =
                 taken.iter().map(|taken| capture_value(text, *taken)).collect();
             vm.call_for_one(function, &passed)?

@@ -171,10 +171,23 @@ impl Table {
         Some(entry.map_or((Value::Nil, Value::Nil), Clone::clone))
     }
 
+    /// Returns the keys and values in the order of [`Self::next`]. The table must not change
+    /// during the iteration.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (Value, Value)> {
+        let positions = (0..usize::MAX).map_while(move |at| {
+            let parts = self.parts.borrow();
+            match parts.array.get(at) {
+                Some(value) => Some((Value::from(at + 1), value.clone())),
+                None => parts.entries.get(at - parts.array.len()).cloned(),
+            }
+        });
+        positions.filter(|(_, value)| !value.is_nil())
+    }
+
     /// Returns an upper bound of the empty positions that a traversal may have to skip.
     pub(super) fn gaps(&self) -> usize {
         let parts = self.parts.borrow();
-        parts.removed + parts.holes
+        parts.removed + parts.holes.min(parts.array.len())
     }
 
     /// Borrows the values of the array.

@@ -1,6 +1,7 @@
 //! The `table` library.
 
 use super::error::Error;
+use super::heap;
 use super::library::Library;
 use super::table::Table;
 use super::value::Value;
@@ -57,6 +58,7 @@ fn concat(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn for_each(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
     let function = vm.function_at(arguments, 1)?;
+    vm.charge_gaps(&table)?;
     let mut key = Value::Nil;
     while let Some((next, value)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         let answer = vm.call_for_one(&function, &[next.clone(), value])?;
@@ -96,6 +98,7 @@ fn set_length(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 fn greatest(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
     let mut greatest = 0.0;
+    vm.charge_gaps(&table)?;
     let mut key = Value::Nil;
     while let Some((next, _)) = table.next(&key).filter(|(next, _)| !next.is_nil()) {
         if let Value::Number(number) = next {
@@ -177,8 +180,13 @@ fn sort(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     if table.is_read_only() {
         return Err(vm.runtime_error("Attempt to modify a readonly table"));
     }
+    // The copy stays charged during the sort, because the order function may start another one.
+    let bytes = table.len() * size_of::<Value>();
+    vm.reserve(bytes)?;
+    heap::charge(bytes);
     let mut values = table.array().to_vec();
     let sorted = Sort { order, values: &mut values }.run(vm);
+    heap::release(bytes);
     // Store the values even if the sort has failed, which leaves the table partially sorted.
     table.set_list(0, values.into_iter());
     sorted

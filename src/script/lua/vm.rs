@@ -27,6 +27,8 @@ const CHECK_INTERVAL: usize = 1_000;
 pub(super) const BYTES_PER_WORK_UNIT: usize = 64;
 /// Values that can be copied in the time of one instruction.
 const VALUES_PER_WORK_UNIT: usize = 8;
+/// Empty positions of a table that can be skipped in the time of one instruction.
+const GAPS_PER_WORK_UNIT: usize = 64;
 /// `Vm::tracked` is cleared of freed objects only when it has at least this many elements.
 const SWEEP_MIN: usize = 1_024;
 
@@ -176,6 +178,14 @@ impl<'h> Vm<'h> {
             return Err(Error::Stopped(Stop::Memory));
         }
         self.host.charge_work(work).map_err(Error::Stopped)
+    }
+
+    /// Charges the work of skipping the empty positions of a table in one traversal.
+    ///
+    /// # Errors
+    /// The script is stopped, because it exceeds its memory or time limit.
+    pub(crate) fn charge_gaps(&mut self, table: &Table) -> Outcome {
+        self.charge(table.gaps() / GAPS_PER_WORK_UNIT)
     }
 
     /// Checks that `bytes` more fit within the memory limit, and charges the work of writing them.
