@@ -10,6 +10,7 @@ use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::{counted_keys, parse_count, parse_integer, parse_signed_count};
 use crate::command::table::Id;
+use crate::command::table::spec::{CommandSpec, Flags};
 use crate::limits::REPLY_LIMIT_MIN;
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
@@ -35,6 +36,25 @@ impl End {
         match id {
             Id::LPush | Id::LPushX | Id::LPop | Id::BLPop => Self::Left,
             _ => Self::Right,
+        }
+    }
+
+    /// Returns the command that pushes to this end.
+    const fn push_command(self) -> Id {
+        match self {
+            Self::Left => Id::LPush,
+            Self::Right => Id::RPush,
+        }
+    }
+
+    /// Returns the command that pops from this end, and that blocks if `row` does. Only the pop of
+    /// a blocking command ends the turn of a woken client.
+    const fn pop_command(self, row: &CommandSpec) -> Id {
+        match (self, row.flags.has(Flags::BLOCKING)) {
+            (Self::Left, false) => Id::LPop,
+            (Self::Right, false) => Id::RPop,
+            (Self::Left, true) => Id::BLPop,
+            (Self::Right, true) => Id::BRPop,
         }
     }
 
@@ -343,13 +363,18 @@ pub(super) fn transfer(call: &mut Call<'_, '_>) -> CommandResult {
     call.keyspace.list(target)?;
     call.reply.bulk(&element);
     call.ensure_reply_fits()?;
-    if source == target {
-        return call.keyspace.change_list(source, |list| {
+    call.keyspace.begins(to.push_command());
+    // A rotation needs only one write, unless its pop must end the turn of a woken client.
+    if source == target && !call.row.flags.has(Flags::BLOCKING) {
+        call.keyspace.change_list(source, |list| {
             from.remove(list, 1);
             to.push(list, &element);
-        });
+        })?;
+        call.also_notify(from.pop_command(call.row), source);
+        return Ok(());
     }
     call.keyspace.change_list(target, |list| to.push(list, &element))?;
+    call.keyspace.begins(from.pop_command(call.row));
     call.keyspace.change_list(source, |list| from.remove(list, 1))
 }
 
@@ -373,6 +398,7 @@ fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> CommandResult {
             call.reply.array(2);
             call.reply.bulk(key);
             call.reply.array(elements.len());
+            call.keyspace.begins(end.pop_command(call.row));
             return take(call, key, end, &elements);
         }
     }

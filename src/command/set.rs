@@ -125,6 +125,7 @@ pub(super) fn transfer(call: &mut Call<'_, '_>) -> CommandResult {
     }
     if is_present && source != target {
         call.keyspace.change_set(target, |set| set.add(member))?;
+        call.keyspace.begins(Id::SRem);
         call.keyspace.change_set(source, |set| set.remove(member))?;
     }
     call.reply.integer(i64::from(is_present));

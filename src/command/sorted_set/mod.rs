@@ -128,6 +128,8 @@ fn increment(
     if score.is_nan() {
         return Err(NAN);
     }
+    // `ZADD` with `INCR` sends the keyspace notification of `ZINCRBY`.
+    call.keyspace.begins(Id::ZIncrBy);
     call.keyspace.change_sorted(key, |sorted| sorted.put(member, score))?;
     call.reply.double(score);
     Ok(())
@@ -257,6 +259,17 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     take(call, key, &removed)
 }
 
+/// Returns the single-key pop whose keyspace notification `ZMPOP` or `BZMPOP` sends. Only the pop
+/// of a blocking command ends the turn of a woken client.
+const fn pop_command(command: Id, highest: bool) -> Id {
+    match (command, highest) {
+        (Id::BZMPop, false) => Id::BZPopMin,
+        (Id::BZMPop, true) => Id::BZPopMax,
+        (_, false) => Id::ZPopMin,
+        (_, true) => Id::ZPopMax,
+    }
+}
+
 /// ZMPOP and BZMPOP.
 fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> CommandResult {
     let (keys, options) = counted_keys(args)?;
@@ -282,6 +295,7 @@ fn pop_first(call: &mut Call<'_, '_>, args: Args<'_>) -> CommandResult {
             call.reply.bulk(key);
             call.reply.array(removed.len());
             answer_pairs(borrowed(&removed), true, call.reply);
+            call.keyspace.begins(pop_command(call.row.id, highest));
             return take(call, key, &removed);
         }
     }

@@ -4,8 +4,8 @@
 //!
 //! This file has the harness, and the tests of strings, keys and the protocol. The other tests are
 //! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts` and `slots`
-//! (several commands or keys), `channels`, `clients`, `sessions`, `users` and `exporter` (the
-//! server), and `newer` (what only Redis 8 or Valkey has).
+//! (several commands or keys), `channels`, `notifications`, `clients`, `sessions`, `users` and
+//! `exporter` (the server), and `newer` (what only Redis 8 or Valkey has).
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
@@ -30,6 +30,7 @@ mod channels;
 mod clients;
 mod exporter;
 mod newer;
+mod notifications;
 mod scripts;
 mod sessions;
 mod slots;

@@ -18,7 +18,7 @@ fn ask(side: &mut Side, line: &str) -> Reply {
 }
 
 /// Returns the keyspace notifications that `commands` cause at a server with one node.
-fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<String> {
+pub(super) fn notifications(client: &mut Side, mut listener: Side, commands: &str) -> Vec<String> {
     ask(client, "config set notify-keyspace-events KA");
     ask(&mut listener, "psubscribe __keyspace*");
     // A node starts to report events with a short delay after the subscription.

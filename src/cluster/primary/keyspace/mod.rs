@@ -529,6 +529,7 @@ impl Keyspace for SlotKeyspace<'_> {
         let events = &self.shared.events;
         let is_new_expiry = events.are_wanted()
             && expires_at.is_some()
+            && event::reports_expiry(self.command)
             && self.live(name).and_then(EntryRef::expires_at) != expires_at;
         self.write(name, BodyRef::String(value), expires_at);
         if self.shortage.is_none() {
@@ -666,6 +667,9 @@ impl Keyspace for SlotKeyspace<'_> {
             self.wrote = true;
         }
         if was_live {
+            if event::empties_by_removal(self.command) {
+                self.announce(name);
+            }
             self.notify(event::of_removal(self.command), name);
         }
         Ok(was_live)
