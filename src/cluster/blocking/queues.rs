@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::cluster::fault_injection::Rule;
 use crate::command::blocking;
@@ -154,7 +155,7 @@ impl WaitQueues {
     }
 
     /// Queues a waiter. Call this under the slot's shard lock, when none of the keys has data.
-    /// Returns `None` if the same coordinator already has `limit` waiters.
+    /// Returns `None` if the same coordinator already has `limit` other waiters.
     pub(in crate::cluster) fn join(
         self: &Arc<Self>,
         ticket: Ticket,
@@ -162,6 +163,11 @@ impl WaitQueues {
         limit: usize,
     ) -> Option<WaiterHandle> {
         let mut queues = lock(&self.queues);
+        let place = (wanted.slot, ticket);
+        // A coordinator repeats its request after a failed call, so the waiter may still be queued.
+        if let Some((earlier, _)) = queues.take(place) {
+            earlier.queues.iter().for_each(|name| queues.remove_if_empty(name));
+        }
         let of_node = queues.per_node.entry(ticket.node).or_default();
         if *of_node >= limit {
             return None;
@@ -176,7 +182,6 @@ impl WaitQueues {
                 queue.has_data = false;
             }
         }
-        let place = (wanted.slot, ticket);
         queues.waiters.insert(place, (wanted, sender));
         self.update_count(&queues);
         drop(queues);
@@ -386,7 +391,9 @@ impl WaiterHandle {
 
 impl Drop for WaiterHandle {
     fn drop(&mut self) {
-        if !self.is_woken {
+        // A closed channel means that the waiter is already removed. Its id may now belong to the
+        // waiter that replaced it.
+        if !self.is_woken && self.wakeup.try_recv() != Err(TryRecvError::Closed) {
             self.waits.leave(self.id.0, self.id.1);
         }
     }
@@ -534,5 +541,17 @@ mod tests {
         assert!(is_woken(&mut third) && is_woken(&mut last), "their group is gone");
         waits.key_changed(&stored("a"), None, true);
         assert!(!waits.has_waiters());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_request_replaces_its_waiter() {
+        let waits = waits();
+        let earlier = join(&waits, 1, &["a"]);
+        let mut repeated = join(&waits, 1, &["a"]);
+        assert_eq!(lock(&waits.queues).per_node[&NodeId(1)], 1);
+        drop(earlier);
+        waits.key_changed(&stored("a"), LIST, false);
+        assert!(is_woken(&mut repeated));
+        assert_eq!(lock(&waits.queues).per_node[&NodeId(1)], 0);
     }
 }
