@@ -13,7 +13,7 @@ use crate::command::call::Args;
 use crate::command::error::CommandError;
 use crate::command::sorted_set::score::parse_score;
 use crate::command::stream::id::parse_id;
-use crate::command::stream::read::{ReadOptions, entries_after};
+use crate::command::stream::read::{OptionArgs, ReadOptions, entries_after};
 use crate::command::table::Id;
 use crate::command::table::parse::{keys, streams};
 use crate::command::table::spec::{CommandSpec, Flags, Group};
@@ -22,6 +22,9 @@ use crate::types::{BlocksRef, Kind};
 /// A *wait marker* says what a client that is blocked on a stream waits for. A marker that starts
 /// with this byte names a consumer group. Other markers are entry ids.
 const GROUP_MARKER: u8 = b'g';
+
+/// The maximum number of arguments after the keys of `BLMPOP` and `BZMPOP`, as in `LEFT COUNT 9`.
+const POP_OPTIONS_MAX: usize = 3;
 
 /// Returns the type of value that a command waits for, or `None` if it does not block.
 pub(crate) fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
@@ -114,14 +117,30 @@ pub(crate) fn may_split(row: &CommandSpec) -> bool {
     !matches!(row.id, Id::BLMove | Id::BRPopLPush)
 }
 
-/// Splits a command into one single-key command for each of its keys.
+/// Returns an equivalent command in which each option of a valid stream read occurs at most once.
+/// This bounds the work that is done for each key.
+pub(crate) fn without_repeated_options<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
+    let reads = (row.group == Group::Stream).then(|| ReadOptions::parse(row, args));
+    let Some(Ok(reads)) = reads else { return args.to_vec() };
+    let name = args.get(..1).unwrap_or_default();
+    let OptionArgs { group, count, block, no_ack, streams } = reads.given;
+    [name, group, count, block, no_ack, streams].concat()
+}
+
+/// Splits a command into one single-key command for each of its keys. If the options are invalid,
+/// it may return only the first command, which fails.
 pub(crate) fn split_by_key<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     let Some((names, ids)) = streams(row, args) else {
-        return keys(row, args).map(|key| for_key(row, args, key)).collect();
+        // The name, the timeout and the number of keys precede the keys.
+        let options = args.len().saturating_sub(keys(row, args).count()).saturating_sub(3);
+        let parts = if options > POP_OPTIONS_MAX { 1 } else { usize::MAX };
+        return keys(row, args).take(parts).map(|key| for_key(row, args, key)).collect();
     };
-    let options =
-        args.get(..args.len().saturating_sub(names.len().saturating_mul(2))).unwrap_or_default();
-    names.iter().zip(ids).map(|(key, id)| [options, &[*key, *id]].concat()).collect()
+    let parts = if ReadOptions::parse(row, args).is_ok() { usize::MAX } else { 1 };
+    let mut options = without_repeated_options(row, args);
+    options.truncate(options.len().saturating_sub(names.len().saturating_mul(2)));
+    let named = names.iter().zip(ids).take(parts);
+    named.map(|(key, id)| [options.as_slice(), &[*key, *id]].concat()).collect()
 }
 
 fn for_key<'a>(row: &CommandSpec, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]> {
@@ -193,6 +212,26 @@ mod tests {
             let row = resolve(&args).expect("a command");
             assert_eq!(split_by_key(row, &args).get(1), Some(&words(one)));
             assert!(timeout(row, &args).is_ok() && awaited_kind(row).is_some());
+        }
+    }
+
+    #[test]
+    fn surplus_options_are_not_copied_for_each_key() {
+        for (line, parts) in [
+            (
+                "xread count 1 block 9 count 2 block 5 streams a b 1 2",
+                "xread count 2 block 5 streams a 1,xread count 2 block 5 streams b 2",
+            ),
+            (
+                "xreadgroup noack group f b group g c noack streams a b > 0",
+                "xreadgroup group g c noack streams a >,xreadgroup group g c noack streams b 0",
+            ),
+            ("xread count x count 1 streams a b 1 2", "xread count x count 1 streams a 1"),
+            ("blmpop 5 2 a b left count 1 count 1", "blmpop 5 1 a left count 1 count 1"),
+        ] {
+            let args = words(line);
+            let row = resolve(&args).expect("a command");
+            assert_eq!(split_by_key(row, &args), parts.split(',').map(words).collect::<Vec<_>>());
         }
     }
 }

@@ -10,7 +10,7 @@
 //! other, and waits at all their slots. A stream read does not stop at the first stream with
 //! entries, but merges all that fit in the reply.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -312,10 +312,16 @@ impl BlockingCommand {
     async fn wait_for_data(&self) {
         let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
         let row = self.command.row;
+        let args = blocking::without_repeated_options(row, &args);
         let sources = if blocking::may_split(row) { usize::MAX } else { 1 };
         let mut of_slots: BTreeMap<Slot, Vec<(Key, Vec<u8>)>> = BTreeMap::new();
         let ids = streams(row, &args).map_or(&[][..], |(_, ids)| ids);
+        let mut seen = BTreeSet::new();
         for (at, key) in keys(row, &args).take(sources).enumerate() {
+            // Each marker holds a copy of the group's name, which may be long.
+            if ids.get(at).is_some_and(|id| !seen.insert((key, *id))) {
+                continue;
+            }
             let mark =
                 ids.get(at).map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
             let key_at = (Key::new(self.command.db, key), mark);

@@ -24,6 +24,11 @@ pub(in crate::command) const DELIVERED_MAX: usize = 10_000;
 /// The maximum timeout in milliseconds: about nine thousand years.
 const TIMEOUT_MAX_MILLIS: u64 = 1 << 48;
 
+const GROUP_IN_XREAD: &str =
+    "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.";
+const NOACK_IN_XREAD: &str =
+    "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.";
+
 const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
     Err(CommandError::Refused(text))
 }
@@ -40,6 +45,18 @@ pub(in crate::command) struct ReadOptions<'a> {
     no_ack: bool,
     pub(in crate::command) keys: Args<'a>,
     pub(in crate::command) ids: Args<'a>,
+    /// The arguments that determine the fields above.
+    pub(in crate::command) given: OptionArgs<'a>,
+}
+
+/// The last occurrence of each option, with its values. An absent option is empty.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::command) struct OptionArgs<'a> {
+    pub(in crate::command) group: Args<'a>,
+    pub(in crate::command) count: Args<'a>,
+    pub(in crate::command) block: Args<'a>,
+    pub(in crate::command) no_ack: Args<'a>,
+    pub(in crate::command) streams: Args<'a>,
 }
 
 /// The entries to read from a stream.
@@ -64,6 +81,7 @@ impl<'a> ReadOptions<'a> {
             no_ack: false,
             keys: &[],
             ids: &[],
+            given: OptionArgs::default(),
         };
         let mut rest = args.get(1..).unwrap_or_default();
         loop {
@@ -71,37 +89,32 @@ impl<'a> ReadOptions<'a> {
             rest = match (option.to_ascii_lowercase().as_slice(), tail) {
                 (b"block", [time, tail @ ..]) => {
                     reads.timeout = parse_millis(time)?;
+                    reads.given.block = rest.get(..2).unwrap_or_default();
                     tail
                 }
                 (b"count", [count, tail @ ..]) => {
                     let count = usize::try_from(parse_integer(count)?).unwrap_or(0);
                     reads.count = if count == 0 { usize::MAX } else { count };
+                    reads.given.count = rest.get(..2).unwrap_or_default();
                     tail
                 }
                 (b"streams", [_, ..]) => {
                     // Use the same function as routing and ACL checks, so that all see the same
                     // keys.
                     (reads.keys, reads.ids) = streams(row, args).ok_or_else(|| unbalanced(row))?;
+                    reads.given.streams = rest;
                     break;
                 }
-                (b"group", [_, _, ..]) if !is_group => {
-                    return refused(
-                        "ERR The GROUP option is only supported by XREADGROUP. You called XREAD \
-                         instead.",
-                    );
-                }
+                (b"group", [_, _, ..]) if !is_group => return refused(GROUP_IN_XREAD),
                 (b"group", [group, consumer, tail @ ..]) => {
                     reads.member = Some(GroupConsumer { group, name: consumer });
+                    reads.given.group = rest.get(..3).unwrap_or_default();
                     tail
                 }
-                (b"noack", _) if !is_group => {
-                    return refused(
-                        "ERR The NOACK option is only supported by XREADGROUP. You called XREAD \
-                         instead.",
-                    );
-                }
+                (b"noack", _) if !is_group => return refused(NOACK_IN_XREAD),
                 (b"noack", _) => {
                     reads.no_ack = true;
+                    reads.given.no_ack = rest.get(..1).unwrap_or_default();
                     tail
                 }
                 _ => return Err(CommandError::Syntax),
