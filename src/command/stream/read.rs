@@ -290,15 +290,13 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
     let reads = ReadOptions::parse(call.row, call.args)?;
     let mut stream_reads = Vec::new();
     let mut joined = BTreeSet::new();
+    let mut with_new = BTreeSet::new();
     for (key, id) in reads.keys.iter().zip(reads.ids) {
         let found = StreamRead::of(call, &reads, key, id, &mut joined)?;
         // Deliver new entries only once, even if the request names the stream twice.
-        let is_duplicate = |found: &StreamRead<'_>| {
-            let is_same =
-                |one: &StreamRead<'_>| one.key == found.key && one.selection == found.selection;
-            found.selection == EntrySelection::New && stream_reads.iter().any(is_same)
-        };
-        stream_reads.extend(found.filter(|found| !is_duplicate(found)));
+        stream_reads.extend(found.filter(|found| {
+            found.selection != EntrySelection::New || reads.keys.len() == 1 || with_new.insert(*key)
+        }));
     }
     let is_map = call.reply.proto() == Proto::Resp3;
     if stream_reads.is_empty() {
@@ -315,6 +313,9 @@ pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
         }
         call.reply.bulk(stream_read.key);
         deliveries.extend(stream_read.answer(call, reads.count)?);
+        if call.reply.is_over() {
+            break;
+        }
     }
     call.ensure_reply_fits()?;
     for delivery in &deliveries {
