@@ -2,6 +2,8 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use std::collections::BTreeMap;
+
 use crate::collections::{EntryId, Group, Pending, StreamRef};
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
@@ -189,7 +191,7 @@ impl<'a> Filter<'a> {
 }
 
 /// Returns the names of a group's consumers, by consumer number.
-fn names(stream: StreamRef<'_>, group: u32) -> std::collections::BTreeMap<u32, &[u8]> {
+fn names(stream: StreamRef<'_>, group: u32) -> BTreeMap<u32, &[u8]> {
     stream.consumers(group).map(|(name, consumer)| (consumer.number, name)).collect()
 }
 
@@ -203,7 +205,7 @@ pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> CommandResult {
     let name_of = |number: u32| names.get(&number).copied().unwrap_or_default();
     let reply = &mut *call.reply;
     let Some(Filter { idle, start, end, count, consumer }) = filter else {
-        let mut counts = std::collections::BTreeMap::new();
+        let mut counts = BTreeMap::new();
         let mut first = None;
         let mut last = None;
         let mut all = 0_usize;
@@ -401,9 +403,15 @@ pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> CommandResult {
     let claim = Claim { idle, ..Claim::default() }.options(options, now)?;
     let stream = call.keyspace.stream(key)?;
     let mut claimed = ClaimResult::default();
+    // Claims are recorded only at the end, but a repeated id must see its earlier claim.
+    let mut earlier = BTreeMap::new();
     for id in ids {
-        let pending = stream.pending_at(group.number, id);
+        let pending = earlier.get(&id).copied().or_else(|| stream.pending_at(group.number, id));
         claim.examine(stream, id, pending, now, &mut claimed);
+        if let Some(&(_, count)) = claimed.ids.last().filter(|(last, _)| *last == id) {
+            // `examine` ignores the owner.
+            earlier.insert(id, Pending { consumer: 0, since: claim.since.unwrap_or(now), count });
+        }
     }
     claim.answer(call, key, &claimed)?;
     claim.record(call, key, GroupConsumer { group: name, name: consumer }, &claimed)
@@ -456,4 +464,40 @@ pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
     }
     call.ensure_reply_fits()?;
     claim.record(call, key, GroupConsumer { group: name, name: consumer }, &claimed)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::table::parse::resolve;
+    use crate::command::{MemoryKeyspace, OwnedEntries, execute};
+    use crate::resp::{Encoder, Proto};
+    use crate::types::{Db, WallMillis};
+
+    /// Runs a request and returns the reply, with `~` for each line break.
+    fn run(entries: &mut OwnedEntries, line: &str) -> String {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let db = Db::default();
+        let now = WallMillis(1_000_000);
+        let mut keyspace = MemoryKeyspace { entries, db, now, max_value_size: 1024, seed: 0 };
+        let mut out = Vec::new();
+        let row = resolve(&args).expect("a command");
+        execute(row, &args, &mut keyspace, &mut Encoder::new(&mut out, Proto::Resp2));
+        String::from_utf8_lossy(&out).replace("\r\n", "~")
+    }
+
+    #[test]
+    fn a_repeated_id_sees_its_earlier_claim() {
+        for (claim, claimed, pending) in [
+            ("1000 1-0 1-0", "*1~", ":0~:2~"),
+            ("0 1-0 1-0", "*2~", ":0~:3~"),
+            ("1000 1-0 1-0 idle 5000", "*2~", ":5000~:3~"),
+        ] {
+            let entries = &mut OwnedEntries::new();
+            run(entries, "xadd s 1-0 a b");
+            run(entries, "xgroup create s g 0");
+            run(entries, "xclaim s g c 0 1-0 force idle 5000 retrycount 1");
+            assert!(run(entries, &format!("xclaim s g c {claim}")).starts_with(claimed), "{claim}");
+            assert_eq!(run(entries, "xpending s g - + 9"), format!("*1~*4~$3~1-0~$1~c~{pending}"));
+        }
+    }
 }
