@@ -178,6 +178,8 @@ fn read_some(vm: &mut Vm<'_>, arguments: Arguments<'_>, limit: i64, from: i64) -
     let mut values = Vec::new();
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     while reader.at < length && (limit == 0 || values.len() < limit) {
+        // The memory limit counts neither this list nor its copy among the results.
+        vm.reserve_append(2 * values.len() * size_of::<Value>(), 0)?;
         values.push(reader.value(vm, 0)?);
     }
     if limit > 0 {
@@ -291,4 +293,53 @@ impl<'t> Reader<'t> {
 
 fn check_depth(vm: &Vm<'_>, depth: usize) -> Outcome {
     if depth < DECODE_DEPTH_MAX { Ok(()) } else { Err(vm.error("Bad data format in input.")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::script::lua::{Host, Stop, load};
+
+    /// A host that allows a fixed amount of work.
+    struct WorkBudget(usize);
+
+    impl Host for WorkBudget {
+        fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
+            self.0 = self.0.checked_sub(work).ok_or(Stop::Time)?;
+            Ok(())
+        }
+
+        fn command(&mut self, _: &[&[u8]], _: &mut Vec<u8>) -> Result<(), Stop> {
+            Ok(())
+        }
+
+        fn may_run(&self, _: &[&[u8]]) -> Option<bool> {
+            None
+        }
+
+        fn forbid_writes(&mut self) {}
+
+        fn set_resp3(&mut self, _: bool) {}
+
+        fn is_resp3(&self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn the_memory_limit_covers_output_and_results() {
+        for source in [
+            "local t = {0.1} for i = 2, 9 do t[i] = t end cmsgpack.pack(t)",
+            "cmsgpack.unpack(string.rep('a', 50000))",
+        ] {
+            let library = Library::new(1);
+            add(&library);
+            let mut work = WorkBudget(3_000_000);
+            let mut vm = Vm::new(&library, &mut work, 256 << 10);
+            let function = load(source.as_bytes(), "test").map_err(Error::from).unwrap();
+            let ended = vm.call_for_one(&function, &[]);
+            assert!(matches!(ended, Err(Error::Stopped(Stop::Memory))), "{source}");
+            vm.end();
+        }
+    }
 }
