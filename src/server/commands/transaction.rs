@@ -5,6 +5,7 @@
 
 use std::mem;
 
+use crate::command::rights::AclDenial;
 use crate::command::{CommandError, CommandSpec, Flags, Id, Runs};
 use crate::limits::TRANSACTION_MAX;
 use crate::resp::{Encoder, errors};
@@ -41,14 +42,19 @@ impl Session {
     }
 
     /// Writes the reply to a refused request, and aborts the open transaction, if any: it stays
-    /// open, but its `EXEC` will fail. If the request is an `EXEC` that has arguments, or is
-    /// refused because this node is in a minority, the transaction ends and all keys are unwatched.
+    /// open, but its `EXEC` will fail. If the request is itself an `EXEC`, the transaction
+    /// ends and all keys are unwatched.
     pub(in crate::server) fn refuse(&mut self, refused: &Rejection, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
         if matches!(refused, Rejection::Command(CommandError::WrongArity("exec"))) {
             self.queue = None;
             self.take_watched();
             return reply.error(errors::EXEC_WITH_ARGUMENTS);
+        }
+        if let Some(reason) = exec_abort_reason(refused) {
+            self.queue = None;
+            self.take_watched();
+            return reply.error(format!("EXECABORT Transaction discarded because of: {reason}"));
         }
         if matches!(refused, Rejection::Minority(row) if row.id == Id::Exec) {
             // Clients consider the transaction ended, whatever `EXEC` answers.
@@ -87,5 +93,48 @@ impl Session {
             self.db = db;
             client.update_info(|shown| shown.db = db);
         }
+    }
+}
+
+/// Returns the reason to quote in `EXECABORT` if the connection is not allowed to run its `EXEC`.
+fn exec_abort_reason(refused: &Rejection) -> Option<String> {
+    match refused {
+        Rejection::Denied(row, reason) if row.id == Id::Exec => Some(match reason {
+            AclDenial::Database => errors::NOPERM_DATABASE.to_owned(),
+            _ => errors::no_permission(row.name),
+        }),
+        Rejection::PubSubOnly(row) if row.id == Id::Exec => {
+            let error = errors::not_allowed_while_subscribed(row.name);
+            Some(error.trim_start_matches("ERR ").to_owned())
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::server::LiveSettings;
+    use crate::server::auth::acl::Users;
+    use crate::server::session::queue::TransactionQueue;
+
+    #[test]
+    fn a_denied_exec_ends_the_transaction() {
+        let config = Config::on_loopback("a".parse().unwrap(), "unused".into()).client;
+        let users = Arc::new(Users::read(&config).unwrap());
+        let live = LiveSettings { config, users, users_version: 0, tls: None };
+        let mut session = Session::new(&live);
+        session.queue = Some(TransactionQueue::default());
+        let mut out = Vec::new();
+        session.refuse(&Rejection::Denied(Id::Exec.row(), AclDenial::Command), &mut out);
+        assert!(session.queue.is_none());
+        assert_eq!(
+            String::from_utf8_lossy(&out),
+            "-EXECABORT Transaction discarded because of: NOPERM this user has no permissions to \
+             run the 'exec' command\r\n"
+        );
     }
 }
