@@ -107,7 +107,7 @@ pub enum CommandError {
     /// Deleting a missing key also stores a tombstone, and there is no capacity for another one.
     /// Redis has no such error, because it keeps no tombstones.
     #[error(
-        "OOM too many tombstones: deleting a missing key is refused until older tombstones \
+        "OOM too many deletes are remembered: deleting a missing key is refused until older tombstones \
          expire, a minute after their deletion"
     )]
     TooManyTombstones,

@@ -57,7 +57,7 @@ mod tests {
         );
         report.waiting_for.clear();
         report.raise_at = Some(WallMillis(1_795_000_000_000));
-        assert!(pending_upgrade(&report).unwrap().contains("until 2026-11-18T11:06:40Z or"));
+        assert!(pending_upgrade(&report).unwrap().contains("until 2026-11-18T11:06:40Z, or"));
         assert_eq!(incompatible_releases(&report), None);
     }
 
