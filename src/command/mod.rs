@@ -29,7 +29,8 @@
 //!    the command. `table/lookup.rs` has upper limits for a command's number, the number of rows,
 //!    and the length of a name.
 //! 4. If the command writes, choose its keyspace notification in
-//!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.
+//!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`. If it
+//!    reads, check in `server/lookups.rs` how its reply counts as hits and misses.
 //! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` compares
 //!    the key flags of commands with Redis 7.0. If a later 7.x release introduced the command, add
 //!    it to that file's `excused` list.

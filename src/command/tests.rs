@@ -434,6 +434,8 @@ fn sorted_sets_combine_alike_wherever_the_smallest_stands() {
     Memory::at(1).script(
         "zadd large 1 a 2 b 3 c => :3
          zadd small 5 b 7 x => :2
+         zadd zero 0 a => :1
+         zadd zero ch -0 a => :0
          sadd plain b => :1
          set text v => +OK
          zinter 2 large small weights 2 10 withscores => *2~$1~b~$2~54

@@ -155,8 +155,8 @@ impl<B: Backend> RequestContext<'_, B> {
         (Route::Proxied, after)
     }
 
-    /// Makes the connection return to `db` if the transaction with this reply is aborted. Its queued
-    /// `SELECT` has already taken effect.
+    /// Makes the connection return to `db` if the transaction with this reply is aborted. Its
+    /// queued `SELECT` has already taken effect.
     fn restore_db_on_abort(
         &mut self,
         reply: BoxFuture<'static, Bytes>,
