@@ -351,9 +351,9 @@ pub(crate) const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// clients that do not read their response. A scraper reconnects.
 pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long large responses of one kind may be generated without a pause. After that, the last
-/// response is reused for the same length of time, so a flood of readers takes at most half of the
-/// admin thread.
+/// How long large responses of one kind may be generated without a pause. After that, each new one
+/// is followed by a pause as long as it took to generate, during which it is reused. A flood of
+/// readers therefore takes at most half of the admin thread.
 pub(crate) const ADMIN_RESPONSE_BURST: Duration = Duration::from_secs(1);
 
 /// Maximum unread bytes of large responses of one kind. Above it, no new one is generated.

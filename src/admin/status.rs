@@ -63,8 +63,9 @@ pub struct Status {
     /// The cluster level; `None` from a release that has no levels.
     #[serde(default)]
     pub level: Option<ClusterLevel>,
-    /// Whether the node is ready: it has joined, all of its slots are in sync, and it is not fenced
-    /// (has not dropped its primary roles after a possible absence).
+    /// Whether the node is ready. Among other conditions, it must be active and not stopping, have
+    /// all of its slots in sync, and not be fenced (not have dropped its primary roles after a
+    /// possible absence).
     pub ready: bool,
     /// Its lifecycle phase.
     pub phase: Phase,

@@ -85,8 +85,8 @@ impl RingMembers {
         names.len() < nodes && (names.len() as u64) < self.ring["replicas"].as_u64().unwrap_or(1)
     }
 
-    /// Returns a warning if members were already dead when the export or import began. They may be
-    /// running on the other side of a network partition, with keys that this side lacks.
+    /// Returns a warning if members were already dead when the export began. They may be running on
+    /// the other side of a network partition, with keys that this side lacks.
     pub(super) fn note(&self) -> Option<String> {
         let dead = Field(&self.members).items().filter(|member| member.0["state"] == "dead");
         let names: Vec<String> = dead.map(|member| member.cell("name")).collect();

@@ -31,13 +31,13 @@ pub struct SlotReport {
 }
 
 impl ClusterState {
-    /// Deprecated alias of [`Shared::primary_slots`].
+    /// Deprecated alias of `ClusterState::primary_slots`.
     #[deprecated(note = "use `primary_slots`")]
     pub fn acting_slots(&self) -> SlotSet {
         self.primary_slots()
     }
 
-    /// Deprecated form of [`Shared::slot_facts`].
+    /// Deprecated form of `ClusterState::slot_facts`.
     #[deprecated(note = "use `slot_facts`")]
     pub fn slot_reports(&self, slots: impl Iterator<Item = Slot>) -> Vec<SlotReport> {
         let report = |facts: SlotFacts| SlotReport {

@@ -1,5 +1,6 @@
-//! Owned values, and a keyspace backed by a map. Tests use them, and so does a transaction's draft
-//! (its private view of the keyspace).
+//! Owned values, and a keyspace backed by a map. A transaction's draft (its private view of the
+//! keyspace) uses the values. The keyspace serves tests, and reads over several slots at cluster
+//! level 1.
 
 use std::collections::BTreeMap;
 

@@ -63,7 +63,8 @@ impl Tunables {
     ///
     /// The memory limit cannot be set above the node's own `memory.limit`, because that setting
     /// reflects the size of the node's host. A limit of 0, which is unlimited in Redis, is accepted
-    /// and changes nothing.
+    /// and leaves the limit in `self` unchanged. Callers start from the configured values, so 0
+    /// restores `memory.limit`.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             NOTICES => self.notices = Notices::parse(value).ok_or(INVALID_NOTICES)?,

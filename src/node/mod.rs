@@ -180,7 +180,7 @@ pub(crate) struct NodeState {
     minority: Arc<MinorityGuard>,
     /// Opens when the node starts to stop. From then on the node reports that it is not ready.
     stopping: Latch,
-    /// Whether a leave is in progress that can still be cancelled.
+    /// Whether `withdraw_or_stay` has begun a leave and has not cancelled it.
     is_leaving: AtomicBool,
     /// Opens when the node has stopped.
     stopped: Latch,
@@ -305,8 +305,8 @@ impl Node {
     /// Leaves the cluster permanently and stops. Handing the data over may take up to
     /// `cluster.leave_timeout`.
     ///
-    /// Returns the number of this node's slots of which no other node had an in-sync copy when this
-    /// node stopped.
+    /// Returns the number of slots that were not handed over: those of which this node was still
+    /// the primary or had an in-sync copy. Other nodes may have copies of them too.
     pub async fn leave(&self) -> usize {
         Arc::clone(&self.inner).leave(None).await
     }

@@ -182,8 +182,8 @@ pub trait Peers: Send + Sync + 'static {
 pub enum ServerAnswer {
     /// An answer that is ready.
     Now(Bytes),
-    /// A deferred answer. Later requests on the lane do not wait for it. The future is polled at
-    /// least once a second.
+    /// A deferred answer. Later requests on the lane do not wait for it. The QUIC transport polls
+    /// the future at least once a second.
     Later(BoxFuture<'static, Bytes>),
 }
 

@@ -47,7 +47,8 @@ pub struct NodeFile {
     pub node: NodeId,
     /// Its generation, which grows with each start.
     pub generation: Generation,
-    /// An upper bound of all hybrid clock values that this node has issued.
+    /// An upper bound of the hybrid clock values that this node has issued. It is updated
+    /// periodically, so the latest values can exceed it, for example after an idle period.
     pub clock_high: u64,
     /// The last known cluster facts; `None` before the first join.
     pub facts: Option<ClusterFacts>,

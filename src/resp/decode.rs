@@ -2,7 +2,7 @@
 //!
 //! The caller keeps the unparsed bytes at the start of its buffer, appends new input, and calls
 //! [`RequestParser::next`] until it returns [`ParseOutcome::Incomplete`]. The parser remembers its
-//! position in a partial request, so a request that arrives in many pieces is scanned only once.
+//! position in a partial request, so it does not parse complete arguments again with each piece.
 //! Between calls the caller must keep the bytes of a partial request unchanged, and must remove
 //! those of a complete one.
 //!

@@ -71,7 +71,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Creates an encoder that appends at most `room` bytes to `out`, except that an error is
-    /// written even if it does not fit. A reply of up to [`REPLY_LIMIT_MIN`] bytes always fits.
+    /// written even if it does not fit. `room` is raised to at least [`REPLY_LIMIT_MIN`].
     pub const fn within(out: &'a mut Vec<u8>, proto: Proto, room: usize) -> Self {
         let start = out.len();
         let room = if room > REPLY_LIMIT_MIN { room } else { REPLY_LIMIT_MIN };

@@ -57,8 +57,7 @@ pub(crate) const DISCARD_WITHOUT_MULTI: &str = "ERR DISCARD without MULTI";
 pub(crate) const TRANSACTION_TOO_LONG: &str = "ERR the transaction has too many commands: end it with EXEC \
 or DISCARD, and send the rest in another one";
 /// A write was skipped, because the earlier writes of its transaction exceed the size of the
-/// transient memory. `SORT` also returns this error if the values of its `GET` patterns are too
-/// large.
+/// transient memory.
 pub(crate) const TRANSACTION_TOO_LARGE: &str = "ERR the writes of this transaction are too large: this one \
 did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
@@ -81,7 +80,7 @@ pub(crate) const MINORITY: &str = "CLUSTERDOWN this node sees only a minority of
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-/// A transaction over several slots has watched keys and a script.
+/// At cluster level 1, a transaction over several slots has watched keys and a script.
 pub(crate) const SCRIPT_WITH_WATCH: &str = "ERR while keys are watched, a transaction with a script must \
                                      keep to one slot: give its keys one hash tag";
 /// `EXEC` was given arguments.
@@ -136,8 +135,7 @@ pub(crate) fn moved(slot: Slot, to: SocketAddr) -> String {
     format!("MOVED {slot} {}:{}", to.ip(), to.port())
 }
 
-/// Returns the error for a command that was certainly not executed. Client libraries retry it
-/// automatically.
+/// Returns the error for a command that was certainly not executed. The client may safely retry it.
 pub(crate) fn try_again(why: &str) -> String {
     format!("TRYAGAIN {why}")
 }

@@ -1,8 +1,9 @@
 //! Counts hits and misses from the replies that clients get.
 //!
 //! The primary of a key knows whether a read found it, but only the reply reaches the
-//! coordinator, which does the counting. So a read counts as a miss if it gets the reply that a
-//! missing key would produce.
+//! coordinator, which does the counting. So a read counts as a miss if its reply suggests a missing
+//! key, as a null or an empty array does. Some replies, such as the 0 of `GETBIT`, count as hits
+//! even if the key is missing.
 
 use crate::command::script_trace::Lookups;
 use crate::command::{CommandSpec, Flags, Id, Runs};

@@ -49,9 +49,9 @@ impl Monitors {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends a command to all monitors. As in Redis, admin commands and commands that may contain
-    /// passwords are skipped. A monitor that does not read its output is disconnected, like a
-    /// pub/sub subscriber.
+    /// Sends a command to all monitors. Admin commands are skipped, as in Redis. So are commands
+    /// that may contain passwords, which Redis shows redacted. A monitor that does not read its
+    /// output is disconnected, like a pub/sub subscriber.
     pub(super) fn show(
         &self,
         row: &CommandSpec,

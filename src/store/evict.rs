@@ -90,8 +90,8 @@ pub(super) struct Eviction {
     inherited_pages: usize,
     /// Dead bytes that are known to be spread over pages that are not worth cleaning.
     scattered: usize,
-    /// The number of entries of primary slots when the victim was chosen. It determines the size of
-    /// the ghost queue.
+    /// The number of entries in the small and main queues when eviction last chose a victim. It
+    /// determines the size of the ghost queue.
     keys: usize,
     published: Revision,
     counts: EvictionCounts,

@@ -82,8 +82,8 @@ impl SlotHeader {
         self.forgotten = self.forgotten.max(clock);
     }
 
-    /// Returns the XOR of one hash for each value, over its key, version, expiry, kind and length.
-    /// Expired values count until they are removed.
+    /// Returns the XOR of one hash for each value and for the ledger, over its key, version,
+    /// expiry, kind and length. Expired values count until they are removed.
     pub fn digest(&self) -> u64 {
         self.sums.iter().fold(0, |digest, (_, sums)| digest ^ sums.digest)
     }

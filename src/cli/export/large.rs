@@ -2,7 +2,8 @@
 //!
 //! If a string changes while it is read, the read fails with `Changed`, and the caller reads it
 //! again, a limited number of times. A collection may change while it is read. The result then
-//! contains, exactly once, every item that existed during the whole read. The read of a collection
+//! contains, exactly once, every item that existed during the whole read, unless a list shifts
+//! unnoticed: its elements repeat, or are too large for pages to overlap. The read of a collection
 //! can fail with `Changed` too, for example if a set has become empty, or if a list has shifted so
 //! far that the position to continue at is lost.
 

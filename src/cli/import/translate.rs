@@ -152,8 +152,8 @@ pub(super) fn overwrites(command: &Command) -> bool {
     }
 }
 
-/// Rewrites a `FUNCTION` command so that it succeeds even if another master of the source Redis
-/// Cluster has already sent the same command.
+/// Rewrites `FUNCTION LOAD` or `FUNCTION RESTORE` so that it succeeds even if another master of the
+/// source Redis Cluster has already sent the same command.
 fn make_repeatable(command: &mut Command) {
     let Some(subcommand) = command.get(1).map(|name| name.to_ascii_uppercase()) else { return };
     match (subcommand.as_slice(), command.len()) {

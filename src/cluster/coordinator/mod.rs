@@ -14,8 +14,8 @@
 //! passes it to the module `transaction` instead, provided that it came from the client port and
 //! the cluster level has transactions.
 //!
-//! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which client
-//! libraries retry); or `outcome unknown`, for a write that was sent, was not answered, and is not
+//! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which the
+//! client may retry); or `outcome unknown`, for a write that was sent, was not answered, and is not
 //! safe to repeat.
 
 // A command, its start and its result.

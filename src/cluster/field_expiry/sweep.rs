@@ -1,9 +1,9 @@
 //! Removes expired hash fields at the primary.
 //!
 //! The sweep checks the hashes that are due according to `FieldExpiryIndex`, which orders hashes
-//! with expiring fields by the time of their next check. It also scans all entries, a few each
-//! second, for hashes that the index lacks: those that came from another node, or did not fit into
-//! the index. In this file, a *round* is one call of `remove_expired_fields`.
+//! with expiring fields by the time of their next check. It also scans all entries, up to a few
+//! thousand per round, for hashes that the index lacks: those that came from another node, or did
+//! not fit into the index. In this file, a *round* is one call of `remove_expired_fields`.
 
 use crate::cluster::ClusterHandle;
 use crate::cluster::field_expiry::index::FieldExpiryIndex;

@@ -32,8 +32,9 @@ pub(in crate::cluster) enum ExecutionResult {
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the transient memory that it needs.
     MemoryBusy,
-    /// Not executed: a script that is too slow for a shard thread, or keeps conflicting with
-    /// writes.
+    /// Not executed: a script that must run on a script thread. It is too slow for a shard thread,
+    /// or it had to restart too often: scripts run without the shard lock, and restart if a key
+    /// that they have read changes.
     Long,
     /// Not executed: it has to wait in the slot's queue for key locks. Either a transaction holds
     /// its keys, or it would take an item for which a blocked client has been woken.

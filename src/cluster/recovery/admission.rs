@@ -16,7 +16,7 @@ use crate::types::NodeId;
 
 /// The most consecutive failures that cause no delay of the next sync.
 const FAILURES_WITHOUT_DELAY: u32 = 2;
-/// The first delay in milliseconds. It doubles with each further failure.
+/// The upper bound of the first delay, in milliseconds. It doubles with each further failure.
 const DELAY_MIN_MILLIS: u64 = 200;
 /// The number of times that the delay doubles.
 const DOUBLINGS_MAX: u32 = 4;

@@ -439,8 +439,8 @@ impl ClusterHandle {
     }
 }
 
-/// Compares the primary's list with a replica's. Entries newer than `up_to` are skipped on both
-/// sides.
+/// Compares the primary's list with a replica's. A hash is skipped if the replica's entry is newer
+/// than `up_to`, or if only the primary has an entry and that is newer than `up_to`.
 pub(in crate::cluster) fn differ(
     ours: &[ListedEntry],
     theirs: &[ListedEntry],

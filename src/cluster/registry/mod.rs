@@ -29,14 +29,14 @@ pub(super) use libraries::{FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, 
 pub(crate) use table::Changes;
 use table::RegistryTable;
 
-/// The number of changes to each kind of subject since the node started.
+/// For each kind of subject, a counter that grows whenever subjects of that kind change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Revisions {
     pub(crate) settings: u64,
     pub(crate) libraries: u64,
 }
 
-/// The revisions that the node has applied or written to disk.
+/// The revisions that the node has applied, or has tried to write to disk.
 #[derive(Clone, Copy, Debug, Default)]
 struct Effects {
     revisions: Revisions,

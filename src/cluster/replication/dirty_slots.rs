@@ -69,9 +69,9 @@ impl DirtySlots {
         self.dirty.contains(slot) || self.repairing.contains(slot)
     }
 
-    /// Returns a counter that grows with each missed write and each repair. A caller compares two
-    /// readings to detect either in between. Repairs count because a repair can end while its
-    /// records are still queued, so a clean slot does not prove that the peer has them.
+    /// Returns a counter that grows with each missed write, and each repair that sent records. A
+    /// caller compares two readings to detect either in between. Repairs count because a repair can
+    /// end while its records are still queued, so a clean slot does not prove that they arrived.
     pub(in crate::cluster) const fn changes(&self) -> u64 {
         self.changes
     }

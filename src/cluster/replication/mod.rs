@@ -48,7 +48,7 @@ pub(super) type Links = BTreeMap<NodeId, Arc<Link>>;
 /// The links from this node to the other members, and their combined state.
 pub(super) struct Replication {
     links: ArcSwap<Links>,
-    /// Whether a replica may have missed a write. The value is at most a second old.
+    /// Whether a replica may have missed a write. It is updated about once a second.
     incomplete: AtomicBool,
     /// The number of times that a replica reported a missing write of which this node was not
     /// aware.
@@ -65,7 +65,7 @@ impl Replication {
         }
     }
 
-    /// Returns whether a replica may have missed a write. The result is at most a second old.
+    /// Returns whether a replica may have missed a write. It is updated about once a second.
     pub(super) fn is_incomplete(&self) -> bool {
         self.incomplete.load(Ordering::Relaxed)
     }

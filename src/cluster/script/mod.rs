@@ -13,7 +13,8 @@
 //!
 //! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
 //! transaction (`cluster::transaction`). A script that is stopped by `SCRIPT KILL`, or by its time
-//! or memory limit, writes nothing.
+//! or memory limit, loses its uncommitted writes. Writes before `KEYS`, `SCAN` and the like are
+//! committed already, and so are all writes of a script over several slots at cluster level 1.
 //!
 //! `functions` has the subcommands of `FUNCTION`, and `function_call` turns `FCALL` into a script.
 //! `running` lists the functions in progress, and `info` answers a script's `INFO`.

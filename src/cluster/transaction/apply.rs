@@ -16,7 +16,8 @@ use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, 
 
 use super::locks::Access;
 
-/// The most blocks that a collection gains at once, which happens when it outgrows a single block.
+/// The most blocks that a collection gains at once. It gains that many when it outgrows a single
+/// block.
 /// A splice is invalid if its block lies more than this many blocks beyond the collection's end.
 const BLOCKS_AHEAD_MAX: usize = 8;
 /// Bytes that an entry takes apart from its key and value, at most.

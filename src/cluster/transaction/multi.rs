@@ -17,7 +17,7 @@ pub enum Queued {
     /// The reply of a command that the server has already handled: it was refused, or it concerns
     /// only the connection or this node.
     Done(Bytes),
-    /// A command on keys.
+    /// A command that the cluster layer runs, such as a command on keys, a script or `PUBLISH`.
     Command {
         /// Its entry in the command table.
         row: &'static CommandSpec,

@@ -81,7 +81,9 @@ pub(super) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
     (keys, mode)
 }
 
-/// Returns whether a program has a command over several keys that reads their values whole.
+/// Returns whether a program has a command over several keys that is assumed to read their values
+/// whole. That is assumed of all such commands, except scripts and those that block, or that move
+/// or pop elements.
 pub(super) fn walks_values(whole: Step<'_, '_>) -> bool {
     steps(whole.row, whole.db, whole.args).any(|Step { row, args, .. }| {
         let moves_elements = row.flags.has(Flags::BLOCKING)

@@ -2,7 +2,7 @@
 //!
 //! For the commands that Redis 7.0 has, the names, arities, flags and key positions are those of
 //! that release, and tests compare them with it. Client libraries that route by `COMMAND` therefore
-//! behave as they do with Redis.
+//! behave as they do with Redis. As an exception, `ZRANK` and `ZREVRANK` have the arity of 7.2.
 //!
 //! A command's number travels between nodes, so it never changes. A new command takes an unused
 //! number in the range of the cluster level that introduces it. The range of level 2 begins at

@@ -253,7 +253,8 @@ pub(crate) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
 }
 
 /// Returns the offset of a `SETRANGE`, which is a lower bound for the length of the resulting
-/// value. Returns 0 for other commands, and for an invalid offset.
+/// value unless the command writes an empty string. Returns 0 for other commands, and for an
+/// invalid offset.
 pub(crate) fn offset(row: &CommandSpec, args: &[&[u8]]) -> usize {
     let offset = args.get(2).filter(|_| row.id == Id::SetRange);
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)

@@ -87,8 +87,9 @@ impl CommandSpec {
             || matches!(self.id, Id::Wait)
     }
 
-    /// Returns whether the command modifies an existing value instead of replacing it. Commands
-    /// that delete data from the value, such as `HDEL`, do not count.
+    /// Returns whether the command is a write with `RW` access to its first key, so that it may
+    /// modify an existing value. That includes `SET`, although it replaces the value. Commands that
+    /// delete data from the value, such as `HDEL`, do not count.
     pub fn edits(&self) -> bool {
         let access = self.keys.access;
         self.is_write() && access.contains(&"RW") && !access.contains(&"delete")

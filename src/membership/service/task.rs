@@ -134,7 +134,7 @@ pub(super) struct MembershipTask {
     pub(super) has_left: bool,
     on_generation: PersistFn<Generation>,
     pub(super) on_keys: PersistFn<KeyRingRecord>,
-    /// A latch that opens once the key ring is on disk.
+    /// A latch that opens once the attempt to write the key ring to disk has ended.
     pub(super) keys_persisted: Latch,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
     pub(super) changed: bool,

@@ -632,8 +632,8 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     peer.close().await;
 }
 
-/// An incoming connection from a peer shows that it is reachable again. A lane that is in backoff
-/// after a failed dial waits for that signal.
+/// An incoming connection from a peer shows that it is reachable again. That signal ends the
+/// backoff of a lane early.
 #[tokio::test]
 async fn a_peer_that_dials_is_noticed() {
     let directory = Arc::new(Addresses::default());

@@ -14,7 +14,8 @@
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
-//! | `Digests`, `List`, `Fetch` | primary → replica | `Digests`, `Listed`, `Fetched`, `FetchedCompressed` |
+//! | `Digests` | primary → replica | `Digests` |
+//! | `List`, `Fetch` | primary or next primary → any | `Listed`, `Fetched`, `FetchedCompressed` |
 //! | `Member` | any → any | `Member` |
 //! | `Terms` | a node that was fenced or claims slots → any | `Terms` |
 //! | `Publish`, `Listeners` | coordinator → every node | `Listeners` |
@@ -35,7 +36,8 @@
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Usage` | any → every node | `Usage` |
-//! | `Present`, `Probe` | replica in a failover → the primary, a witness | `Present` |
+//! | `Present` | any → any | `Present` |
+//! | `Probe` | any → a witness | `Present` |
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

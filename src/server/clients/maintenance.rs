@@ -40,8 +40,9 @@ impl MovingNotice {
 pub(in crate::server) struct MovingRequest {
     pub(in crate::server) mailbox: Arc<Mailbox>,
     pub(in crate::server) endpoint: Endpoint,
-    /// Whether the client requested an address type. If so, it gets an address or no notification
-    /// at all, because node-redis exits if it receives a null address unexpectedly.
+    /// Whether the client named a `moving-endpoint-type` other than `none`. If so, it gets an
+    /// address or no notification at all, because node-redis exits if it receives a null address
+    /// unexpectedly.
     pub(in crate::server) needs_address: bool,
 }
 

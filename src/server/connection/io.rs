@@ -61,9 +61,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
 
     /// Returns whether so many replies are unsent that no more requests are run. Normally the
     /// threshold is `BATCH_REPLY_BYTES`. Once the unprocessed input has reached `INPUT_AHEAD`, the
-    /// replies must also reach half the output buffer limit. At that point the socket is no longer
-    /// read until more requests have run, and a client that starts reading only after it has sent
-    /// everything would wait forever.
+    /// replies must also reach half the output buffer limit. With that much input, the socket is
+    /// not read until more requests have run. So under the normal threshold, a client that starts
+    /// reading only after it has sent everything would wait forever.
     pub(super) fn is_backlogged(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES

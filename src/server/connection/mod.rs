@@ -125,8 +125,8 @@ pub(super) struct Connection<'a, B, S> {
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
-    /// The limit of replies in flight: as many as fit the client's output buffer four times over,
-    /// if each is as large as the largest reply that the last batch awaited.
+    /// The limit of replies in flight: at most as many as fit in a quarter of the client's output
+    /// buffer, if each is as large as the largest reply that the last batch awaited.
     in_flight_max: usize,
     /// The number of times that the node had stalled before the connection was made.
     stalls: u64,

@@ -102,7 +102,8 @@ pub(super) fn encode(value: Value<'_>, seed: u64, now: WallMillis) -> Vec<u8> {
     out
 }
 
-/// Decodes the output of [`encode`]. Returns `None` for any other input.
+/// Decodes the output of [`encode`]. Returns `None` if the version, hash or type is wrong, or a
+/// collection's items are incomplete or absent. Scores and stream elements are not validated.
 pub(super) fn decode(dump: &[u8], seed: u64, now: WallMillis) -> Option<OwnedEntry> {
     let (body, sum) = dump.split_last_chunk()?;
     let [VERSION, kind, items @ ..] = body else { return None };

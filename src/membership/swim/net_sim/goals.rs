@@ -1,5 +1,5 @@
-//! The performance goals of membership, measured in virtual time. Each test prints its figures and
-//! asserts its goal. `CHICKADEE_LONG` selects more seeds.
+//! The performance goals of membership, measured in virtual time. The tests assert the goals, and
+//! most print their figures. `CHICKADEE_LONG` selects more seeds.
 
 use super::*;
 

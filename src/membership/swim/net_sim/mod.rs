@@ -401,7 +401,8 @@ impl Network {
         self.now = end;
     }
 
-    /// Runs until `done` is true, for at most `span`. Returns the elapsed time.
+    /// Runs until `done` is true, for at most `span`. Returns the elapsed time, or `None` if
+    /// `done` stayed false.
     fn run_until(&mut self, span: Duration, done: impl Fn(&Self) -> bool) -> Option<Duration> {
         let start = self.now;
         let end = self.now + span;

@@ -45,7 +45,8 @@ use super::stream::ReadError;
 /// members.
 const IDLE: Duration = Duration::from_mins(10);
 
-/// The first backoff after a failed dial. It doubles with each consecutive failure.
+/// The upper bound of the first backoff after a failed dial. It doubles with each consecutive
+/// failure. Each backoff is a random time between half of its bound and that bound.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// The longest backoff after a failed dial.
