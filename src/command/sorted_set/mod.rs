@@ -103,7 +103,8 @@ pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
             let old = sorted.put_if(member, score, |old| options.allow(old, score));
             if options.allow(old, score) {
                 added = added.saturating_add(usize::from(old.is_none()));
-                let is_other = old.is_some_and(|old| old.partial_cmp(&score) != Some(std::cmp::Ordering::Equal));
+                let is_other = old
+                    .is_some_and(|old| old.partial_cmp(&score) != Some(std::cmp::Ordering::Equal));
                 changed = changed.saturating_add(usize::from(is_other));
             }
         }
