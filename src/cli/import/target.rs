@@ -58,7 +58,8 @@ impl Outcome {
         };
         let has_not_run = |error: &str| NOT_RUN.iter().any(|code| error.starts_with(code));
         if has_not_run(&error) {
-            let none_ran = replies.iter().all(|reply| reply.as_error().is_some_and(has_not_run));
+            let none_ran =
+                replies.iter().all(|reply| reply.as_error().is_some_and(|it| has_not_run(&it)));
             Self::Interrupted { why: error, may_have_run: !none_ran || lost.is_some() }
         } else if error.starts_with(MAY_HAVE_RUN) {
             Self::Interrupted { why: error, may_have_run: true }

@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_denied_exec_ends_the_transaction() {
-        let config = Config::on_loopback("a".parse().unwrap(), "unused".into()).client;
+        let config = Config::on_loopback("a".parse().unwrap(), "unused").client;
         let users = Arc::new(Users::read(&config).unwrap());
         let live = LiveSettings { config, users, users_version: 0, tls: None };
         let mut session = Session::new(&live);
