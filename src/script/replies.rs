@@ -97,7 +97,7 @@ fn write(
         Value::Boolean(is) if vm.host().is_resp3() => reply.boolean(*is),
         Value::Boolean(true) => reply.integer(1),
         Value::Number(number) => reply.integer(integer(*number)),
-        Value::Table(_) if depth >= DEPTH_MAX => reply.error("ERR reached lua stack limit"),
+        Value::Table(_) if depth >= DEPTH_MAX => reply.encoded(b"-ERR reached lua stack limit\r\n"),
         Value::Table(table) => return write_table(vm, table, reply, depth),
         _ => reply.null(),
     }
@@ -161,6 +161,7 @@ fn write_table(
     while !table.get_at(length + 1).is_nil() {
         length += 1;
     }
+    vm.charge(length)?;
     reply.array(length);
     for index in 1..=length {
         write(vm, &table.get_at(index), reply, depth + 1)?;

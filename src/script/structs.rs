@@ -221,6 +221,7 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     };
     let mut shape = FormatParser::new(&text);
     let mut last = Value::Nil;
+    let mut results = 0;
     while let Some(part) = shape.next(vm)? {
         at = at.saturating_add(shape.padding(part, at));
         let length = match (part, &last) {
@@ -262,7 +263,8 @@ fn unpack(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         if part == StructField::Padding {
             continue;
         }
-        vm.reserve(bytes.len())?;
+        results += 1;
+        vm.reserve_append(results * size_of::<Value>(), bytes.len())?;
         last = value_of(part, bytes, shape.is_big_endian);
         vm.push_result(last.clone());
     }

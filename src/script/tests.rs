@@ -97,6 +97,9 @@ fn temporary_copies_count_as_memory() {
     let captures = "local s, p = ('a'):rep(1e5), ('('):rep(15) .. '.*' .. (')'):rep(15)";
     for source in [
         format!("{captures} s:match(p)"),
+        "local t = {0.1} for i = 2, 9 do t[i] = t end cmsgpack.pack(t)".to_owned(),
+        "cmsgpack.unpack(('a'):rep(1e5))".to_owned(),
+        "local s = ('b'):rep(2e5) struct.unpack(s, s)".to_owned(),
         format!("{captures} s:gsub(p, type, 1)"),
         "local t = {} for i = 1, 1e4 do t[i] = i end \
          local function f(n) \
@@ -112,6 +115,12 @@ fn a_map_that_contains_itself_ends_at_the_reply_limit() {
     let source = "local m = {} for i = 1, 1e4 do m[i] = 1 end \
                   local t = {map = m} m[1] = t m[2] = t return t";
     assert!(reply_within(source, 10_000_000).unwrap().len() <= 2 * BYTES_MAX);
+}
+
+#[test]
+fn the_length_of_an_array_in_a_reply_counts_as_work() {
+    let source = "local t = {} for i = 1, 1e4 do t[i] = i end t[1] = t return t";
+    assert_eq!(reply_within(source, 900_000), Err(Stop::Time));
 }
 
 #[test]

@@ -131,9 +131,10 @@ fn find(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
         || !pattern.iter().any(|byte| SPECIAL_CHARACTERS.contains(byte));
     let from = start(vm, arguments, &text)?;
     if is_plain {
-        vm.charge(text.len() / 16)?;
         let rest = text.get(from..).unwrap_or_default();
-        let found = memchr::memmem::find(rest, &pattern).map(|at| from + at);
+        let found = memchr::memmem::find(rest, &pattern);
+        vm.charge(found.unwrap_or(rest.len()) / 16)?;
+        let found = found.map(|at| from + at);
         if let Some(at) = found {
             vm.push_result(at + 1);
             vm.push_result(at + pattern.len());

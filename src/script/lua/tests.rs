@@ -64,6 +64,13 @@ fn a_long_set_in_a_pattern_counts_as_work() {
 }
 
 #[test]
+fn a_plain_search_costs_only_the_bytes_that_it_scans() {
+    let split = "local text, at = ('a,'):rep(50000), 0 \
+                 for _ = 1, 50000 do at = text:find(',', at + 1, true) end return at";
+    assert_eq!(run(split), "100000");
+}
+
+#[test]
 fn a_script_computes() {
     for (source, result) in [
         ("return 1 + 2 * 3 ^ 2 % 5", "4"),
