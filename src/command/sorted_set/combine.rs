@@ -145,6 +145,13 @@ impl<'a> Operand<'a> {
         }
     }
 
+    fn read_all(self) {
+        match self {
+            Self::Sorted(set) => set.from(0).for_each(drop),
+            Self::Plain(set) => set.iter().for_each(drop),
+        }
+    }
+
     /// Copies all members, with their scores passed through `weighted`.
     fn scores(self, weighted: impl Fn(f64) -> f64) -> BTreeMap<Vec<u8>, f64> {
         match self {
@@ -165,8 +172,15 @@ fn combined(
     let seed = call.keyspace.seed();
     // This pass checks the types, and counts one access for each key.
     let mut lengths = Vec::with_capacity(query.keys.len());
+    let spans_slots = call.keyspace.spans_slots();
     for key in query.keys {
-        lengths.push(Operand::new(call.keyspace.get(key), seed)?.len());
+        let operand = Operand::new(call.keyspace.get(key), seed)?;
+        if spans_slots {
+            // A transaction fetches the blocks of a value that the command reads. Reading all of
+            // them here takes one round trip, where lookups would take several under key locks.
+            operand.read_all();
+        }
+        lengths.push(operand.len());
     }
     // An intersection copies only its smallest operand, and looks those members up in the others.
     // The scores are still joined in the order of the keys, on which the rounding of a sum depends.
