@@ -131,7 +131,7 @@ impl<'a> Operand<'a> {
         }
     }
 
-    fn len(self) -> usize {
+    fn cardinality(self) -> usize {
         match self {
             Self::Sorted(set) => set.len(),
             Self::Plain(set) => set.len(),
@@ -180,7 +180,7 @@ fn combined(
             // them here takes one round trip, where lookups would take several under key locks.
             operand.read_all();
         }
-        lengths.push(operand.len());
+        lengths.push(operand.cardinality());
     }
     // An intersection copies only its smallest operand, and looks those members up in the others.
     // The scores are still joined in the order of the keys, on which the rounding of a sum depends.
