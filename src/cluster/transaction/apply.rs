@@ -5,20 +5,23 @@ use crate::cluster::primary::execute::ExecutionResult;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::replication::link::ToDrive;
 use crate::cluster::replication::quorum::PendingWrite;
+use crate::cluster::view::View;
 use crate::cluster::{ClusterHandle, ClusterState};
 use crate::command::{CommandError, CommandSpec, Keyspace, WatchedState, table};
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::raw::Raw;
-use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
+use crate::peer::wire::transaction::{
+    Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
+};
 use crate::resp::errors;
 use crate::store::{EntryRef, Shard};
 use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, WallMillis};
 
+use super::ledger;
 use super::locks::Access;
 
 /// The most blocks that a collection gains at once. It gains that many when it outgrows a single
-/// block.
-/// A splice is invalid if its block lies more than this many blocks beyond the collection's end.
+/// block. A splice is invalid if its block lies further than that beyond the collection's end.
 const BLOCKS_AHEAD_MAX: usize = 8;
 /// Bytes that an entry takes apart from its key and value, at most.
 const ENTRY_OVERHEAD: usize = 160;
@@ -146,16 +149,13 @@ impl ClusterState {
         writes: Option<(&Writes<'_>, &[bool])>,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
-        let view = self.view.load();
-        let wall = self.clock.wall();
         let mut bytes = writes.map_or(0, |(writes, _)| room_for(writes));
         if let LedgerUpdate::Replace(ledger) = ledger {
             bytes += ledger.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;
         }
-        let now = writes.map_or(wall, |(writes, _)| writes.now);
-        let mut keyspace = SlotKeyspace::for_transaction(self, shard, slot, now);
-        keyspace.enable_replication(&view, bytes);
-        keyspace.permit = self.transient_memory.charge(bytes);
+        let now = writes.map_or_else(|| self.clock.wall(), |(writes, _)| writes.now);
+        let view = self.view.load();
+        let mut keyspace = self.keyspace_for_group(&view, shard, slot, now, bytes);
         if let Some((writes, is_included)) = writes {
             apply(&mut keyspace, writes, is_included);
         }
@@ -165,6 +165,58 @@ impl ClusterState {
         let group = keyspace.end()?;
         self.metrics.store.writes_client.increment(u64::from(writes.is_some()));
         self.queue_write(&view, shard, slot, &group, to_drive)
+    }
+
+    /// Stores `record` in the ledger, with `writes` as its intent. Returns the acknowledgements to
+    /// wait for.
+    ///
+    /// An intent that modifies a value applies only to the version that it names. But a deposed
+    /// primary may hold a later, unacknowledged version, which a repair or a failover would put in
+    /// its place. So the same group gives each such value a version of the current term, which no
+    /// write of an earlier primary can replace. Where the intent replaces a value, it names a version
+    /// above all such writes.
+    pub(super) fn write_intent(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        record: LedgerRecord<'_>,
+        mut writes: Writes<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        let term = shard.header(slot).copy.term().counter;
+        let stored = ledger::value(shard, slot).map(<[u8]>::to_vec);
+        let bytes = stored.as_ref().map_or(0, Vec::len) + room_for(&writes) + ENTRY_OVERHEAD;
+        let view = self.view.load();
+        let mut keyspace = self.keyspace_for_group(&view, shard, slot, self.clock.wall(), bytes);
+        for written in &mut writes.keys {
+            written.base = if written.needs_base {
+                keyspace.renew_version(written.key.0).unwrap_or(written.base)
+            } else {
+                written.base.max(Version { term, clock: record.clock, origin: 0 })
+            };
+        }
+        let intent = writes.encode();
+        let mut records = ledger::records(stored.as_deref());
+        records.retain(|other| other.id != record.id);
+        records.push(LedgerRecord { intent: Some(Raw(&intent)), ..record });
+        keyspace.write_ledger(Some(&encode_ledger(&records)));
+        let group = keyspace.end()?;
+        self.queue_write(&view, shard, slot, &group, to_drive)
+    }
+
+    /// Returns a keyspace for about `bytes` of writes that are replicated and cannot be refused.
+    fn keyspace_for_group<'k>(
+        &'k self,
+        view: &'k View,
+        shard: &'k mut Shard,
+        slot: Slot,
+        now: WallMillis,
+        bytes: usize,
+    ) -> SlotKeyspace<'k> {
+        let mut keyspace = SlotKeyspace::for_transaction(self, shard, slot, now);
+        keyspace.enable_replication(view, bytes);
+        keyspace.permit = self.transient_memory.charge(bytes);
+        keyspace
     }
 }
 

@@ -24,7 +24,7 @@ use crate::peer::wire::transaction::{
     FetchRequest, LedgerRecord, Round, SlotRequest, SlotResponse, TransactionId, Writes,
     WrittenKey, encode_ledger,
 };
-use crate::store::Shard;
+use crate::store::{EntryRef, Shard};
 use crate::types::{Blocks, Db, Slot};
 
 use super::apply::{LedgerUpdate, is_intact};
@@ -113,19 +113,22 @@ impl ClusterHandle {
 /// `clock` is the clock at which the intent was stored.
 fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bool {
     let db = written.key.0.first().copied().and_then(Db::new).unwrap_or_default();
-    if shard.header(slot).floor(db).clock >= clock {
-        // The key was flushed after the intent was stored, and must stay deleted.
+    let floor = shard.header(slot).floor(db);
+    if floor.clock >= clock && floor.term >= written.base.term {
+        // The key was flushed after the intent was stored, and must stay deleted. A deposed
+        // primary's flush has a lower term, and removes no write of this term.
         return false;
     }
     // An earlier primary may have stored the intent. This node may then still have an expired value
     // or a tombstone that the earlier primary had removed, with a version above the one that the
     // transaction read. So a write that does not depend on the old value accepts any version older
-    // than the intent. A version that is newer than the intent can only come from the other side of
-    // a network partition.
+    // than the intent, by its clock or by its term. Any other version can only come from the other
+    // side of a network partition.
     let is_due = if written.needs_base {
         is_intact(shard, slot, written)
     } else {
-        shard.find(slot, written.key.0).is_none_or(|entry| entry.version().clock < clock)
+        let version = shard.find(slot, written.key.0).map(EntryRef::version);
+        version.is_none_or(|version| version.clock < clock || version <= written.base)
     };
     if !is_due {
         tracing::warn!(%slot, "a write of a committed transaction was dropped: its key has changed");
@@ -257,13 +260,9 @@ impl<'p> Participant<'p> {
                 home,
                 clock: shard.clock_mut().tick(shared.clock.wall(), newest),
                 participants: participants.to_vec(),
-                intent: Some(Raw(encoded)),
+                intent: None,
             };
-            let mut records = ledger::records(ledger::value(shard, slot));
-            records.retain(|other| other.id != this.id);
-            records.push(record);
-            let ledger = encode_ledger(&records);
-            this.write_ledger(shard, Some(&ledger), None);
+            this.awaited = shared.write_intent(shard, slot, record, writes, this.to_drive);
             Ok(SlotResponse::Done)
         })
     }

@@ -24,7 +24,7 @@ use crate::resp::Proto;
 use crate::ring::slot_of;
 use crate::runtime::tasks::{self, lock};
 use crate::store::SlotCopy;
-use crate::types::{Db, Key, NodeId, Phase, Slot, SlotSet, Term, Version};
+use crate::types::{BodyRef, Db, Key, NodeId, Phase, RecordRef, Slot, SlotSet, Term, Version};
 
 /// Node 0 coordinates. Nodes 1 and 2 are the primaries of the two keys, 3 and 4 their replicas.
 const NODES: u128 = 5;
@@ -490,4 +490,59 @@ async fn a_transaction_that_only_replaces_values_waits_for_an_intent_too() {
         assert!(cluster.has_values(["7", "7"]).await);
         cluster.run(0, &["del", "A", "B"]).await;
     }
+}
+
+/// The replica was the primary in an earlier term, and kept a write that was never acknowledged.
+/// That write reaches the intent's slot through a repair or a failover.
+#[tokio::test(start_paused = true)]
+async fn an_intent_outranks_an_unacknowledged_write_of_a_deposed_primary() {
+    for (is_failover, first) in [(false, 1), (false, 20_000), (true, 1), (true, 20_000)] {
+        let cluster = Cluster::new();
+        cluster.run(0, &["rpush", "B", &"x".repeat(first)]).await;
+        let slot = cluster.slot(PARTICIPANT);
+        let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
+        let store = |node: usize| cluster.nodes[node].shared.store.lock(slot);
+        let base = store(PARTICIPANT).find(slot, key.stored()).unwrap().version();
+        let unacknowledged = RecordRef {
+            key: key.stored(),
+            version: Version { clock: base.clock + 1, ..base },
+            expires_at: None,
+            body: BodyRef::String(b"unacknowledged"),
+        };
+        store(PARTICIPANT + TO_REPLICA).merge(slot, unacknowledged);
+        cluster.set_primary(PARTICIPANT, PARTICIPANT, 2);
+
+        cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+        let script = "redis.call('incr', KEYS[1]) return redis.call('rpush', KEYS[2], 'second')";
+        let transaction = cluster.run(0, &["eval", script, "2", "A", "B"]);
+        crate::runtime::clock::within(MOMENT, transaction).await;
+        if is_failover {
+            cluster.set_copy(PARTICIPANT, PARTICIPANT, SlotCopy::IN_SYNC, 2);
+            cluster.set_primary(PARTICIPANT + TO_REPLICA, PARTICIPANT, 3);
+        } else {
+            store(PARTICIPANT).merge(slot, unacknowledged);
+        }
+
+        assert_eq!(cluster.values().await[0], "$1\r\n1\r\n");
+        let last = cluster.run(0, &["lindex", "B", "-1"]).await;
+        assert_eq!(last, "$6\r\nsecond\r\n", "failover: {is_failover}, first element: {first}");
+    }
+}
+
+/// The deposed primary is still cut off when the intent is stored, so its write has a later clock.
+#[tokio::test(start_paused = true)]
+async fn an_intent_replaces_a_later_write_of_a_deposed_primary() {
+    let cluster = Cluster::new();
+    cluster.set_primary(PARTICIPANT, PARTICIPANT, 2);
+    cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
+    cluster.increment_and_crash(MOMENT).await;
+    let slot = cluster.slot(PARTICIPANT);
+    let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
+    {
+        let mut shard = cluster.nodes[PARTICIPANT].shared.store.lock(slot);
+        let version = Version { term: 1, clock: shard.header(slot).newest_clock() + 1, origin: 9 };
+        let body = BodyRef::String(b"unacknowledged");
+        shard.merge(slot, RecordRef { key: key.stored(), version, expires_at: None, body });
+    }
+    assert!(cluster.has_values(["1", "1"]).await);
 }

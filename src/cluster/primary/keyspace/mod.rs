@@ -312,6 +312,19 @@ impl<'a> SlotKeyspace<'a> {
         self.record_write(ReplicationOp::Record(record), body.len());
     }
 
+    /// Gives the value under a stored key a version of this primary's term, unless it has one. This
+    /// changes no data, and sends no keyspace event. Returns the version that the key then has.
+    pub(in crate::cluster) fn renew_version(&mut self, stored_key: &[u8]) -> Option<Version> {
+        let (db, name) = stored_key.split_first()?;
+        self.db = Db::new(*db)?;
+        let entry = self.look(name)?;
+        if entry.version().term < self.term.counter {
+            let unchanged = Edit { at: 0, part: &[], expires_at: entry.expires_at() };
+            self.edit(name, &unchanged, false).expect("a transaction's write is never refused");
+        }
+        self.look(name).map(EntryRef::version)
+    }
+
     /// Returns a function that stamps a write with a version above every known version of the key
     /// and the slot.
     fn stamp(&self) -> impl FnOnce(&mut Shard, Version) -> Version + use<> {
@@ -350,7 +363,12 @@ impl<'a> SlotKeyspace<'a> {
         };
         let had_expiry = entry.expires_at().is_some();
         let length = edit.length(entry.body().len());
-        let is_change = self.is_replicated && self.can_send_delta(length, edit.part.len());
+        // As in `edit_collection`, a large collection is not sent whole just for a new version.
+        let renews_large_collection = entry.kind().is_some()
+            && length >= LARGE_COLLECTION
+            && edit.expires_at == entry.expires_at();
+        let is_change = self.is_replicated
+            && (renews_large_collection || self.can_send_delta(length, edit.part.len()));
         if self.is_replicated && !is_change && !has_begun {
             self.reserve_transient(length)?;
         }
