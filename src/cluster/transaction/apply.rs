@@ -173,8 +173,8 @@ impl ClusterState {
     /// An intent that modifies a value applies only to the version that it names. But a deposed
     /// primary may hold a later, unacknowledged version, which a repair or a failover would put in
     /// its place. So the same group gives each such value a version of the current term, which no
-    /// write of an earlier primary can replace. Where the intent replaces a value, it names a version
-    /// above all such writes.
+    /// write of an earlier primary can replace. Where the intent replaces a value, it names a
+    /// version above all such writes.
     pub(super) fn write_intent(
         &self,
         shard: &mut Shard,
