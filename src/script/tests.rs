@@ -77,6 +77,7 @@ fn a_library_call_on_a_large_value_counts_as_work() {
     };
     assert_eq!(repeated("type, full").unwrap(), ":1\r\n");
     for call in [
+        "next, holes",
         "table.maxn, holes",
         "table.foreach, holes, type",
         "table.sort, full, error",
@@ -90,6 +91,13 @@ fn a_library_call_on_a_large_value_counts_as_work() {
     ] {
         assert_eq!(repeated(call), Err(Stop::Time), "{call}");
     }
+}
+
+#[test]
+fn emptying_a_table_while_traversing_it_takes_linear_work() {
+    let source = "local t = {} for i = 1, 1e4 do t[i] = i end \
+                  for key in pairs(t) do t[key] = nil end return #t";
+    assert_eq!(reply_within(source, 300_000).unwrap(), ":0\r\n");
 }
 
 #[test]

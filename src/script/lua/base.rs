@@ -198,10 +198,11 @@ fn load(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn next(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let table = vm.table_at(arguments, 0)?;
-    vm.charge_gaps(&table)?;
-    let Some((key, value)) = table.next(&vm.argument(arguments, 1)) else {
+    let mut gaps = 0;
+    let Some((key, value)) = table.next_counting_gaps(&vm.argument(arguments, 1), &mut gaps) else {
         return Err(vm.runtime_error("invalid key to 'next'"));
     };
+    vm.charge_skipped(gaps)?;
     if key.is_nil() {
         vm.push_result(Value::Nil);
     } else {

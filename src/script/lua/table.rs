@@ -157,17 +157,30 @@ impl Table {
     /// the returned key is `nil`. Returns `None` if `key` is neither a positive integer nor a
     /// present or removed key.
     pub(crate) fn next(&self, key: &Value) -> Option<(Value, Value)> {
+        self.next_counting_gaps(key, &mut 0)
+    }
+
+    /// Works like [`Self::next`], and adds the empty positions that it skips to `gaps`.
+    pub(super) fn next_counting_gaps(
+        &self,
+        key: &Value,
+        gaps: &mut usize,
+    ) -> Option<(Value, Value)> {
+        let mut is_present = |value: &Value| {
+            *gaps += usize::from(value.is_nil());
+            !value.is_nil()
+        };
         let parts = self.parts.borrow();
         let from = match key {
             Value::Nil => 0,
             key => parts.position_after(key)?,
         };
         let in_array = parts.array.iter().enumerate().skip(from);
-        if let Some((at, value)) = in_array.into_iter().find(|(_, value)| !value.is_nil()) {
+        if let Some((at, value)) = in_array.into_iter().find(|(_, value)| is_present(value)) {
             return Some((Value::from(at + 1), value.clone()));
         }
         let from = from.saturating_sub(parts.array.len());
-        let entry = parts.entries.iter().skip(from).find(|(_, value)| !value.is_nil());
+        let entry = parts.entries.iter().skip(from).find(|(_, value)| is_present(value));
         Some(entry.map_or((Value::Nil, Value::Nil), Clone::clone))
     }
 

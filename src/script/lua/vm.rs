@@ -185,7 +185,15 @@ impl<'h> Vm<'h> {
     /// # Errors
     /// The script is stopped, because it exceeds its memory or time limit.
     pub(crate) fn charge_gaps(&mut self, table: &Table) -> Outcome {
-        self.charge(table.gaps() / GAPS_PER_WORK_UNIT)
+        self.charge_skipped(table.gaps())
+    }
+
+    /// Charges the work of skipping `gaps` empty positions of a table.
+    ///
+    /// # Errors
+    /// The script is stopped, because it exceeds its memory or time limit.
+    pub(super) fn charge_skipped(&mut self, gaps: usize) -> Outcome {
+        self.charge(gaps / GAPS_PER_WORK_UNIT)
     }
 
     /// Checks that `bytes` more fit within the memory limit, and charges the work of writing them.
