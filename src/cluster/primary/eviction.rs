@@ -287,10 +287,12 @@ fn table_growth(store: &Store, shard: &Shard, row: &CommandSpec, run: &SlotOpera
 mod tests {
     use super::*;
     use crate::cluster::primary::execute::{ExecutionResult, Operation};
+    use crate::cluster::primary::keyspace::{MemoryShortage, SlotKeyspace};
     use crate::cluster::replication::link::ToDrive;
     use crate::cluster::tests::{node, table};
     use crate::command;
-    use crate::peer::wire::message::Response;
+    use crate::peer::wire::bundle::parts;
+    use crate::peer::wire::message::{EventCursor, Response};
     use crate::peer::wire::raw::Args;
     use crate::store::SlotCopy;
     use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
@@ -475,6 +477,31 @@ mod tests {
         let tail = vec![b'x'; 100_000];
         let reply = exec(&shared, &[&[b"GETDEL", b"{k}job"], &[b"APPEND", b"{k}log", &tail]]);
         assert_eq!(reply, "*2\r\n$4\r\ndone\r\n:700000\r\n");
+    }
+
+    /// In a transaction, the commands after a memory shortage write nothing until it runs again.
+    #[test]
+    fn a_skipped_write_sends_no_event() {
+        let shared = one_of_two();
+        make_primary(&shared, b"k");
+        assert_eq!(run(&shared, &[b"SET", b"k", b"v"]), "+OK");
+        let read = |from| shared.events.read(NodeId(1), from, shared.clock.now());
+        let count_events = |args: &[&[u8]], shortage| {
+            let start = read(EventCursor::default()).next;
+            let (row, run) = operation(args);
+            let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
+            let mut shard = shared.store.lock(run.slot);
+            let mut keyspace = SlotKeyspace::new(&shared, &mut shard, operation);
+            keyspace.shortage = shortage;
+            keyspace.run(row, &run, (&mut Vec::new()).into());
+            parts(&read(start).events).count()
+        };
+        let commands: [&[&[u8]]; 3] =
+            [&[b"EXPIRE", b"k", b"100"], &[b"PERSIST", b"k"], &[b"SETRANGE", b"k", b"0", b"w"]];
+        for (number, args) in commands.into_iter().enumerate() {
+            assert_eq!(count_events(args, Some(MemoryShortage::Store(1))), 0, "{number}");
+            assert_eq!(count_events(args, None), 1, "{number}");
+        }
     }
 
     /// Each small `APPEND` to a large value may produce a full record of it.

@@ -208,9 +208,9 @@ impl<'a> SlotKeyspace<'a> {
         self.wake_blocked(name);
     }
 
-    /// Wakes clients that are blocked on a key.
+    /// Wakes clients that are blocked on a key, unless its write was skipped after a shortage.
     fn wake_blocked(&self, name: &[u8]) {
-        if self.shared.waits.has_waiters() {
+        if self.shared.waits.has_waiters() && self.shortage.is_none() {
             let there = self.live(name).and_then(EntryRef::kind);
             // After `XGROUP DESTROY`, report the stream as missing, so that all consumers of the
             // destroyed group wake up.
@@ -248,8 +248,9 @@ impl<'a> SlotKeyspace<'a> {
         }
     }
 
+    /// Records a keyspace event, unless its write was skipped after a shortage.
     fn note_event(&self, event: Event, name: &[u8]) {
-        if self.shared.events.are_wanted() {
+        if self.shared.events.are_wanted() && self.shortage.is_none() {
             self.shared.events.note_by(self.writer, event, self.place(name).stored());
         }
     }
@@ -493,7 +494,6 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn announce(&mut self, name: &[u8]) {
         if self.shared.events.are_wanted()
-            && self.shortage.is_none()
             && let Some(event) = event::of_write(self.command)
         {
             self.note_event(event, name);
@@ -550,11 +550,9 @@ impl Keyspace for SlotKeyspace<'_> {
             && event::reports_expiry(self.command)
             && self.live(name).and_then(EntryRef::expires_at) != expires_at;
         self.write(name, BodyRef::String(value), expires_at);
-        if self.shortage.is_none() {
-            self.notify_written(name);
-            if is_new_expiry {
-                self.notify(Event::Expire, name);
-            }
+        self.notify_written(name);
+        if is_new_expiry {
+            self.notify(Event::Expire, name);
         }
     }
 
