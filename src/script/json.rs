@@ -83,10 +83,7 @@ impl Writer {
             Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
             Value::Boolean(is) => self.out.extend_from_slice(if *is { b"true" } else { b"false" }),
             Value::Number(number) => self.out.extend(self.number(vm, *number)?.bytes()),
-            Value::Text(text) => {
-                vm.reserve_append(self.out.len(), 2 * text.len())?;
-                quote(text, &mut self.out);
-            }
+            Value::Text(text) => self.string(vm, text)?,
             Value::Table(table) => {
                 if depth >= self.settings.get(Setting::EncodeDepth).min(DEPTH_MAX) {
                     let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
@@ -110,6 +107,14 @@ impl Writer {
             }
             other => return Err(encode_error(vm, other.type_name(), "type not supported")),
         }
+        Ok(())
+    }
+
+    /// Appends a quoted string. A control byte takes up to six bytes, and any other up to two.
+    fn string(&mut self, vm: &mut Vm<'_>, text: &[u8]) -> Outcome {
+        let controls = text.iter().filter(|byte| byte.is_ascii_control()).count();
+        vm.reserve_append(self.out.len(), 2 * text.len() + 4 * controls)?;
+        quote(text, &mut self.out);
         Ok(())
     }
 
@@ -163,13 +168,9 @@ impl Writer {
             match &next {
                 Value::Number(number) => {
                     let name = self.number(vm, *number)?;
-                    vm.reserve_append(self.out.len(), name.len())?;
-                    quote(name.as_bytes(), &mut self.out);
+                    self.string(vm, name.as_bytes())?;
                 }
-                Value::Text(name) => {
-                    vm.reserve_append(self.out.len(), 2 * name.len())?;
-                    quote(name, &mut self.out);
-                }
+                Value::Text(name) => self.string(vm, name)?,
                 key => {
                     let why = "table key must be a number or string";
                     return Err(encode_error(vm, key.type_name(), why));

@@ -119,6 +119,18 @@ fn temporary_copies_count_as_memory() {
 }
 
 #[test]
+fn json_escapes_count_as_memory() {
+    let encoded = |byte: u8, value: &str| {
+        reply_of(&format!("local s = string.char({byte}):rep(2e5) pcall(cjson.encode, {value})"))
+    };
+    // The function after the string ends the encoding before the result is charged as a value.
+    for value in ["{s, type}", "{[s] = type}"] {
+        assert_eq!(encoded(b'a', value).unwrap(), "$-1\r\n", "{value}");
+        assert_eq!(encoded(1, value), Err(Stop::Memory), "{value}");
+    }
+}
+
+#[test]
 fn a_map_that_contains_itself_ends_at_the_reply_limit() {
     let source = "local m = {} for i = 1, 1e4 do m[i] = 1 end \
                   local t = {map = m} m[1] = t m[2] = t return t";
