@@ -346,6 +346,28 @@ async fn only_the_password_guesser_is_throttled() {
 }
 
 #[tokio::test]
+async fn a_password_guess_in_a_transaction_is_throttled() {
+    let node = FrontEnd::start(settings(), Some("secret\n"));
+    let mut guesser = Connection::open(node.address(Port::Client)).await;
+    let mut owner = Connection::open(node.address(Port::Client)).await;
+    assert_eq!(guesser.ask("auth secret").await, "OK");
+    for _guess in 0..AUTH_FAILURES_ALLOWED {
+        assert!(guesser.ask("auth guess").await.starts_with("-WRONGPASS"));
+    }
+    assert_eq!(guesser.ask("multi").await, "OK");
+    assert_eq!(guesser.ask("auth guess").await, "QUEUED");
+    guesser.send(b"exec\r\n").await;
+    tokio::select! {
+        biased;
+        reply = guesser.reply() => panic!("{reply:?} came before the owner was let in"),
+        reply = owner.ask("auth secret") => assert_eq!(reply, "OK"),
+    }
+    assert!(short(&guesser.reply().await.unwrap()).starts_with("[-WRONGPASS"));
+    assert_eq!(guesser.reply().await, None);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn an_idle_connection_is_closed() {
     let settings = ClientConfig { idle_timeout: Duration::from_millis(50), ..settings() };
     let node = FrontEnd::start(settings, None);
@@ -417,6 +439,34 @@ async fn commands_wait_while_the_clients_pause() {
     assert_eq!(operator.ask("client kill skipme yes").await, "1");
     assert_eq!(client.reply().await, None);
     assert_eq!(operator.ask("get a").await, "1");
+    node.stop().await;
+}
+
+/// Waits until this many clients are blocked or paused.
+async fn until_blocked(operator: &mut Connection, count: usize) {
+    let line = format!("blocked_clients:{count}\r\n");
+    let polled = async { while !operator.ask("info clients").await.contains(&line) {} };
+    assert!(tokio::time::timeout(TIMEOUT, polled).await.is_ok(), "INFO never had {line:?}");
+}
+
+/// A client that times out reconnects and writes again. Its abandoned write must not run as well.
+#[tokio::test]
+async fn a_paused_command_ends_with_its_connection() {
+    let node = FrontEnd::start(settings(), None);
+    let mut operator = Connection::open(node.address(Port::Client)).await;
+    let mut leaver = Connection::open(node.address(Port::Client)).await;
+    let mut stayer = Connection::open(node.address(Port::Client)).await;
+    assert_eq!(operator.ask("client pause 600000 write").await, "OK");
+    leaver.send(b"incr a\r\n").await;
+    stayer.send(b"incr a\r\n").await;
+    until_blocked(&mut operator, 2).await;
+    // This request is read during the pause, and must run without further input.
+    stayer.send(b"get a\r\n").await;
+    drop(leaver);
+    until_blocked(&mut operator, 1).await;
+    assert_eq!(operator.ask("client unpause").await, "OK");
+    assert_eq!(stayer.reply().await, Some(Reply::Integer(1)));
+    assert_eq!(stayer.reply().await, Some(Reply::bulk("1")));
     node.stop().await;
 }
 

@@ -446,8 +446,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 break;
             }
             if room.is_some() || pauses || self.needs_earlier_replies(request) {
-                if pauses && !self.wait_while_paused(request).await {
-                    return GroupProgress::End(CloseReason::ByNode);
+                if pauses && let Err(ended) = self.wait_while_paused(request).await {
+                    return GroupProgress::End(ended);
                 }
                 if let Some(room) = room {
                     room.await;
@@ -471,11 +471,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 self.refresh_rights();
             }
             // An authenticated client may send larger requests, so if this request changed the
-            // authentication, the rest of the group is parsed again.
+            // authentication, the rest of the group is parsed again. The same holds after a pause,
+            // during which more input may have been read.
             let other_limits = self.session.authenticated != authenticated;
             if after == AfterCommand::Close {
                 ran = GroupProgress::End(CloseReason::Quit);
             } else if other_limits
+                || pauses
                 || self.blocked.is_some()
                 || self.is_full()
                 || row.is_some_and(|row| ends_batch(row) || row.lengthens() && self.is_overdue())
@@ -588,19 +590,20 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         request.row.filter(held).is_some_and(|row| !self.session.is_queueing(row))
     }
 
-    /// Waits until `CLIENT PAUSE` lets the request run. Returns `false` if the connection is closed
-    /// first.
-    async fn wait_while_paused(&mut self, request: &ParsedRequest) -> bool {
-        let Some(row) = request.row else { return true };
+    /// Waits until `CLIENT PAUSE` lets the request run. Fails if the connection ends first: a
+    /// client that has given up on its request may have sent it again on another connection.
+    async fn wait_while_paused(&mut self, request: &ParsedRequest) -> Result<(), CloseReason> {
+        let Some(row) = request.row else { return Ok(()) };
         let queue = self.session.queue.as_ref();
         self.client.set_paused(true);
-        let may_run = tokio::select! {
+        let waited = tokio::select! {
             biased;
-            () = self.client.closed() => false,
-            () = self.server.pause.wait(row, queue, &*self.server.clock) => true,
+            () = self.client.closed() => Err(CloseReason::ByNode),
+            ended = self.io.wait_for_disconnect() => Err(ended),
+            () = self.server.pause.wait(row, queue, &*self.server.clock) => Ok(()),
         };
         self.client.set_paused(false);
-        may_run
+        waited
     }
 
     /// Returns the request's row of the command table if this connection may run the request now.
