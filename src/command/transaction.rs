@@ -224,8 +224,10 @@ pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
 /// overwrites that key. A second run then has the same result as the first.
 pub(super) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let steps = || steps(row, Db::default(), args);
-    if !steps().any(|step| step.row.is_write()) {
-        return steps().all(|step| parse::is_repeatable(step.row, step.args));
+    if !steps().any(|step| parse::may_write(step.row, step.args)) {
+        // Any write command among these steps only reads.
+        return steps()
+            .all(|step| step.row.is_write() || parse::is_repeatable(step.row, step.args));
     }
     if has_script(row, args) {
         return false;
@@ -300,6 +302,7 @@ mod tests {
         for fails in ["setex a 0 1", "set a 1 ex x", "set a 1 keepttl"] {
             assert!(!repeatable(&[fails, "incr a"]), "{fails}");
         }
+        assert!(repeatable(&["sort a", "getex b"]) && !repeatable(&["sort a store b", "get b"]));
         assert!(!repeatable(&["set a 1", "get b"]) && !repeatable(&["set a 1 nx", "get a"]));
     }
 

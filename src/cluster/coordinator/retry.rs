@@ -16,7 +16,7 @@ use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPe
 use crate::cluster::view::Liveness;
 use crate::cluster::{ClusterHandle, StartResult};
 use crate::command::CommandSpec;
-use crate::command::table::parse::is_repeatable;
+use crate::command::table::parse::{is_repeatable, may_write};
 use crate::config::Acks;
 use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::message::{PrimaryHint, Request, Response, SlotOperation};
@@ -42,7 +42,7 @@ const OVERTAKEN: &str =
 pub(in crate::cluster) struct ProxiedCommand {
     cache: ClusterHandle,
     row: &'static CommandSpec,
-    /// An unanswered write may be sent again only if this is [`Effect::Overwrites`].
+    /// An unanswered write is not sent again if this is [`Effect::Changes`].
     effect: Effect,
     /// Whether a write was sent and not answered. It may then have been executed, regardless of the
     /// results of later attempts.
@@ -111,7 +111,7 @@ impl ClusterHandle {
         let slot = run.slot;
         let proto = proto_of(&run);
         let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
-        let effect = match (row.is_write(), repeatable) {
+        let effect = match (may_write(row, &run.args), repeatable) {
             (false, _) => Effect::Reads,
             (true, true) => Effect::Overwrites,
             (true, false) => Effect::Changes,
@@ -261,8 +261,9 @@ impl ProxiedCommand {
                 }
             }
             AttemptResult::Failed(error) if self.row.is_write() => {
-                self.perhaps_executed |= !error.is_not_executed();
-                let is_harmless = error.is_not_executed() || self.effect == Effect::Overwrites;
+                let may_have_written = self.effect != Effect::Reads && !error.is_not_executed();
+                self.perhaps_executed |= may_have_written;
+                let is_harmless = !may_have_written || self.effect == Effect::Overwrites;
                 if !is_harmless || error == CallError::TooLarge {
                     return ControlFlow::Break(self.fail(&error.to_string()));
                 }
@@ -531,6 +532,44 @@ mod tests {
             let started = cache.start(&call, &mut out);
             let reply = cache.finish(started, out, Proto::Resp2).await;
             assert!(reply.starts_with(expected.as_bytes()), "{reply:?}");
+        }
+    }
+
+    /// `SORT` is a write command because of its `STORE` option. Without it, nothing changes.
+    #[tokio::test(start_paused = true)]
+    async fn an_unanswered_write_command_is_retried_if_it_only_reads() {
+        for (line, expected) in [
+            ("sort _ limit 0 2", ":1\r\n"),
+            ("georadius _ 0 0 1 km", ":1\r\n"),
+            ("georadiusbymember _ store 1 km", ":1\r\n"),
+            ("bitfield _ get u8 0", ":1\r\n"),
+            ("getex _", ":1\r\n"),
+            ("sort _ store _", "-ERR outcome unknown"),
+            ("georadius _ 0 0 1 km storedist _", "-ERR outcome unknown"),
+            ("bitfield _ get u8 0 incrby u8 0 1", "-ERR outcome unknown"),
+            ("getex _ persist", "-ERR outcome unknown"),
+        ] {
+            let (network, [dead, replica]) = (MemoryNetwork::new(), [1, 2].map(NodeId));
+            let members = table(&[0, 1, 2].map(|node| (node, Phase::Active)));
+            let cache = cache_beside(node(Arc::clone(&members)), &network);
+            cache.shared.publish(members);
+            network.join(dead, Arc::new(FixedReplyPeer(None)));
+            network.join(replica, Arc::new(FixedReplyPeer(Some(b":1\r\n"))));
+            let view = cache.view();
+            let is_theirs =
+                |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([dead, replica]);
+            let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
+            cache.shared.ownership.hints().set(slot_of(&key), dead, 1);
+
+            let words = line.split(' ');
+            let args: Vec<&[u8]> =
+                words.map(|word| if word == "_" { &key } else { word.as_bytes() }).collect();
+            let order = Arc::default();
+            let row = resolve(&args).unwrap();
+            let call = CommandCall::standalone(row, &args, &order, cache.shared.wall());
+            let started = cache.start(&call, &mut Vec::new());
+            let reply = cache.finish(started, Vec::new(), Proto::Resp2).await;
+            assert!(reply.starts_with(expected.as_bytes()), "{line}: {reply:?}");
         }
     }
 

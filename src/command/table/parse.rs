@@ -238,11 +238,22 @@ pub(crate) fn accesses(
     std::iter::once(first).chain(std::iter::repeat(others.unwrap_or(first)))
 }
 
+/// Returns whether a request may change data. Some write commands only read unless an option says
+/// otherwise, such as `SORT` without `STORE`.
+pub(crate) fn may_write(row: &CommandSpec, args: &[&[u8]]) -> bool {
+    match row.id {
+        Id::GetEx => args.len() > 2,
+        Id::BitField => !bit_field::only_reads(args),
+        _ if store_options_at(row).is_some() => stored_at(row, args).is_some(),
+        _ => row.is_write(),
+    }
+}
+
 /// Returns whether an unanswered request may be sent again, to another node. This holds for reads,
 /// and for writes whose effect and reply are the same when they run twice.
 ///
 /// A `SET` with a condition or with `GET` is not repeatable: the second run would see the effect of
-/// the first.
+/// the first. The result is `false` for a write command that only reads; see [`may_write`].
 pub(crate) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match row.id {
         Id::Set => return SetOptions::parse(args).is_ok_and(|options| options.is_plain()),
