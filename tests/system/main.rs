@@ -1,6 +1,6 @@
 //! Tests of a cluster in its environment: Prometheus, a browser, and faults under load.
 //!
-//! Those that take minutes or need root are ignored by default; `.ci/run` runs them.
+//! Those that take minutes or need root are ignored by default; `.ci/release` runs them.
 
 mod faults;
 mod prometheus;
