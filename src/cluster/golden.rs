@@ -19,11 +19,12 @@ use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::store::SlotCopy;
-use crate::types::{Db, Event, Kind, NodeId, Phase, Slot, Term, Version, Zone};
+use crate::types::{Db, Event, Generation, Kind, NodeId, Phase, Slot, Term, Version, Zone};
 
 use super::primary::execute::Operation;
 use super::replication::link::ToDrive;
-use super::tests::{cache_beside, node, table_of};
+use super::serve::PeerService;
+use super::tests::{FixedMembers, cache_beside, node, table_of};
 use super::{ClusterHandle, ClusterState};
 
 const PRIMARY: NodeId = NodeId(0);
@@ -117,11 +118,9 @@ fn primary() -> Arc<ClusterState> {
     with_copy(member(PRIMARY), SlotCopy::PRIMARY)
 }
 
-/// Executes a command, which must not fail, and returns its reply.
-fn execute(shared: &ClusterState, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
-    let row = parse::resolve(args).unwrap();
-    let run = SlotOperation {
-        command: row.id.wire(),
+fn operation_on_slot<'a>(command: u16, args: &'a [&'a [u8]]) -> SlotOperation<'a> {
+    SlotOperation {
+        command,
         db: Db::new(2).unwrap(),
         resp3: false,
         failover: false,
@@ -129,7 +128,13 @@ fn execute(shared: &ClusterState, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec
         slot: slot(),
         reply_limit: 1 << 20,
         args: Args::Borrowed(args),
-    };
+    }
+}
+
+/// Executes a command, which must not fail, and returns its reply.
+fn execute(shared: &ClusterState, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec<u8> {
+    let row = parse::resolve(args).unwrap();
+    let run = operation_on_slot(row.id.wire(), args);
     let mut reply = Vec::new();
     let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
     drop(shared.read_or_write(operation, (&mut reply).into(), to_drive));
@@ -200,18 +205,22 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
     golden.finish();
 }
 
+/// Checks the `DUMP` payload of a sample that the node `written` holds, in both directions.
+fn check_dump(golden: &mut Golden, sample: &Sample, written: Arc<ClusterState>) {
+    let restored = primary();
+    let reply = run(&written, "dump k", &mut ToDrive::new());
+    let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(&reply) else { panic!("no dump") };
+    let pinned = golden.check(sample.name, &dump);
+    execute(&restored, &[b"restore", b"k", b"0", &pinned], &mut ToDrive::new());
+    assert_eq!(sample.read(restored), sample.read(written), "{}", sample.name);
+}
+
 #[tokio::test(start_paused = true)]
 async fn dumps_keep_their_bytes() {
     let mut golden = Golden::open("dumps");
     // A dump contains items rather than blocks, so large values need no separate case.
     for sample in small_samples() {
-        let written = sample.written();
-        let restored = primary();
-        let reply = run(&written, "dump k", &mut ToDrive::new());
-        let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(&reply) else { panic!("no dump") };
-        let pinned = golden.check(sample.name, &dump);
-        execute(&restored, &[b"restore", b"k", b"0", &pinned], &mut ToDrive::new());
-        assert_eq!(sample.read(restored), sample.read(written), "{}", sample.name);
+        check_dump(&mut golden, &sample, sample.written());
     }
     golden.finish();
 }
@@ -301,5 +310,65 @@ fn the_arguments_of_a_transaction_keep_their_bytes() {
     assert_eq!(watch.compared().map(|(_, seen)| WatchedState::from_bytes(seen)), Some(Some(seen)));
     assert_eq!((write.row.id, write.db), (Id::HSet, db));
     assert_eq!(write.args, command.map(str::as_bytes));
+    golden.finish();
+}
+
+/// Returns the only node of a cluster at level 2.
+fn primary_at_level_two() -> Arc<ClusterState> {
+    let mut table = table_of(PRIMARY, &[(0, Phase::Active)]);
+    table.level.current = 2;
+    let table = Arc::new(table);
+    let shared = node(Arc::clone(&table));
+    shared.publish(table);
+    with_copy(shared, SlotCopy::PRIMARY)
+}
+
+/// Returns the node's encoded answer to a peer's encoded request.
+async fn answer(shared: &Arc<ClusterState>, request: &[u8]) -> Bytes {
+    let cache = cache_beside(Arc::clone(shared), &MemoryNetwork::new());
+    let service = PeerService::new(cache, Arc::new(FixedMembers));
+    let caller = Caller { node: REPLICA, generation: Generation(1) };
+    match service.serve(caller, request, Duration::from_secs(1)) {
+        ServerAnswer::Now(answer) => answer,
+        ServerAnswer::Later(answer) => answer.await,
+    }
+}
+
+/// At level 2, an operation carries its metadata in the command's number and name, and its reply
+/// carries it before the RESP or as the text of an error.
+#[tokio::test(start_paused = true)]
+async fn operations_with_metadata_and_their_answers_keep_their_bytes() {
+    // The rights to run `GET` and `HSET`, and to read the keys `k*`.
+    const RIGHTS: &[u8] = b"\x01\x07\x02\0\0\0\0\0\x80\x80\x04\0\0\x01\x01\0\x02k*\0\0\0\x02";
+    const READ: &[u8] = b"return redis.call('get', KEYS[1])";
+    let eval = Id::Eval.wire();
+    let samples: [(&str, u16, &[&[u8]]); 7] = [
+        ("writer", Id::Set.wire(), &[b"set wfedcba9876543210", b"k", b"v"]),
+        ("trace", eval, &[b"eval t0000000000000100", READ, b"1", b"k"]),
+        ("rights", 1000, &[RIGHTS, READ, b"1", b"k"]),
+        ("rights-denied", 1000, &[RIGHTS, b"return redis.pcall('del', 'k') ~= 1", b"1", b"k"]),
+        ("many-slots", eval, &[b"eval", b"return redis.call('get', 'other')", b"1", b"k"]),
+        ("mget-aged", 1005, &[b"mget", b"k"]),
+        ("exists-aged", 1006, &[b"exists", b"k"]),
+    ];
+    let mut golden = Golden::open("operations");
+    let shared = primary_at_level_two();
+    for (name, command, args) in samples {
+        let request = golden.check(name, &Request::Run(operation_on_slot(command, args)).encode());
+        golden.check(&format!("{name}.answer"), &answer(&shared, &request).await);
+    }
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn dumps_in_the_format_of_redis_keep_their_bytes() {
+    let mut golden = Golden::open("redis_dumps");
+    for sample in small_samples() {
+        let written = primary_at_level_two();
+        for command in &sample.writes {
+            run(&written, command, &mut ToDrive::new());
+        }
+        check_dump(&mut golden, &sample, written);
+    }
     golden.finish();
 }

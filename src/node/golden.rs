@@ -60,7 +60,8 @@ fn the_node_file_keeps_its_bytes() {
         level: 1,
     };
     let new = NodeFile { facts: None, members: Vec::new(), level: 0, ..member.clone() };
-    for (line, file) in [("member", member), ("new", new)] {
+    let level_2 = NodeFile { level: 2, ..member.clone() };
+    for (line, file) in [("member", member), ("new", new), ("level-2", level_2)] {
         let written = MemoryStorage::default();
         file.write(&written).unwrap();
         let pinned = check_file(&mut golden, line, "node", &written);

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 
 use crate::golden::{Golden, SampleNames};
 use crate::peer::wire::bundle;
+use crate::peer::wire::compressed::{compress, decompress};
 use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN, encode_frame};
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
@@ -157,5 +158,14 @@ fn replication_items_keep_their_bytes() {
     Splices::put(&mut bytes, &splice);
     let pinned = golden.check("Splice", &bytes);
     assert_eq!(Splices(&pinned).iter().collect::<Vec<_>>(), [Ok(splice)]);
+    golden.finish();
+}
+
+#[test]
+fn a_compressed_payload_keeps_its_bytes() {
+    let mut golden = Golden::open("compressed");
+    let payload = b"chick-a-dee ".repeat(200);
+    let pinned = golden.check("payload", &compress(&payload).unwrap());
+    assert_eq!(decompress(&pinned), Ok(payload));
     golden.finish();
 }
