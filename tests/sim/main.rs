@@ -72,7 +72,22 @@ use world::{Outcome, SETTLING_MAX};
 /// With any one protocol rule disabled, at least one of this many seeds must fail.
 const BROKEN_RULE_SEEDS: u64 = 50;
 
-/// The default number of seeds. The full CI run, `.ci/run`, uses 200.
+/// The seeds that are tried first for a disabled rule, where seed 0 does not notice it. An outdated
+/// entry costs only time. `a_broken_rule_is_found` prints the current seeds.
+const LAST_KNOWN_SEEDS: &[(Rule, u64)] = &[
+    (Rule::DirtyBits, 5),
+    (Rule::FailoverPings, 1),
+    (Rule::InvalidateAfterGap, 1),
+    (Rule::PartsFollowChanges, 4),
+    (Rule::PrimaryRole, 2),
+    (Rule::RedirectBlocked, 1),
+    (Rule::RepeatOnlyHarmless, 1),
+    (Rule::StaleCommands, 3),
+    (Rule::UnknownIsReported, 1),
+    (Rule::WakeBlocked, 1),
+];
+
+/// The default number of seeds. The release gate, `.ci/release`, uses 200.
 const SEEDS: u64 = 40;
 
 /// Returns the seeds that the environment selects: one seed, a count, or a range.
@@ -151,7 +166,7 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 /// Tests the simulation itself: each protocol rule is disabled in turn, and some seed must fail. A
 /// rule that few random worlds depend on gets a fixed script that depends on it.
 #[test]
-#[ignore = "slow: the gate runs it"]
+#[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
     // The rules of transactions have scenarios of their own, in `cluster::transaction::tests`.
     let results = in_parallel(&Rule::ALL, |rule| {
@@ -174,9 +189,11 @@ fn a_broken_rule_is_found() {
                 _ => spec,
             }
         };
-        (*rule, (0..BROKEN_RULE_SEEDS).find(|seed| spec(*seed).run(false).is_none()))
+        let mut seeds: Vec<u64> = (0..BROKEN_RULE_SEEDS).collect();
+        seeds.sort_by_key(|seed| !LAST_KNOWN_SEEDS.contains(&(*rule, *seed)));
+        (*rule, seeds.into_iter().find(|seed| spec(*seed).run(false).is_none()))
     });
-    println!("the first seed that noticed each broken rule: {results:?}");
+    println!("the seed that noticed each broken rule: {results:?}");
     let missed: Vec<Rule> =
         results.iter().filter(|(_, seed)| seed.is_none()).map(|(rule, _)| *rule).collect();
     assert!(missed.is_empty(), "no seed noticed that {missed:?} were broken; others: {results:?}");
