@@ -24,8 +24,6 @@ mod hosts;
 mod import;
 mod journal;
 mod locks;
-#[path = "../support/memory_backend.rs"]
-mod memory_backend;
 mod minority;
 mod oracle;
 mod parameters;

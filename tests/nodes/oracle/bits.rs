@@ -1,21 +1,8 @@
 //! Bit commands, `LCS`, the `PF*` commands and geo commands, compared with Redis.
 
-use super::types::script;
-use super::{Pair, SeededRng};
+use super::SeededRng;
+use super::modes::{in_each_mode, run, run_with};
 use crate::support::servers::Server;
-
-/// Runs the lines under both RESP2 and RESP3.
-pub(crate) fn run(lines: &str) {
-    run_with(Server::Redis7, lines);
-}
-
-/// Like [`run`], but compares with `server`. Use it for replies that have changed since Redis 7.0.
-pub(crate) fn run_with(server: Server, lines: &str) {
-    let Some(mut pair) = Pair::with_server(server) else { return };
-    script(&mut pair, lines);
-    pair.replies(&[b"hello", b"3"]);
-    script(&mut pair, &format!("flushall\n{lines}"));
-}
 
 #[test]
 fn bits() {
@@ -155,17 +142,23 @@ fn hyperloglog() {
          pfmerge all s
          lpush l a
          pfadd l a");
-    let (Some(mut pair), mut numbers) = (Pair::start(), SeededRng(11)) else { return };
-    for round in 0..300 {
-        let key = format!("h{}", round % 3);
-        let elements: Vec<String> =
-            (0..numbers.next() % 60).map(|_| (numbers.next() % 4_000).to_string()).collect();
-        let mut args = vec![&b"pfadd"[..], key.as_bytes()];
-        args.extend(elements.iter().map(String::as_bytes));
-        pair.same(&args, "");
-        pair.same(&[b"pfcount", key.as_bytes()], "");
-        pair.same(&[b"pfcount", b"h0", b"h1", b"h2"], "");
-    }
+}
+
+#[test]
+fn hyperloglog_estimates_of_random_elements() {
+    in_each_mode(Server::Redis7, |pair| {
+        let mut numbers = SeededRng(11);
+        for round in 0..300 {
+            let key = format!("h{}", round % 3);
+            let elements: Vec<String> =
+                (0..numbers.next() % 60).map(|_| (numbers.next() % 4_000).to_string()).collect();
+            let mut args = vec![&b"pfadd"[..], key.as_bytes()];
+            args.extend(elements.iter().map(String::as_bytes));
+            pair.same(&args, "");
+            pair.same(&[b"pfcount", key.as_bytes()], "");
+            pair.same(&[b"pfcount", b"h0", b"h1", b"h2"], "");
+        }
+    });
 }
 
 #[test]
@@ -219,44 +212,45 @@ fn geo_commands() {
 
 #[test]
 fn zadd_nx_skips_an_increment_whose_result_is_not_a_number() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.same(&[b"zadd", b"z", b"inf", b"m"], "");
-    for option in [b"nx", b"gt"] {
-        pair.same(&[b"zadd", b"z", option, b"incr", b"-inf", b"m"], "");
-    }
+    in_each_mode(Server::Redis7, |pair| {
+        pair.same(&[b"zadd", b"z", b"inf", b"m"], "");
+        for option in [b"nx", b"gt"] {
+            pair.same(&[b"zadd", b"z", option, b"incr", b"-inf", b"m"], "");
+        }
+    });
 }
 
 /// `GEOSEARCH` finds all nearby points, anywhere on the globe.
 #[test]
 fn geo_search_finds_all_nearby_points() {
-    let (Some(mut pair), mut numbers) = (Pair::start(), SeededRng(5)) else { return };
-    let mut degree = |most: f64| {
-        let part = u32::try_from(numbers.next() % 2_000_000).expect("it is small");
-        (f64::from(part) / 1_000_000.0 - 1.0) * most
-    };
-    for number in 0..3_000 {
-        let place = [degree(180.0), degree(85.0)].map(|degree| format!("{degree:.6}"));
-        let name = number.to_string();
-        pair.same(
-            &[b"geoadd", b"g", place[0].as_bytes(), place[1].as_bytes(), name.as_bytes()],
-            "",
-        );
-    }
-    for (at, length) in (0..400).zip([1_u32, 30, 300, 900, 2_500, 7_000].into_iter().cycle()) {
-        let place = [degree(179.0), degree(80.0)].map(|degree| format!("{degree:.6}"));
-        let length = length.to_string();
-        let from = [place[0].as_bytes(), place[1].as_bytes()];
-        let mut args = vec![&b"geosearch"[..], b"g", b"fromlonlat", from[0], from[1]];
-        if at % 2 == 0 {
-            args.extend([&b"byradius"[..], length.as_bytes()]);
-        } else {
-            args.extend([&b"bybox"[..], length.as_bytes(), b"500"]);
+    in_each_mode(Server::Redis7, |pair| {
+        let mut numbers = SeededRng(5);
+        let mut degree = |most: f64| {
+            let part = u32::try_from(numbers.next() % 2_000_000).expect("it is small");
+            (f64::from(part) / 1_000_000.0 - 1.0) * most
+        };
+        let additions: Vec<_> = (0..3_000)
+            .map(|name| format!("geoadd g {:.6} {:.6} {name}", degree(180.0), degree(85.0)))
+            .collect();
+        for batch in additions.chunks(50) {
+            pair.together(&batch.join("\n"));
         }
-        args.extend([&b"km"[..], b"asc"]);
-        pair.same(&args, "");
-    }
-    for latitude in [&b"85.051"[..], b"-85.051"] {
-        pair.same(&[b"geoadd", b"g", b"10", latitude, b"edge"], "");
-        pair.same(&[b"geosearch", b"g", b"frommember", b"edge", b"byradius", b"5", b"m"], "");
-    }
+        for (at, length) in (0..400).zip([1_u32, 30, 300, 900, 2_500, 7_000].into_iter().cycle()) {
+            let place = [degree(179.0), degree(80.0)].map(|degree| format!("{degree:.6}"));
+            let length = length.to_string();
+            let from = [place[0].as_bytes(), place[1].as_bytes()];
+            let mut args = vec![&b"geosearch"[..], b"g", b"fromlonlat", from[0], from[1]];
+            if at % 2 == 0 {
+                args.extend([&b"byradius"[..], length.as_bytes()]);
+            } else {
+                args.extend([&b"bybox"[..], length.as_bytes(), b"500"]);
+            }
+            args.extend([&b"km"[..], b"asc"]);
+            pair.same(&args, "");
+        }
+        for latitude in [&b"85.051"[..], b"-85.051"] {
+            pair.same(&[b"geoadd", b"g", b"10", latitude, b"edge"], "");
+            pair.same(&[b"geosearch", b"g", b"frommember", b"edge", b"byradius", b"5", b"m"], "");
+        }
+    });
 }

@@ -2,6 +2,8 @@
 //! byte. The server is Redis 7.0, unless a test names Redis 8 or Valkey for what 7.0 lacks or
 //! answers differently. A test is skipped if its server is missing.
 //!
+//! Chickadee is always a real node. The module `modes` runs each case on data in three ways.
+//!
 //! This file has the harness, and the tests of strings, keys and the protocol. The other tests are
 //! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts` and `slots`
 //! (several commands or keys), `channels`, `notifications`, `clients`, `sessions`, `users` and
@@ -14,21 +16,22 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
 use std::time::Duration;
 
 use chickadee::command::table;
-use chickadee::config::ClientConfig;
 use chickadee::resp::Reply;
-use chickadee::server::Port;
 
-use crate::memory_backend::{FrontEnd, settings};
 use crate::support::servers::Server;
+
+use embedded::EmbeddedNode;
+use modes::{BATCH, Mode, in_each_mode, run};
 
 mod bits;
 mod channels;
 mod clients;
+mod embedded;
 mod exporter;
+mod modes;
 mod newer;
 mod notifications;
 mod scripts;
@@ -39,32 +42,9 @@ mod transactions;
 mod types;
 mod users;
 
-/// Chickadee's client front end over an in-memory backend, without a cluster, on its own thread. It
-/// stops when dropped.
-struct Chickadee {
-    address: SocketAddr,
-    _alive: mpsc::Sender<()>,
-}
-
-impl Chickadee {
-    fn start(users: Option<&Path>) -> Self {
-        let users = users.map(Path::to_owned);
-        let (give, take) = mpsc::channel();
-        let (alive, ended) = mpsc::channel::<()>();
-        std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.unwrap().block_on(async {
-                let node = FrontEnd::start(ClientConfig { acl_file: users, ..settings() }, None);
-                give.send(node.address(Port::Client)).unwrap();
-                while ended.try_recv() != Err(mpsc::TryRecvError::Disconnected) {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                node.stop().await;
-            });
-        });
-        Self { address: take.recv().unwrap(), _alive: alive }
-    }
-}
+/// Commands whose replies have no defined order.
+const UNORDERED: [&str; 8] =
+    ["spop", "smembers", "sinter", "sunion", "sdiff", "hgetall", "hkeys", "hvals"];
 
 /// A real server for one test. It is killed when dropped.
 struct Oracle {
@@ -74,10 +54,6 @@ struct Oracle {
 
 impl Oracle {
     /// Starts the server. Returns `None` if it is not installed.
-    fn start(users: Option<&Path>) -> Option<Self> {
-        Self::of(Server::Redis7, users)
-    }
-
     fn of(server: Server, users: Option<&Path>) -> Option<Self> {
         let program = server.program()?;
         for _attempt in 0..5 {
@@ -172,6 +148,9 @@ struct Pair {
     chickadee: Side,
     redis: Side,
     addresses: [SocketAddr; 2],
+    mode: Mode,
+    /// The number of transactions in which the mode has wrapped commands.
+    transactions: usize,
     _alive: (Box<dyn Any>, Oracle),
 }
 
@@ -185,20 +164,12 @@ impl Pair {
     }
 
     fn with(users: Option<&Path>) -> Option<Self> {
-        let oracle = Oracle::start(users)?;
-        let node = Chickadee::start(users);
-        Some(Self::of(node.address, Box::new(node), oracle))
+        let oracle = Oracle::of(Server::Redis7, users)?;
+        let node = EmbeddedNode::start(users);
+        Some(Self::of(node.address(), Box::new(node), oracle))
     }
 
-    /// Like [`Self::start`], but compares with `server`. Use it for commands whose replies have
-    /// changed since Redis 7.0.
-    fn with_server(server: Server) -> Option<Self> {
-        let oracle = Oracle::of(server, None)?;
-        let node = Chickadee::start(None);
-        Some(Self::of(node.address, Box::new(node), oracle))
-    }
-
-    /// Uses real nodes, for features that the in-memory backend only imitates.
+    /// Uses two nodes, so that some commands are proxied.
     fn with_cluster() -> Option<Self> {
         Self::with_nodes(2)
     }
@@ -219,17 +190,15 @@ impl Pair {
             chickadee: Side::connect(address),
             redis: Side::connect(oracle.address),
             addresses: [address, oracle.address],
+            mode: Mode::Direct,
+            transactions: 0,
             _alive: (server, oracle),
         }
     }
 
     /// Sends a request to both servers and returns their decoded replies.
     fn replies(&mut self, args: &[&[u8]]) -> [Reply; 2] {
-        let request = request(args);
-        [&mut self.chickadee, &mut self.redis].map(|side| {
-            let bytes = side.ask(&request, 1);
-            Reply::decode(&bytes).unwrap().unwrap().0
-        })
+        self.exchange(&[args]).remove(0).map(|bytes| decode(&bytes))
     }
 
     /// Sends `bytes` to both servers on new connections, and compares all output until they close.
@@ -253,25 +222,46 @@ impl Pair {
     }
 
     fn same(&mut self, args: &[&[u8]], story: &str) {
-        let request = request(args);
-        let redis = self.redis.ask(&request, 1);
-        let chickadee = self.chickadee.ask(&request, 1);
-        assert!(
-            chickadee == redis || same_time(args[0], &chickadee, &redis),
-            "{story}{}\nchickadee: {}\n    redis: {}",
-            request.escape_ascii(),
-            chickadee.escape_ascii(),
-            redis.escape_ascii()
-        );
+        let story = format!("{:?}: {story}", self.mode);
+        assert_same(args, &self.exchange(&[args])[0], &story);
     }
 
     /// Compares the replies to each line. Words are separated by a space, and `''` is the empty
     /// string.
     fn script(&mut self, lines: &str) {
-        for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            self.same(&words(line), "");
+        for args in commands_of(lines) {
+            self.same(&args, "");
         }
     }
+}
+
+fn assert_same(args: &[&[u8]], [chickadee, redis]: &[Vec<u8>; 2], story: &str) {
+    assert!(
+        chickadee == redis
+            || same_time(args[0], chickadee, redis)
+            || same_elements(args[0], chickadee, redis),
+        "{story}{}\nchickadee: {}\n    redis: {}",
+        args.join(&b' ').escape_ascii(),
+        chickadee.escape_ascii(),
+        redis.escape_ascii()
+    );
+}
+
+fn decode(reply: &[u8]) -> Reply {
+    Reply::decode(reply).unwrap().unwrap().0
+}
+
+/// Returns whether two replies differ only in an order that the command does not define.
+fn same_elements(command: &[u8], a: &[u8], b: &[u8]) -> bool {
+    let sorted = |reply| match decode(reply) {
+        Reply::Array(mut parts) | Reply::Set(mut parts) => {
+            parts.sort_by_key(|part| format!("{part:?}"));
+            Reply::Array(parts)
+        }
+        other => other,
+    };
+    UNORDERED.iter().any(|name| name.as_bytes().eq_ignore_ascii_case(command))
+        && sorted(a) == sorted(b)
 }
 
 /// Returns whether two replies are the same time, allowing for the delay between the requests.
@@ -287,6 +277,10 @@ fn same_time(command: &[u8], a: &[u8], b: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+fn commands_of(lines: &str) -> impl Iterator<Item = Vec<&[u8]>> {
+    lines.lines().map(str::trim).filter(|line| !line.is_empty()).map(words)
 }
 
 fn words(line: &str) -> Vec<&[u8]> {
@@ -320,9 +314,7 @@ impl SeededRng {
 
 #[test]
 fn set_and_related_commands() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.script(
-        "set k v
+    run("set k v
          get k
          set k w NX
          set k w nx get
@@ -376,15 +368,12 @@ fn set_and_related_commands() {
          getex k keepttl
          getex k nx
          getex k exat 1
-         get k",
-    );
+         get k");
 }
 
 #[test]
 fn parts_of_strings() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.script(
-        "append k abcdef
+    run("append k abcdef
          append k ''
          strlen k
          strlen none
@@ -417,15 +406,12 @@ fn parts_of_strings() {
          expire k 100
          append k z
          setrange k 0 z
-         ttl k",
-    );
+         ttl k");
 }
 
 #[test]
 fn numbers() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.script(
-        "incr n
+    run("incr n
          incrby n 10
          decr n
          decrby n 3
@@ -470,15 +456,12 @@ fn numbers() {
          set f 3.0e0
          incrbyfloat f 0
          set f text
-         incrbyfloat f 1",
-    );
+         incrbyfloat f 1");
 }
 
 #[test]
 fn object_and_memory_commands() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.script(
-        "mset int -12 zero 0 padded 012 float 1.5 text abc empty ''
+    run("mset int -12 zero 0 padded 012 float 1.5 text abc empty ''
          set just 12345678901234567890123456789012345678901234
          set more 123456789012345678901234567890123456789012345
          object encoding int
@@ -490,8 +473,6 @@ fn object_and_memory_commands() {
          object encoding just
          object encoding more
          object encoding none
-         object refcount text
-         object refcount int
          object refcount none
          object idletime text
          object idletime none
@@ -509,15 +490,20 @@ fn object_and_memory_commands() {
          memory usage text samples
          memory usage
          memory
-         memory nope",
-    );
+         memory nope");
+}
+
+/// Redis counts the argument of a queued write as a reference, so each command runs alone.
+#[test]
+fn a_value_has_one_reference() {
+    in_each_mode(Server::Redis7, |pair| {
+        pair.script("mset int -12 text abc\nobject refcount text\nobject refcount int");
+    });
 }
 
 #[test]
 fn keys_and_times() {
-    let Some(mut pair) = Pair::start() else { return };
-    pair.script(
-        "mset a 1 b 2 c 3 a 4
+    run("mset a 1 b 2 c 3 a 4
          mget a b none c a
          mset a
          mset a 1 b
@@ -571,8 +557,7 @@ fn keys_and_times() {
          expire none 5 foo
          expire none 5
          del a a none
-         unlink z y",
-    );
+         unlink z y");
 }
 
 #[test]
@@ -923,12 +908,14 @@ fn random_request(random: &mut SeededRng) -> Vec<&'static str> {
 /// Thousands of random commands on a few keys. A mismatch is reported with its seed.
 #[test]
 fn random_commands() {
-    let Some(mut pair) = Pair::start() else { return };
-    let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_250_801);
-    let mut random = SeededRng(seed);
-    for step in 0..6000 {
-        let args = random_request(&mut random);
-        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-        pair.same(&args, &format!("SEED={seed} step {step}: "));
-    }
+    in_each_mode(Server::Redis7, |pair| {
+        let seed =
+            std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_250_801);
+        let mut random = SeededRng(seed);
+        for step in (0..6000).step_by(BATCH) {
+            let commands = [(); BATCH]
+                .map(|()| random_request(&mut random).into_iter().map(str::as_bytes).collect());
+            pair.same_together(&commands, &format!("SEED={seed} step {step}: "));
+        }
+    });
 }

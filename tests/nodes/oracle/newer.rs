@@ -2,14 +2,14 @@
 
 use chickadee::resp::Reply;
 
-use super::types::{same, script};
+use super::modes::{in_each_mode, run_with};
 use super::{Pair, SeededRng, Side, request, words};
 use crate::support::servers::Server;
 use crate::support::wait_for;
 
 /// Compares the replies to commands that are separated by `;` or a line break.
 fn compare(pair: &mut Pair, commands: &str) {
-    script(pair, &commands.replace(';', "\n"));
+    pair.script(&commands.replace(';', "\n"));
 }
 
 /// Sends a command to one server and returns the decoded reply.
@@ -127,58 +127,67 @@ fn commands_of_redis_8() {
 }
 
 #[test]
+fn commands_of_redis_8_in_each_mode() {
+    let commands = [CONDITIONS, SEVERAL_STRINGS, FIELDS, DELETIONS].join("; flushall;");
+    run_with(Server::Redis8, &commands.replace(';', "\n"));
+}
+
+#[test]
 fn arguments_at_their_limits() {
-    let Some(mut pair) = Pair::with_server(Server::Redis8) else { return };
-    compare(&mut pair, "sadd set a; hset hash a 1; zadd sorted 1 a; rpush list a; set text a");
-    let half = i64::MAX / 2;
-    for count in [i64::MIN, -i64::MAX, -half - 1, -half, half, half + 1, i64::MAX] {
-        // Use a missing key for negative counts. For an existing key, Redis would try to build a
-        // reply of that size.
-        let keys = if count < 0 { ["none"; 3] } else { ["set", "hash", "sorted"] };
-        let [set, hash, sorted] = keys.map(|key| format!("{key} {count}"));
+    in_each_mode(Server::Redis8, |pair| {
+        compare(pair, "sadd set a; hset hash a 1; zadd sorted 1 a; rpush list a; set text a");
+        let half = i64::MAX / 2;
+        for count in [i64::MIN, -i64::MAX, -half - 1, -half, half, half + 1, i64::MAX] {
+            // Use a missing key for negative counts. For an existing key, Redis would try to build
+            // a reply of that size.
+            let keys = if count < 0 { ["none"; 3] } else { ["set", "hash", "sorted"] };
+            let [set, hash, sorted] = keys.map(|key| format!("{key} {count}"));
+            compare(
+                pair,
+                &format!(
+                    "srandmember {set}; hrandfield {hash}; hrandfield {hash} withvalues
+                     zrandmember {sorted}; zrandmember {sorted} withscores; zrandmember {sorted} foo
+                     lpos list a rank {count}; lpos list a count {count}; lpos list a maxlen {count}
+                     xautoclaim none g c 0 0 count {count}"
+                ),
+            );
+        }
         compare(
-            &mut pair,
-            &format!(
-                "srandmember {set}; hrandfield {hash}; hrandfield {hash} withvalues
-                 zrandmember {sorted}; zrandmember {sorted} withscores; zrandmember {sorted} foo
-                 lpos list a rank {count}; lpos list a count {count}; lpos list a maxlen {count}
-                 xautoclaim none g c 0 0 count {count}"
-            ),
+            pair,
+            "srandmember set x y; hrandfield hash x y; lpos list a count x; lpos list a maxlen x
+             lpos list a rank 0 count; zintercard 0 z; zintercard x z; zintercard 2 z
+             xread streams a b c; xreadgroup group g c streams a b c; blpop q 0x7FFFFFFFFFFFFF
+             blpop list 0x.8p1; bitcount none 0; bitcount none 0 x; bitcount none -1 -2 foo
+             bitcount set 0; bitpos none 0 a b; bitpos none 0 0 y foo; bitpos set 0 x
+             command getkeys zinterstore d 99 z; command getkeysandflags zunion 0 a
+             zrange sorted 0 -1 limit 1 -1; zrank sorted a withscore 1; zcount sorted '' 5
+             command getkeys eval x 5; command getkeys spublish a b",
         );
-    }
-    compare(
-        &mut pair,
-        "srandmember set x y; hrandfield hash x y; lpos list a count x; lpos list a maxlen x
-         lpos list a rank 0 count; zintercard 0 z; zintercard x z; zintercard 2 z
-         xread streams a b c; xreadgroup group g c streams a b c; blpop q 0x7FFFFFFFFFFFFF
-         blpop list 0x.8p1; bitcount none 0; bitcount none 0 x; bitcount none -1 -2 foo
-         bitcount set 0; bitpos none 0 a b; bitpos none 0 0 y foo; bitpos set 0 x
-         command getkeys zinterstore d 99 z; command getkeysandflags zunion 0 a
-         zrange sorted 0 -1 limit 1 -1; zrank sorted a withscore 1; zcount sorted '' 5
-         command getkeys eval x 5; command getkeys spublish a b",
-    );
+    });
 }
 
 /// Redis 8 refuses leading white space, which Redis 7 accepts.
 #[test]
 fn sort_reads_numbers_as_redis_7_does() {
-    let Some(mut pair) = Pair::start() else { return };
-    for number in [" 1", "\t2", "1 ", " ", ""] {
-        compare(&mut pair, "del list; rpush list 1.5");
-        pair.same(&[b"rpush", b"list", number.as_bytes()], "");
-        compare(&mut pair, "sort list");
-    }
+    in_each_mode(Server::Redis7, |pair| {
+        for number in [" 1", "\t2", "1 ", " ", ""] {
+            compare(pair, "del list; rpush list 1.5");
+            pair.same(&[b"rpush", b"list", number.as_bytes()], "");
+            compare(pair, "sort list");
+        }
+    });
 }
 
 #[test]
 fn commands_of_valkey() {
-    let Some(mut pair) = Pair::against(Server::Valkey, 1) else { return };
-    compare(
-        &mut pair,
-        "set k v ifeq a; set k v; set k w ifeq v get; set k x ifeq w xx; set k x nx ifeq w
-         delifeq k v; delifeq k w; delifeq k w; rpush l a; delifeq l a; delifeq k
-         command info delifeq",
-    );
+    in_each_mode(Server::Valkey, |pair| {
+        compare(
+            pair,
+            "set k v ifeq a; set k v; set k w ifeq v get; set k x ifeq w xx; set k x nx ifeq w
+             delifeq k v; delifeq k w; delifeq k w; rpush l a; delifeq l a; delifeq k
+             command info delifeq",
+        );
+    });
 }
 
 /// In a transaction over several slots, the notifications come from the recorded effects.
@@ -198,31 +207,32 @@ fn keyspace_notifications_match_redis_8() {
 
 #[test]
 fn random_deletions_from_streams() {
-    let Some(mut pair) = Pair::against(Server::Redis8, 1) else { return };
-    for seed in 0..20 {
-        let mut random = SeededRng(seed);
-        let mut story = format!("seed {seed}\n");
-        let mut last = 0;
-        compare(&mut pair, "del s; xgroup create s g 0 mkstream; xgroup create s h 0");
-        for _ in 0..100 {
-            let group = random.pick(&["g", "h"]);
-            let mode = random.pick(&["keepref", "delref", "acked"]);
-            let [id, other] = [(); 2].map(|()| 1 + random.next() % (last + 1));
-            let line = match random.next() % 12 {
-                0..=2 => {
-                    last += 1;
-                    format!("xadd s {last} f v")
-                }
-                3 | 4 => format!("xreadgroup group {group} c count 2 streams s >"),
-                5 => format!("xack s {group} {id} {other}"),
-                6 => format!("xdelex s {mode} ids 2 {id} {other}"),
-                7 => format!("xackdel s {group} {mode} ids 2 {id} {other}"),
-                8 => format!("xtrim s {} {id} {mode}", random.pick(&["maxlen", "minid"])),
-                9 => format!("xpending s {group}"),
-                _ => "xrange s - +".to_owned(),
-            };
-            same(&mut pair, &line, &story);
-            story.extend([&line, "\n"]);
+    in_each_mode(Server::Redis8, |pair| {
+        for seed in 0..20 {
+            let mut random = SeededRng(seed);
+            let mut story = format!("seed {seed}\n");
+            let mut last = 0;
+            compare(pair, "del s; xgroup create s g 0 mkstream; xgroup create s h 0");
+            for _ in 0..100 {
+                let group = random.pick(&["g", "h"]);
+                let mode = random.pick(&["keepref", "delref", "acked"]);
+                let [id, other] = [(); 2].map(|()| 1 + random.next() % (last + 1));
+                let line = match random.next() % 12 {
+                    0..=2 => {
+                        last += 1;
+                        format!("xadd s {last} f v")
+                    }
+                    3 | 4 => format!("xreadgroup group {group} c count 2 streams s >"),
+                    5 => format!("xack s {group} {id} {other}"),
+                    6 => format!("xdelex s {mode} ids 2 {id} {other}"),
+                    7 => format!("xackdel s {group} {mode} ids 2 {id} {other}"),
+                    8 => format!("xtrim s {} {id} {mode}", random.pick(&["maxlen", "minid"])),
+                    9 => format!("xpending s {group}"),
+                    _ => "xrange s - +".to_owned(),
+                };
+                pair.same(&words(&line), &story);
+                story.extend([&line, "\n"]);
+            }
         }
-    }
+    });
 }

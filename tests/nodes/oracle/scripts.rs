@@ -3,43 +3,15 @@
 //! A line is `r` or `p`, a space, and a script. With `r`, the script runs as it is. With `p`, it
 //! runs inside `pcall`, and the results are compared as text.
 
-use std::sync::mpsc;
-
-use chickadee::{Config, Node};
-
-use super::{Chickadee, Oracle, Pair, Side};
+use super::Pair;
+use super::modes::in_each_mode;
+use crate::support::servers::Server;
 
 const LINES: &str = include_str!("scripts.txt");
 
-/// Starts a real node on its own thread.
-fn node() -> Chickadee {
-    let (give, take) = mpsc::channel();
-    let (alive, ended) = mpsc::channel::<()>();
-    std::thread::spawn(move || {
-        let folder = tempfile::tempdir().unwrap();
-        let config = Config::on_loopback("ada".parse().unwrap(), folder.path());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let node = runtime.block_on(Node::start(config)).unwrap();
-        runtime.block_on(node.ready()).unwrap();
-        give.send(node.addresses().client).unwrap();
-        let _ends_with_the_test = ended.recv();
-        runtime.block_on(node.shutdown());
-    });
-    Chickadee { address: take.recv().unwrap(), _alive: alive }
-}
-
-/// Starts a real node and Redis.
-fn pair() -> Option<Pair> {
-    let oracle = Oracle::start(None)?;
-    let node = node();
-    let addresses = [node.address, oracle.address];
-    let [chickadee, redis] = addresses.map(Side::connect);
-    Some(Pair { chickadee, redis, addresses, _alive: (Box::new(node), oracle) })
-}
-
 #[test]
 fn scripts_answer_as_in_redis() {
-    let Some(mut pair) = pair() else { return };
+    let Some(mut pair) = Pair::start() else { return };
     pair.script("set n 5\nset text x");
     for line in LINES.lines() {
         let (kind, script) = line.split_once(' ').unwrap();
@@ -78,7 +50,10 @@ fn scripts_answer_as_in_redis() {
 /// Scripts see values that span many blocks like any others, including their own changes.
 #[test]
 fn scripts_on_large_values() {
-    let Some(mut pair) = pair() else { return };
+    in_each_mode(Server::Redis7, compare_scripts_on_large_values);
+}
+
+fn compare_scripts_on_large_values(pair: &mut Pair) {
     let texts: Vec<String> = (0..5_000).map(|number| number.to_string()).collect();
     let numbers: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
     let with = |words: [&'static [u8]; 2]| [&words[..], &numbers].concat();
@@ -125,7 +100,7 @@ fn scripts_on_large_values() {
 /// Each line of `functions.txt` is one command, with `|` between its words.
 #[test]
 fn functions_answer_as_in_redis() {
-    let Some(mut pair) = pair() else { return };
+    let Some(mut pair) = Pair::start() else { return };
     for line in include_str!("functions.txt").lines() {
         let line = line.replace("\\n", "\n");
         pair.same(&line.split('|').map(str::as_bytes).collect::<Vec<_>>(), "");
@@ -134,7 +109,7 @@ fn functions_answer_as_in_redis() {
 
 #[test]
 fn each_server_restores_the_functions_of_the_other() {
-    let Some(mut pair) = pair() else { return };
+    let Some(mut pair) = Pair::start() else { return };
     let padding = "-- compressible\n".repeat(50);
     let code =
         format!("#!lua name=a\n{padding}redis.register_function('f', function() return 1 end)");

@@ -1,7 +1,7 @@
 //! Commands, transactions and scripts over keys of several slots, on three nodes.
 
-use super::types::{KEYS, UNORDERED, random_line, same, script};
-use super::{Pair, SeededRng, words};
+use super::types::{KEYS, random_line};
+use super::{Pair, SeededRng, UNORDERED, words};
 
 /// Runs its arguments as commands, which are separated by `;`, and returns all replies.
 const RUN_ALL: &str = "local replies, command = {}, {}
@@ -62,7 +62,7 @@ fn fill(pair: &mut Pair, random: &mut SeededRng) {
             _ => format!(" item-{number:020}"),
         };
         let items: String = (0..900).map(item).collect();
-        script(pair, &format!("del {key}\n{command} {key}{items}"));
+        pair.script(&format!("del {key}\n{command} {key}{items}"));
     }
 }
 
@@ -77,10 +77,10 @@ fn random_transactions_over_untagged_keys() {
             fill(&mut pair, &mut random);
         }
         match random.next() % 3 {
-            0 => same(&mut pair, &line(&mut random), &story),
+            0 => pair.same(&words(&line(&mut random)), &story),
             1 => {
                 let lines = lines(&mut random).join("\n");
-                script(&mut pair, &format!("multi\n{lines}"));
+                pair.script(&format!("multi\n{lines}"));
                 pair.same(&[b"exec"], &format!("{story}{lines}\n"));
             }
             _ => {

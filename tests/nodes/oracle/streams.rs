@@ -2,8 +2,8 @@
 
 use chickadee::resp::Reply;
 
-use super::bits::{run, run_with};
-use super::{Pair, SeededRng, words};
+use super::modes::{in_each_mode, run, run_with};
+use super::{SeededRng, words};
 use crate::support::servers::Server;
 
 #[test]
@@ -57,29 +57,31 @@ fn entries() {
 
 #[test]
 fn a_trim_removes_no_more_than_its_limit() {
-    let Some(mut pair) = Pair::with_server(Server::Redis8) else { return };
-    for id in 1..=11_000 {
-        pair.script(&format!("xadd s {id} f v"));
-    }
-    pair.script(
-        "xtrim s maxlen ~ 0 limit 1
-         xtrim s maxlen ~ 0 limit 99
-         xtrim s maxlen ~ 0 limit 100
-         xtrim s minid ~ 9000 limit 250
-         xadd s maxlen ~ 5 limit 100 11001 f v
-         xadd s minid ~ 9000 limit 10 11002 f v
-         xlen s
-         copy s t
-         xtrim s maxlen ~ 0
-         xtrim t maxlen ~ 0 limit 0
-         xtrim s maxlen ~ 0 limit -1
-         xtrim s maxlen 0",
-    );
-    let large = "v".repeat(5000);
-    for id in 1..=5 {
-        pair.script(&format!("xadd large {id} f {large}"));
-    }
-    pair.script("xtrim large maxlen ~ 0 limit 2");
+    in_each_mode(Server::Redis8, |pair| {
+        let additions: Vec<_> = (1..=11_000).map(|id| format!("xadd s {id} f v")).collect();
+        for batch in additions.chunks(500) {
+            pair.together(&batch.join("\n"));
+        }
+        pair.script(
+            "xtrim s maxlen ~ 0 limit 1
+             xtrim s maxlen ~ 0 limit 99
+             xtrim s maxlen ~ 0 limit 100
+             xtrim s minid ~ 9000 limit 250
+             xadd s maxlen ~ 5 limit 100 11001 f v
+             xadd s minid ~ 9000 limit 10 11002 f v
+             xlen s
+             copy s t
+             xtrim s maxlen ~ 0
+             xtrim t maxlen ~ 0 limit 0
+             xtrim s maxlen ~ 0 limit -1
+             xtrim s maxlen 0",
+        );
+        let large = "v".repeat(5000);
+        for id in 1..=5 {
+            pair.script(&format!("xadd large {id} f {large}"));
+        }
+        pair.script("xtrim large maxlen ~ 0 limit 2");
+    });
 }
 
 #[test]
@@ -233,45 +235,47 @@ fn timeless(command: &str, reply: &Reply) -> String {
 
 #[test]
 fn random_commands_on_groups() {
-    let Some(mut pair) = Pair::with_server(Server::Redis8) else { return };
-    for seed in 0..60 {
-        let mut random = SeededRng(seed);
-        let mut story = String::new();
-        let below = |random: &mut SeededRng, bound: u64| random.next() % bound;
-        pair.replies(&[b"flushall"]);
-        for _ in 0..120 {
-            let key = random.pick(&["s", "t"]);
-            let group = random.pick(&["g", "h"]);
-            let consumer = random.pick(&["a", "b", "c"]);
-            let id = below(&mut random, 12);
-            let other = below(&mut random, 12);
-            let count = below(&mut random, 4);
-            let line = match below(&mut random, 18) {
-                0..=3 => format!("xadd {key} {id}-{other} f {count}"),
-                4 => format!("xgroup create {key} {group} {id} mkstream"),
-                5..=7 => {
-                    format!("xreadgroup group {group} {consumer} count {count} streams {key} >")
-                }
-                8 => format!("xreadgroup group {group} {consumer} count 2 streams {key} {id}"),
-                9 => format!("xack {key} {group} {id}-{other} {other}-{id}"),
-                10 => format!("xdel {key} {id}-{other} {other}-{id}"),
-                11 => format!("xtrim {key} maxlen {id}"),
-                12 => format!("xclaim {key} {group} {consumer} 0 {id}-{other} {other}-1 force"),
-                13 => format!("xautoclaim {key} {group} {consumer} 0 {id} count {}", count + 1),
-                14 => format!("xpending {key} {group} - + 20"),
-                15 => format!("xinfo stream {key} full count 3"),
-                16 => random
-                    .pick(&[
-                        "xgroup setid s g 3-3",
-                        "xgroup delconsumer s g a",
-                        "xgroup destroy t h",
-                    ])
-                    .to_owned(),
-                _ => format!("xinfo groups {key}"),
-            };
-            story.extend([&line, "\n"]);
-            let [chickadee, redis] = pair.replies(&words(&line)).map(|it| timeless(&line, &it));
-            assert!(chickadee == redis, "seed {seed}\n{story}{chickadee}\n{redis}");
+    in_each_mode(Server::Redis8, |pair| {
+        let mode = pair.mode;
+        for seed in 0..60 {
+            let mut random = SeededRng(seed);
+            let mut story = String::new();
+            let below = |random: &mut SeededRng, bound: u64| random.next() % bound;
+            pair.replies(&[b"flushall"]);
+            for _ in 0..120 {
+                let key = random.pick(&["s", "t"]);
+                let group = random.pick(&["g", "h"]);
+                let consumer = random.pick(&["a", "b", "c"]);
+                let id = below(&mut random, 12);
+                let other = below(&mut random, 12);
+                let count = below(&mut random, 4);
+                let line = match below(&mut random, 18) {
+                    0..=3 => format!("xadd {key} {id}-{other} f {count}"),
+                    4 => format!("xgroup create {key} {group} {id} mkstream"),
+                    5..=7 => {
+                        format!("xreadgroup group {group} {consumer} count {count} streams {key} >")
+                    }
+                    8 => format!("xreadgroup group {group} {consumer} count 2 streams {key} {id}"),
+                    9 => format!("xack {key} {group} {id}-{other} {other}-{id}"),
+                    10 => format!("xdel {key} {id}-{other} {other}-{id}"),
+                    11 => format!("xtrim {key} maxlen {id}"),
+                    12 => format!("xclaim {key} {group} {consumer} 0 {id}-{other} {other}-1 force"),
+                    13 => format!("xautoclaim {key} {group} {consumer} 0 {id} count {}", count + 1),
+                    14 => format!("xpending {key} {group} - + 20"),
+                    15 => format!("xinfo stream {key} full count 3"),
+                    16 => random
+                        .pick(&[
+                            "xgroup setid s g 3-3",
+                            "xgroup delconsumer s g a",
+                            "xgroup destroy t h",
+                        ])
+                        .to_owned(),
+                    _ => format!("xinfo groups {key}"),
+                };
+                story.extend([&line, "\n"]);
+                let [chickadee, redis] = pair.replies(&words(&line)).map(|it| timeless(&line, &it));
+                assert!(chickadee == redis, "{mode:?}, seed {seed}\n{story}{chickadee}\n{redis}");
+            }
         }
-    }
+    });
 }

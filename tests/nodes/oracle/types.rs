@@ -1,44 +1,12 @@
 //! Hashes, sets, sorted sets and lists, compared with Redis.
 
-use chickadee::resp::Reply;
-
-use super::{Pair, SeededRng, words};
-
-/// Commands whose replies have no defined order.
-pub(crate) const UNORDERED: [&str; 8] =
-    ["spop", "smembers", "sinter", "sunion", "sdiff", "hgetall", "hkeys", "hvals"];
-
-fn sorted(reply: Reply) -> Reply {
-    match reply {
-        Reply::Array(mut parts) | Reply::Set(mut parts) => {
-            parts.sort_by_key(|part| format!("{part:?}"));
-            Reply::Array(parts)
-        }
-        other => other,
-    }
-}
-
-pub(crate) fn same(pair: &mut Pair, line: &str, story: &str) {
-    let args = words(line);
-    let name = line.split(' ').next().unwrap_or_default().to_ascii_lowercase();
-    if UNORDERED.contains(&name.as_str()) {
-        let [chickadee, redis] = pair.replies(&args).map(sorted);
-        assert_eq!(chickadee, redis, "{story}{line}");
-    } else {
-        pair.same(&args, story);
-    }
-}
-
-pub(crate) fn script(pair: &mut Pair, lines: &str) {
-    for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        same(pair, line, "");
-    }
-}
+use super::modes::{BATCH, in_each_mode, run};
+use super::{SeededRng, words};
+use crate::support::servers::Server;
 
 #[test]
 fn hashes() {
-    let Some(mut pair) = Pair::start() else { return };
-    let lines = "hset h a 1 b 2
+    run("hset h a 1 b 2
          hset h a 3 c 4
          hset h a
          hget h a
@@ -91,16 +59,12 @@ fn hashes() {
          mget h s
          hdel h c d e n t big f
          exists h
-         type h";
-    script(&mut pair, lines);
-    pair.replies(&[b"hello", b"3"]);
-    script(&mut pair, &format!("flushall\n{lines}"));
+         type h");
 }
 
 #[test]
 fn sets() {
-    let Some(mut pair) = Pair::start() else { return };
-    let lines = "sadd a 1 2 3 4
+    run("sadd a 1 2 3 4
          sadd a 4 5
          sadd b 3 4 5 6
          sadd c 4
@@ -153,10 +117,7 @@ fn sets() {
          sunion a s
          smove a s 3
          spop b 100
-         exists b";
-    script(&mut pair, lines);
-    pair.replies(&[b"hello", b"3"]);
-    script(&mut pair, &format!("flushall\n{lines}"));
+         exists b");
 }
 
 const LISTS: &str = "rpush l a b c
@@ -238,11 +199,7 @@ const LISTS: &str = "rpush l a b c
 
 #[test]
 fn lists() {
-    let Some(mut pair) = Pair::start() else { return };
-    let lines = LISTS;
-    script(&mut pair, lines);
-    pair.replies(&[b"hello", b"3"]);
-    script(&mut pair, &format!("flushall\n{lines}"));
+    run(LISTS);
 }
 
 const SORTED_SETS: &str = "zadd z 1 a 2 b 3 c
@@ -364,19 +321,12 @@ const SORTED_SETS: &str = "zadd z 1 a 2 b 3 c
 
 #[test]
 fn sorted_sets() {
-    let Some(mut pair) = Pair::start() else { return };
-    let lines = SORTED_SETS;
-    script(&mut pair, lines);
-    pair.replies(&[b"hello", b"3"]);
-    script(&mut pair, &format!("flushall\n{lines}"));
+    run(SORTED_SETS);
 }
 
 #[test]
 fn whole_values() {
-    let Some(mut pair) = Pair::start() else { return };
-    script(
-        &mut pair,
-        "set a 1 ex 100
+    run("set a 1 ex 100
          rename a b
          ttl b
          rename none b
@@ -425,24 +375,19 @@ fn whole_values() {
          hset g f2 v2
          ttl g
          hdel g f f2
-         exists g",
-    );
+         exists g");
 }
 
 #[test]
 fn options_of_restore() {
-    let Some(mut pair) = Pair::start() else { return };
-    script(
-        &mut pair,
-        "restore r 0 x
+    run("restore r 0 x
          restore r -1 x
          restore r 0 x idletime -1
          restore r 0 x freq 256
          restore r 0 x freq 1 idletime 1
          restore r 0 x idletime 1 freq 1
          restore-asking r 0 x
-         dump none",
-    );
+         dump none");
 }
 
 pub(crate) const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "{t}1"];
@@ -536,13 +481,18 @@ pub(crate) const SHAPES: [&str; 78] = [
 /// Thousands of random commands on few keys of all types.
 #[test]
 fn random_commands_on_all_types() {
-    let Some(mut pair) = Pair::start() else { return };
-    let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_261_224);
-    let mut random = SeededRng(seed);
-    for step in 0..20_000 {
-        let line = random_line(&mut random, &SHAPES);
-        same(&mut pair, &line, &format!("SEED={seed} step {step}: "));
-    }
+    in_each_mode(Server::Redis7, |pair| {
+        let seed =
+            std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_261_224);
+        let mut random = SeededRng(seed);
+        for step in (0..20_000).step_by(BATCH) {
+            let lines = [(); BATCH].map(|()| random_line(&mut random, &SHAPES));
+            pair.same_together(
+                &lines.each_ref().map(|line| words(line)),
+                &format!("SEED={seed} step {step}: "),
+            );
+        }
+    });
 }
 
 /// Returns a random command from one of these templates, which are written like those of `SHAPES`.
