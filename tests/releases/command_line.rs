@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::release::{
-    add_key, ask, ask_at, cluster_of, doctor, fixture, recorded_releases, released_program,
+    add_key, ask, ask_at, cluster_of, doctor, fixture, offers, recorded_releases, released_program,
 };
 use crate::replay::{self, with_answers};
 use crate::support::{PROGRAM, program, wait_for};
@@ -89,7 +89,18 @@ fn assert_verbs_read(program: &Path, socket: &Path) {
 #[test]
 fn the_recorded_answers_of_every_release_are_shown_with_their_values() {
     for release in recorded_releases() {
-        with_answers(&fixture(&release, replay::FILE), |socket| {
+        let answers = fixture(&release, replay::FILE);
+        with_answers(&answers, |socket| {
+            for verb in ["usage", "hotkeys"] {
+                if let Some(answer) = answers.get(format!("/v1/{verb}")) {
+                    current(socket, verb);
+                    let shown = current(socket, &format!("{verb} --json"));
+                    let shown: Value = serde_json::from_str(&shown).unwrap();
+                    assert!(
+                        shown.as_object().unwrap().keys().eq(answer.as_object().unwrap().keys())
+                    );
+                }
+            }
             assert_verbs_read(Path::new(PROGRAM), socket);
             let plain = |verb: &str| current(socket, &format!("{verb} --format plain"));
             let slots = "preferred primary of 16384, replica of 0; primary of 16384 now, 0 out of";
@@ -171,6 +182,11 @@ fn assert_verbs_work(program: &Path, node_program: &Path) {
     assert_eq!(ask("get string"), "tit\n");
     assert_eq!(ask("scan --format plain"), "string\n");
     ask("ttl string");
+    for line in ["usage", "hotkeys", "del --pattern none:* --dry-run"] {
+        if offers(program, line) && offers(node_program, line) {
+            ask(line);
+        }
+    }
     assert_eq!(ask("del string --format plain"), "1\n");
     assert!(ask("cluster set ring_grace 42s").contains("42s"));
     let first_key = node.json("/v1/keys").unwrap()[0]["id"].take();

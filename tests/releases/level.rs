@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::release::{ask, cluster_of, released_program};
+use crate::release::{ask, cluster_level, cluster_of, released_program};
 use crate::support::resp::{bulk, ok};
 use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 
@@ -30,7 +30,16 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     let previous = released_program();
     let mut cluster = cluster_of(&previous, 2);
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
+    let old_level = cluster_level(&cluster.nodes[0]);
     upgrade(&mut cluster, 0);
+    let newest = level(&cluster.nodes[0]).unwrap()["supported"].take();
+    if newest == old_level {
+        // This release adds no level, so there is nothing to wait for and nobody to refuse.
+        let answer = ask(Path::new(PROGRAM), &cluster.nodes[0], "cluster upgrade");
+        assert!(answer.contains(&format!("at level {old_level} already")), "{answer}");
+        assert_eq!(level(&cluster.nodes[0]).unwrap()["pending"], false);
+        return;
+    }
     let early = cluster.nodes[0].cli(&["cluster", "upgrade"]);
     let stderr = String::from_utf8_lossy(&early.stderr);
     assert!(early.status.code() == Some(1) && stderr.contains("n1"), "{stderr}");
@@ -38,9 +47,11 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
 
     upgrade(&mut cluster, 1);
     wait_for("the grace period runs", || level(&cluster.nodes[0])?["raise_at"].as_str().map(drop));
-    assert_eq!(level(&cluster.nodes[0]).unwrap()["current"], 1);
+    assert_eq!(level(&cluster.nodes[0]).unwrap()["current"], old_level);
     ask(Path::new(PROGRAM), &cluster.nodes[0], "cluster upgrade");
-    wait_for("the other follows", || (level(&cluster.nodes[1])?["current"] == 2).then_some(()));
+    wait_for("the other follows", || {
+        (level(&cluster.nodes[1])?["current"] == newest).then_some(())
+    });
 
     // The old program refuses the data folder, which the new one then opens.
     let node = &mut cluster.nodes[1];
@@ -48,7 +59,13 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     node.program.clone_from(&previous);
     node.start();
     assert_eq!(node.wait_exit(), Some(1));
-    assert!(node.log().contains("was written by a later release"));
+    // A release without levels knows neither the node file's version nor the seed's exact reason.
+    let [of_folder, of_seed] = if old_level == 1 {
+        ["was written by a later release", "upgrade the older one"]
+    } else {
+        ["belongs to a cluster at level", "upgrade that node"]
+    };
+    assert!(node.log().contains(of_folder));
     node.program = PROGRAM.into();
     node.start();
     cluster.wait_settled(2);
@@ -58,7 +75,7 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     let seeds = [free_port(), cluster.nodes[0].address("peer").port()];
     let old = cluster.add_with_seeds(&seeds, 0);
     wait_for("both sides name the mismatch", || {
-        let is_named = verdict(&cluster.nodes[old])?.contains("upgrade the older one")
+        let is_named = verdict(&cluster.nodes[old])?.contains(of_seed)
             && verdict(&cluster.nodes[0])?.contains("n2 runs version");
         is_named.then_some(())
     });

@@ -11,6 +11,7 @@ mod support;
 
 mod command_line;
 mod dump;
+mod ledger;
 mod level;
 mod library;
 mod probe;
@@ -18,6 +19,7 @@ mod record;
 mod release;
 mod replay;
 mod rolling;
+mod sessions;
 mod stored;
 mod surface;
 mod workload;

@@ -8,7 +8,7 @@ use std::path::Path;
 use chickadee::admin::stats::samples;
 use serde_json::Value;
 
-use crate::release::{add_key, ask, cluster_of, doctor, run};
+use crate::release::{add_key, ask, cluster_of, doctor, offers, run};
 use crate::stored::flatten;
 use crate::support::{Cluster, Node, WAIT_TIMEOUT, program_at, wait_for};
 
@@ -32,6 +32,7 @@ const JSON_ROUTES: &[&str] = &[
     "/v1/cluster",
     "/v1/keys",
     "/v1/largest",
+    "/v1/settings",
 ];
 
 /// The routes that return other content.
@@ -39,10 +40,18 @@ const OTHER_ROUTES: &[&str] = &["/", "/metrics", "/healthz", "/readyz", "/v1/eve
 
 /// The routes that change state. A node serves them only on its Unix socket. Over TCP it answers
 /// 403, which shows that the release has the route.
-const ACTIONS: &[&str] =
-    &["leave", "form", "forget", "cluster", "keys/add", "keys/use", "keys/remove"];
+const ACTIONS: &[&str] = &[
+    "leave",
+    "form",
+    "forget",
+    "cluster",
+    "cluster/upgrade",
+    "keys/add",
+    "keys/use",
+    "keys/remove",
+];
 
-/// Verbs that print JSON.
+/// Verbs that print JSON. Each is run if the release offers it.
 const JSON_VERBS: &[&str] = &[
     "version",
     "status",
@@ -59,6 +68,9 @@ const JSON_VERBS: &[&str] = &[
     "ttl bird",
     "scan bird",
     "del bird",
+    "del --pattern bird* --dry-run",
+    "del --pattern bird*",
+    "cluster upgrade",
 ];
 
 /// The metric labels of which only the name is recorded, because their values depend on the
@@ -86,6 +98,13 @@ impl Surface {
         surface.add_answers_of_verbs(program, node);
         surface.add_routes(node);
         surface.add_metrics(&node.http("/metrics").unwrap().1);
+        // These follow the metrics, because the commands that an export sends are no promise.
+        if offers(program, "export") {
+            surface.add_export_and_import(program, node);
+        }
+        if offers(program, "usage") {
+            surface.add_usage(program, &cluster);
+        }
         surface.add_departure(program, &cluster);
         surface
     }
@@ -203,11 +222,53 @@ impl Surface {
     }
 
     fn add_answers_of_verbs(&mut self, program: &Path, node: &Node) {
-        for verb in JSON_VERBS {
+        for verb in JSON_VERBS.iter().filter(|verb| offers(program, verb)) {
             self.add_output(verb, &ask(program, node, &format!("{verb} --json")));
         }
         self.add_json("output doctor $", &doctor(program, &node.socket()));
         self.add_json("output keys add $", &add_key(program, node));
+    }
+
+    fn add_export_and_import(&mut self, program: &Path, node: &Node) {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("backup.rdb");
+        let target = cluster_of(program, 1);
+        for (verb, socket) in [("export", node.socket()), ("import", target.nodes[0].socket())] {
+            let arguments =
+                [verb, file.to_str().unwrap(), "--json", "--socket", socket.to_str().unwrap()];
+            self.add_output(verb, &run(program, &arguments));
+        }
+    }
+
+    /// Adds the reports of prefixes and hot keys. They come from samples, so this reads keys until
+    /// each of their lists has a row.
+    fn add_usage(&mut self, program: &Path, cluster: &Cluster) {
+        let node = &cluster.nodes[0];
+        let mut client = cluster.client(0);
+        let keys = (0..500).flat_map(|it| [format!("page:{it}"), format!("{{hot}}:{}", it % 2)]);
+        let pipeline = keys
+            .map(|key| format!("SET {key} value\r\nGET {key}\r\n"))
+            .collect::<Vec<_>>()
+            .concat();
+        for (verb, lists) in [
+            ("usage", &["/prefixes", "/hit_ratio_curve/points"][..]),
+            ("hotkeys", &["/keys", "/keys_by_bytes", "/hash_tags", "/largest"]),
+        ] {
+            let [answer, output] = wait_for(&format!("{verb} has rows in {lists:?}"), || {
+                client.send_raw(pipeline.as_bytes()).unwrap();
+                for line in pipeline.lines() {
+                    assert!(!client.receive().unwrap().is_error(), "{line}");
+                }
+                let output = serde_json::from_str(&ask(program, node, &format!("{verb} --json")));
+                let reports = [node.json(&format!("/v1/{verb}"))?, output.unwrap()];
+                let is_full = |report: &Value| {
+                    lists.iter().all(|list| report.pointer(&format!("{list}/0")).is_some())
+                };
+                reports.iter().all(is_full).then_some(reports)
+            });
+            self.add_json(&format!("json /v1/{verb} $"), &answer);
+            self.add_json(&format!("output {verb} $"), &output);
+        }
     }
 
     fn add_routes(&mut self, node: &Node) {

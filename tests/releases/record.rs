@@ -2,7 +2,7 @@
 //! `tests/releases/record` runs these tests.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,11 +10,13 @@ use serde::Serialize;
 use serde_json::Map;
 
 use crate::probe::{Surface, wait_for_overview};
-use crate::release::{add_key, ask, cluster_of, fixtures, released_program};
-use crate::stored::{Contents, FILES, identity, read};
-use crate::support::Node;
+use crate::release::{
+    add_key, ask, cluster_level, cluster_of, fixtures, offers, released_program, run,
+};
+use crate::stored::{Contents, EXPORT, identity, opened, read};
 use crate::support::resp::{Client, Reply};
-use crate::{replay, surface};
+use crate::support::{Cluster, Node, wait_for};
+use crate::{ledger, replay, surface};
 
 /// The start of the year 2200, in milliseconds since 1970.
 const FAR_FUTURE: &str = "7258118400000";
@@ -22,10 +24,31 @@ const FAR_FUTURE: &str = "7258118400000";
 /// Elements of a large collection: enough for several blocks.
 const LARGE: usize = 300;
 
+/// A library whose function has a description and a flag.
+const LIBRARY: &str = "#!lua name=birds\nredis.register_function{function_name='song', \
+    description='reads a key', flags={'no-writes'}, \
+    callback=function(keys) return redis.call('GET', keys[1]) end}";
+
+fn release() -> String {
+    std::env::var("RELEASE").expect("tests/releases/record sets RELEASE")
+}
+
 fn folder() -> PathBuf {
-    let folder = fixtures(&std::env::var("RELEASE").expect("tests/releases/record sets RELEASE"));
-    fs::create_dir_all(folder.join("data")).unwrap();
+    let folder = fixtures(&release());
+    fs::create_dir_all(&folder).unwrap();
     folder
+}
+
+/// Copies the secret, and the files that the cluster's only node has written.
+fn copy_data(cluster: &Cluster, to: &Path) {
+    fs::create_dir_all(to.join("data")).unwrap();
+    for name in ["node", "keys", "snapshot", "functions"] {
+        let file = cluster.nodes[0].data().join(name);
+        if file.exists() {
+            fs::copy(file, to.join("data").join(name)).unwrap();
+        }
+    }
+    fs::copy(cluster.secret(), to.join("secret")).unwrap();
 }
 
 fn write_json(name: &str, value: &impl Serialize) {
@@ -80,6 +103,20 @@ fn fill(node: &Node) -> Contents {
         read(client, &write);
         reads.push(line);
     }
+    if cluster_level(node) >= 2 {
+        // A deleted library leaves a tombstone in the file.
+        for code in [LIBRARY, &LIBRARY.replace("birds", "deleted").replace("song", "call")] {
+            assert!(!client.run(&["FUNCTION", "LOAD", code]).is_error());
+        }
+        // A finished transaction over two slots leaves the tombstones of their ledgers.
+        for line in ["FUNCTION DELETE deleted", "MULTI", "INCR left", "INCR right", "EXEC"] {
+            read(client, line);
+        }
+        reads.extend(
+            ["FCALL_RO song 1 string", "FUNCTION LIST WITHCODE", "MGET left right"]
+                .map(str::to_owned),
+        );
+    }
     for line in ["SET deleted soon", "DEL deleted", "SELECT 9", "SET string nine", "SELECT 0"] {
         read(client, line);
     }
@@ -114,6 +151,13 @@ fn a_data_folder_and_the_answers_of_its_node_are_recorded() {
     let added = add_key(&program, node);
     ask(&program, node, &format!("keys use {}", added["id"]));
     write_json("contents.json", &fill(node));
+    if offers(&program, "export") {
+        let file = folder().join(EXPORT);
+        run(
+            &program,
+            &["export", file.to_str().unwrap(), "--socket", node.socket().to_str().unwrap()],
+        );
+    }
 
     wait_for_overview(node, |overview| overview["present"]["nodes"][0]["state"] == "alive");
     let mut answers = Map::new();
@@ -125,9 +169,29 @@ fn a_data_folder_and_the_answers_of_its_node_are_recorded() {
     }
     write_json(replay::FILE, &answers);
 
-    assert_eq!(node.terminate(), Some(0));
-    for file in FILES {
-        fs::copy(node.data().join(file), folder().join("data").join(file)).unwrap();
+    if cluster_level(node) >= 2 {
+        record_interrupted_transactions(&program);
     }
-    fs::copy(cluster.secret(), folder().join("secret")).unwrap();
+    assert_eq!(node.terminate(), Some(0));
+    copy_data(&cluster, &folder());
+}
+
+/// Takes snapshots during transactions, until the release recovers a write from the ledger of one.
+fn record_interrupted_transactions(program: &Path) {
+    let fixture = format!("{}/{}", release(), ledger::FOLDER);
+    let cluster = cluster_of(program, 1);
+    let mut round = 0;
+    let contents = wait_for("a snapshot has the intent of a committed transaction", || {
+        round += 1;
+        let keys = ledger::save_during_transactions(&cluster, round);
+        copy_data(&cluster, &fixtures(&fixture));
+        let restarted = opened(program, &fixture);
+        let mut client = restarted.client(0);
+        let lines = keys.iter().map(|key| format!("GET {key}"));
+        let reads = lines.map(|line| (line.clone(), read(&mut client, &line))).collect();
+        let contents =
+            Contents { identity: identity(&restarted.nodes[0]), reads, dumps: Vec::new() };
+        ledger::has_value_only_in_a_ledger(&fixture, &contents).then_some(contents)
+    });
+    write_json(&format!("{}/contents.json", ledger::FOLDER), &contents);
 }

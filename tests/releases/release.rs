@@ -56,6 +56,16 @@ pub(crate) fn cluster_of(program: &Path, count: usize) -> Cluster {
     cluster
 }
 
+/// Returns the level of the node's cluster. Releases that report none support only level 1.
+pub(crate) fn cluster_level(node: &Node) -> u64 {
+    node.status().unwrap()["level"]["current"].as_u64().unwrap_or(1)
+}
+
+/// Returns whether `program` accepts these words: a verb, and any of its flags.
+pub(crate) fn offers(program: &Path, words: &str) -> bool {
+    program_at(program).args(words.split(' ')).arg("--help").output().unwrap().status.success()
+}
+
 /// Runs `program` with these arguments, which must succeed, and returns its output.
 pub(crate) fn run(program: &Path, arguments: &[&str]) -> String {
     let output = program_at(program).args(arguments).output().unwrap();

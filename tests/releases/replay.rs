@@ -26,6 +26,8 @@ pub(crate) const ROUTES: &[&str] = &[
     "/v1/cluster",
     "/v1/keys",
     "/v1/largest",
+    "/v1/usage",
+    "/v1/hotkeys",
 ];
 
 /// Ends the server when the test ends, also by a panic.

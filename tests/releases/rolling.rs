@@ -7,10 +7,11 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::release::{LONG_TIMEOUTS, released_program, run};
+use crate::release::{LONG_TIMEOUTS, cluster_level, released_program, run};
+use crate::sessions;
 use crate::support::resp::Client;
 use crate::support::{Cluster, PROGRAM, WAIT_TIMEOUT, free_port, wait_for};
-use crate::workload::Writer;
+use crate::workload::{USERS, Writer};
 
 const NODES: usize = 3;
 
@@ -68,7 +69,10 @@ fn member_ids(cluster: &Cluster, number: usize) -> Vec<Value> {
 #[ignore = "needs the previous release: tests/releases/run"]
 fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
     let previous = released_program();
+    let users = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&users, USERS).unwrap();
     let mut cluster = Cluster::new(LONG_TIMEOUTS);
+    cluster.settings.push(format!("client.acl_file={}", users.path().display()));
     cluster.program.clone_from(&previous);
     let seeds = [(); NODES].map(|()| free_port());
     for number in 0..NODES {
@@ -76,7 +80,8 @@ fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
     }
     cluster.wait_settled(NODES);
     let ids = member_ids(&cluster, 0);
-    let writers = [Writer::new("ada"), Writer::new("bob")];
+    let level = cluster_level(&cluster.nodes[0]);
+    let writers = ["ada", "bob"].map(|name| Writer::new(name, level));
 
     for program in [Path::new(PROGRAM), &previous] {
         let version: Value = serde_json::from_str(&run(program, &["version", "--json"])).unwrap();
@@ -87,6 +92,10 @@ fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
             assert_eq!(member_ids(&cluster, number), ids);
             for writer in &writers {
                 writer.verify(&mut connect(node.address("client")));
+            }
+            assert_eq!(cluster_level(node), level);
+            if level >= 2 {
+                cluster.nodes.iter().for_each(sessions::check);
             }
         }
     }

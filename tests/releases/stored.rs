@@ -15,8 +15,8 @@ use crate::release::{ask, cluster_of, fixture, fixtures, recorded_releases};
 use crate::support::resp::{Client, Reply, ok};
 use crate::support::{Cluster, Node, PROGRAM};
 
-/// The files of a data folder.
-pub(crate) const FILES: [&str; 3] = ["node", "keys", "snapshot"];
+/// The fixture that `chickadee export` has written, if the release has that verb.
+pub(crate) const EXPORT: &str = "export.rdb";
 
 /// The recorded contents of a node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ pub(crate) fn identity(node: &Node) -> Value {
     })
 }
 
-fn contents(release: &str) -> Contents {
+pub(crate) fn contents(release: &str) -> Contents {
     let contents: Contents = serde_json::from_value(fixture(release, "contents.json")).unwrap();
     assert!(contents.reads.len() > 5, "{release} has too few keys");
     contents
@@ -80,23 +80,23 @@ fn install(from: &Path, to: &Path) {
     fs::set_permissions(to, fs::Permissions::from_mode(0o600)).unwrap();
 }
 
-/// Starts a node of the current build on a copy of the data folder of `release`.
-fn opened(release: &str) -> Cluster {
-    let mut cluster = cluster_of(Path::new(PROGRAM), 1);
+/// Starts a node of `program` on a copy of the data folder of `release`.
+pub(crate) fn opened(program: &Path, release: &str) -> Cluster {
+    let mut cluster = cluster_of(program, 1);
     install(&fixtures(release).join("secret"), &cluster.secret());
     let node = &mut cluster.nodes[0];
     node.kill();
     fs::remove_dir_all(node.data()).unwrap();
     fs::create_dir(node.data()).unwrap();
-    for file in FILES {
-        install(&fixtures(release).join("data").join(file), &node.data().join(file));
+    for file in fs::read_dir(fixtures(release).join("data")).unwrap().map(Result::unwrap) {
+        install(&file.path(), &node.data().join(file.file_name()));
     }
     node.start();
-    ask(Path::new(PROGRAM), node, "status --wait ready");
+    ask(program, node, "status --wait ready");
     cluster
 }
 
-fn assert_reads(client: &mut Client, release: &str, contents: &Contents) {
+pub(crate) fn assert_reads(client: &mut Client, release: &str, contents: &Contents) {
     for (line, expected) in &contents.reads {
         assert_eq!(&read(client, line), expected, "{release}: {line}");
     }
@@ -105,7 +105,7 @@ fn assert_reads(client: &mut Client, release: &str, contents: &Contents) {
 #[test]
 fn the_data_folder_of_every_release_opens_without_loss() {
     for release in recorded_releases() {
-        let cluster = opened(&release);
+        let cluster = opened(Path::new(PROGRAM), &release);
         let contents = contents(&release);
         assert_eq!(identity(&cluster.nodes[0]), contents.identity, "{release}");
         assert_reads(&mut cluster.client(0), &release, &contents);
@@ -116,7 +116,7 @@ fn the_data_folder_of_every_release_opens_without_loss() {
 fn the_dump_payloads_of_every_release_are_restored() {
     let mut restored = 0;
     for release in recorded_releases() {
-        let cluster = opened(&release);
+        let cluster = opened(Path::new(PROGRAM), &release);
         let contents = contents(&release);
         let mut client = cluster.client(0);
         for (key, payload) in &contents.dumps {
@@ -130,4 +130,33 @@ fn the_dump_payloads_of_every_release_are_restored() {
         assert_reads(&mut client, &release, &contents);
     }
     assert!(restored >= 10, "only {restored} payloads are recorded");
+}
+
+#[test]
+fn the_export_of_every_release_is_imported() {
+    let mut releases = recorded_releases();
+    releases.retain(|release| fixtures(release).join(EXPORT).exists());
+    assert!(!releases.is_empty(), "no export is recorded");
+    for release in releases {
+        let cluster = cluster_of(Path::new(PROGRAM), 1);
+        let output =
+            cluster.nodes[0].cli(&["import", fixtures(&release).join(EXPORT).to_str().unwrap()]);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert_reads(&mut cluster.client(0), &release, &contents(&release));
+    }
+}
+
+#[test]
+fn the_fixtures_of_2094779_have_the_formats_of_level_two() {
+    for (file, marker) in
+        [("data/node", "CHKNODE2"), ("data/functions", "CHKFUNC1"), (EXPORT, "REDIS")]
+    {
+        let bytes = fs::read(fixtures("2094779").join(file)).unwrap();
+        assert!(bytes.starts_with(marker.as_bytes()), "{file}");
+    }
+    let Contents { reads, dumps, .. } = contents("2094779");
+    assert!(reads.iter().any(|(line, _)| line.starts_with("FCALL")));
+    let (_, payload) = dumps.iter().find(|(key, _)| key == "string").unwrap();
+    // Redis writes the type 0, the length, and the string.
+    assert!(STANDARD.decode(payload).unwrap().starts_with(b"\0\x0bchick-a-dee"));
 }

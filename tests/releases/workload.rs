@@ -10,17 +10,37 @@ use crate::support::resp::Client;
 /// type. There are enough groups for the keys to fall into slots of all nodes.
 const GROUPS: usize = 12;
 
+/// The ACL file that the nodes need.
+pub(crate) const USERS: &str =
+    "user default on nopass ~* &* +@all\nuser limited on nopass ~limited:* +@all\n";
+
+/// A script that increments its declared key, and the undeclared key that its argument names.
+const INCREMENT_BOTH: &str = "return{redis.call('INCR',KEYS[1]),redis.call('INCR',ARGV[1])}";
+
+/// The counters of a group that only level 2 writes.
+const LEVEL_TWO_COUNTERS: [&str; 7] = [
+    "left",
+    "right",
+    "declared",
+    "undeclared",
+    "limited:alone",
+    "limited:declared",
+    "limited:undeclared",
+];
+
 /// A client that writes in rounds, to keys of its own.
 #[derive(Debug)]
 pub(crate) struct Writer {
     name: &'static str,
+    /// The cluster level.
+    level: u64,
     /// Rounds of which every write was acknowledged.
     rounds: AtomicUsize,
 }
 
 impl Writer {
-    pub(crate) const fn new(name: &'static str) -> Self {
-        Self { name, rounds: AtomicUsize::new(0) }
+    pub(crate) const fn new(name: &'static str, level: u64) -> Self {
+        Self { name, level, rounds: AtomicUsize::new(0) }
     }
 
     pub(crate) fn rounds(&self) -> usize {
@@ -51,6 +71,9 @@ impl Writer {
             format!("DEL deleted:{own}"),
         ] {
             read(client, &line);
+        }
+        if self.level >= 2 {
+            write_at_level_two(client, &group);
         }
         self.rounds.fetch_add(1, Ordering::SeqCst);
     }
@@ -95,7 +118,40 @@ impl Writer {
         ] {
             assert_eq!(read(client, &line), expected, "{line}");
         }
+        if self.level >= 2 {
+            for name in LEVEL_TWO_COUNTERS {
+                assert_eq!(read(client, &format!("GET {name}:{group}")), count, "{name}:{group}");
+            }
+        }
         let expiring = format!("string:{}:{}", self.name, rounds[0]);
         assert!(client.run(&["TTL", &expiring]).int() > Some(0), "{expiring} lost its expiry");
     }
+}
+
+/// Writes with transactions and scripts over several slots, and with scripts of a restricted user.
+fn write_at_level_two(client: &mut Client, group: &str) {
+    for line in [
+        format!("EVAL {INCREMENT_BOTH} 1 declared:{group} undeclared:{group}"),
+        "MULTI".to_owned(),
+        format!("INCR left:{group}"),
+        format!("INCR right:{group}"),
+    ] {
+        read(client, &line);
+    }
+    // The read follows the transaction closely, so its parts report recently changed ledgers.
+    assert_eq!(read(client, "EXEC"), read(client, &format!("MGET left:{group} right:{group}")));
+
+    read(client, "AUTH limited any");
+    let alone = format!("limited:alone:{group}");
+    read(client, &format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {alone}"));
+    read(
+        client,
+        &format!("EVAL {INCREMENT_BOTH} 1 limited:declared:{group} limited:undeclared:{group}"),
+    );
+    // The forbidden key is in the slot of the declared one, so that slot's primary must refuse it.
+    let forbidden = format!("{{{alone}}}");
+    let reply =
+        client.run(&["EVAL", "return redis.call('INCR', ARGV[1])", "1", &alone, &forbidden]);
+    assert!(reply.text().is_some_and(|error| error.contains("can't access")), "{reply:?}");
+    read(client, "AUTH default any");
 }

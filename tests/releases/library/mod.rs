@@ -5,5 +5,6 @@
 //! the library.
 
 mod both;
+mod only_2094779;
 mod only_83c2581;
 mod only_cc93d0a;
