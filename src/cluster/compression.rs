@@ -17,9 +17,7 @@ use crate::peer::wire::compressed::{COMPRESSED_ITEMS, compress, decompress};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::types::NodeId;
-
-/// The cluster level from which nodes understand compressed messages.
-const COMPRESSION_LEVEL: u16 = 2;
+use crate::types::level::Feature;
 
 /// The peers for which this node compresses. A *link* is here the network path to one peer.
 #[derive(Clone, Copy)]
@@ -49,7 +47,7 @@ impl CompressionPolicy {
         let zone = |node| view.table.get(node).map(|it| it.identity.zone).filter(|zone| *zone != 0);
         let crosses_zones = || zone(view.me).zip(zone(peer)).is_some_and(|(own, its)| own != its);
         let links = self.0.load(Ordering::Relaxed);
-        view.table.level.current >= COMPRESSION_LEVEL
+        Feature::Compression.is_at(view.table.level.current)
             && (links == CompressedLinks::All as u8
                 || links == CompressedLinks::BetweenZones as u8 && crosses_zones())
     }

@@ -15,9 +15,7 @@ use crate::peer::{Directory as _, ServerAnswer};
 use crate::resp::errors;
 use crate::runtime::clock::within;
 use crate::types::NodeId;
-
-/// The cluster level from which nodes ask each other for snapshots.
-const REQUEST_LEVEL: u16 = 2;
+use crate::types::level::Feature;
 
 /// The moment at which a request for snapshots is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,9 +89,9 @@ impl ClusterHandle {
         let mut nodes = vec![view.me];
         nodes.extend(view.peers().filter(|_| port == Port::Client));
         let level = self.shared.level();
-        if nodes.len() > 1 && level < REQUEST_LEVEL {
+        if nodes.len() > 1 && !Feature::SnapshotRequests.is_at(level) {
             let name = if mode == SaveMode::Foreground { "save" } else { "bgsave" };
-            return Err(errors::needs_level(name, REQUEST_LEVEL, level));
+            return Err(errors::needs_level(name, Feature::SnapshotRequests.level(), level));
         }
         let saves: Vec<_> = nodes.iter().map(|node| self.save_at(*node, mode)).collect();
         let results = nodes.iter().zip(join_all(saves).await);

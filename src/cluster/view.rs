@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::limits::SMALL_CLUSTER;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
+use crate::types::level::Feature;
 use crate::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
 
 use super::fault_injection::Rule;
@@ -102,9 +103,6 @@ fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
     }
 }
 
-/// The cluster level from which nodes agree on custodians.
-const CUSTODY_LEVEL: u16 = 2;
-
 /// Assigns a custodian to each slot of which every replica set member is paused or dead, and at
 /// least one is paused. If all are dead, the slot gets no custodian, because there is no copy to
 /// hand over.
@@ -112,7 +110,7 @@ fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =
         placement.members().iter().filter_map(|member| table.get(member.node)).collect();
-    let applies = table.level.current >= CUSTODY_LEVEL && !Rule::Custody.is_broken();
+    let applies = Feature::Custody.is_at(table.level.current) && !Rule::Custody.is_broken();
     if !applies || !members.iter().copied().any(is_paused) {
         return placement;
     }

@@ -8,9 +8,6 @@
 use crate::command::{CommandSpec, restricted_script};
 use crate::types::WriterTag;
 
-/// The cluster level from which commands are annotated.
-pub(crate) const ANNOTATION_LEVEL: u16 = 2;
-
 const DIGITS: usize = 16;
 
 /// A request to the node that executes a command.

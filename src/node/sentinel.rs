@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::membership::service::MemberInfo;
 use crate::server::{Availability, SentinelNode, SentinelView};
 use crate::types::OptionalPorts;
-use crate::types::level::FIRST_LEVEL;
+use crate::types::level::Feature;
 
 use super::NodeState;
 use super::ports::{is_reachable, optional_ports};
@@ -15,7 +15,7 @@ use super::ports::{is_reachable, optional_ports};
 fn sentinel_node(member: &MemberInfo) -> Option<SentinelNode> {
     let meta = member.meta.as_ref()?;
     let reachable = |address: Option<SocketAddr>| address.filter(|it| is_reachable(*it, meta.peer));
-    let is_sentinel = member.newest_level.is_some_and(|level| level > FIRST_LEVEL);
+    let is_sentinel = member.newest_level.is_some_and(|level| Feature::Sentinel.is_at(level));
     let ports = is_sentinel.then(|| OptionalPorts {
         client_tls: reachable(member.ports.client_tls),
         sentinel: reachable(member.ports.sentinel),

@@ -8,6 +8,64 @@ use super::WallMillis;
 /// The level of the first release.
 pub const FIRST_LEVEL: u16 = 1;
 
+/// A part of the protocol that a node may use only from some cluster level on. The level of a
+/// command follows from its number in the command table instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Feature {
+    /// Transactions over several slots, with their key locks, ledgers and tickets.
+    Transactions,
+    /// The writer's tag, or a request for a script's trace, along with an operation.
+    Annotations,
+    /// Scripts of users with limited rights.
+    RestrictedScripts,
+    /// Bundles that hold commands which can fan out, such as `DEL` and `MGET`.
+    BundledFanOut,
+    /// Compressed messages.
+    Compression,
+    /// Custodians for the last copy of a slot.
+    Custody,
+    /// Alarms from all members, which quiet rounds rely on.
+    QuietRounds,
+    /// The registry of settings and function libraries.
+    Registry,
+    /// Requests for another node's snapshot.
+    SnapshotRequests,
+    /// Requests for another node's usage.
+    UsageRequests,
+    /// Summaries of subscriptions.
+    Summaries,
+    /// `DUMP` payloads in the format of Redis.
+    RedisDumps,
+    /// Answers to Sentinel clients.
+    Sentinel,
+}
+
+impl Feature {
+    /// Returns the cluster level that adds the feature.
+    pub(crate) const fn level(self) -> u16 {
+        match self {
+            Self::Transactions
+            | Self::Annotations
+            | Self::RestrictedScripts
+            | Self::BundledFanOut
+            | Self::Compression
+            | Self::Custody
+            | Self::QuietRounds
+            | Self::Registry
+            | Self::SnapshotRequests
+            | Self::UsageRequests
+            | Self::Summaries
+            | Self::RedisDumps
+            | Self::Sentinel => 2,
+        }
+    }
+
+    /// Returns whether a cluster at `level` has the feature.
+    pub(crate) const fn is_at(self, level: u16) -> bool {
+        level >= self.level()
+    }
+}
+
 /// The level of a cluster, and the progress of an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LevelReport {

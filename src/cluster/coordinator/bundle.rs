@@ -22,6 +22,7 @@ use crate::peer::{Answer, Directory};
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::types::NodeId;
+use crate::types::level::Feature;
 
 use super::ordering::{CommandOutcome, OrderGuard, Route};
 use super::outcome::not_sent;
@@ -39,10 +40,6 @@ const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX <= LANE_PAYLOAD_MAX);
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
 pub(in crate::cluster) const INITIAL_CAPACITY: usize = 2048;
-
-/// The cluster level from which a bundle may hold commands that can fan out, such as `DEL` and
-/// `MGET`.
-const FAN_OUT_LEVEL: u16 = 2;
 
 /// Returns whether a command may be part of a bundle.
 pub(in crate::cluster) const fn may_be_bundled(row: &CommandSpec) -> bool {
@@ -113,7 +110,8 @@ impl ClusterHandle {
     ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
-        let is_understood = call.row.runs == Runs::Slot || self.shared.level() >= FAN_OUT_LEVEL;
+        let is_understood =
+            call.row.runs == Runs::Slot || Feature::BundledFanOut.is_at(self.shared.level());
         if !may_be_bundled(call.row) || !is_understood || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }

@@ -23,12 +23,10 @@ use crate::resp::errors;
 use crate::runtime::beat;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{Stop, lock};
+use crate::types::level::Feature;
 use crate::types::{Generation, NodeId, Phase};
 
 use super::{Changes, Libraries};
-
-/// The cluster level from which nodes have a registry.
-const REGISTRY_LEVEL: u16 = 2;
 
 /// The last successful exchange with a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,7 +38,7 @@ struct Agreement {
 impl ClusterHandle {
     /// Returns whether the cluster's level allows a registry.
     pub(crate) fn has_registry(&self) -> bool {
-        self.shared.level() >= REGISTRY_LEVEL
+        Feature::Registry.is_at(self.shared.level())
     }
 
     /// Applies changes at this node, and sends them to all live members. The future waits until

@@ -19,10 +19,8 @@ use crate::peer::wire::summary::{SummaryEntry, SummaryVersion};
 use crate::pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
 use crate::runtime::clock::{sleep_until, within};
 use crate::runtime::tasks::{self, BoxFuture, Stop, lock};
+use crate::types::level::Feature;
 use crate::types::{Instant, NodeId, Phase};
-
-/// The cluster level from which nodes exchange summaries.
-const SUMMARY_LEVEL: u16 = 2;
 
 /// The pause before a failed announcement is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -63,7 +61,7 @@ impl Summaries {
 impl ClusterHandle {
     /// Returns the peers that may have a subscriber for a channel. Renews the leases that are due.
     pub(super) fn recipients(&self, view: &View, channel: &[u8]) -> Vec<NodeId> {
-        if view.table.level.current < SUMMARY_LEVEL || view.peers().next().is_none() {
+        if !Feature::Summaries.is_at(view.table.level.current) || view.peers().next().is_none() {
             return view.peers().collect();
         }
         let shared = &self.shared;

@@ -63,6 +63,7 @@ use tokio::sync::Semaphore;
 
 use crate::limits::TRANSACTIONS_MAX;
 use crate::peer::wire::transaction::TransactionId;
+use crate::types::level::Feature;
 
 pub(super) use base::BaseValue;
 pub(super) use coordinator::Failure;
@@ -74,9 +75,6 @@ pub use recovery::StalledIntent;
 pub(super) use runner::{
     Completion, Message, Pace, RunOptions, RunResult, Scope, answer_plainly, selected,
 };
-
-/// The cluster level that adds transactions over several slots.
-const LEVEL: u16 = 2;
 
 /// How long locks stay without a message from their coordinator.
 const LEASE: Duration = Duration::from_millis(500);
@@ -128,7 +126,7 @@ impl Transactions {
 impl super::ClusterState {
     /// Returns whether the cluster level is high enough for transactions over several slots.
     pub(super) fn has_transactions(&self) -> bool {
-        self.view.load().table.level.current >= LEVEL
+        Feature::Transactions.is_at(self.view.load().table.level.current)
     }
 
     /// Returns the number of transactions and long scripts in flight at this node.

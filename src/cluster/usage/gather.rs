@@ -11,11 +11,10 @@ use crate::peer::wire::usage::{MissCurve, PrefixCounts, PrefixReport, UsageQuery
 use crate::peer::{Directory as _, ServerAnswer};
 use crate::runtime::tasks::Executor;
 use crate::store::CensusEntry;
+use crate::types::level::Feature;
 use crate::types::{FigureId, Figures, NodeId};
 use crate::usage::{DEPTH_MAX, LargestValues, PrefixTally, hot_keys};
 
-/// The cluster level from which nodes ask each other for their usage.
-const REQUEST_LEVEL: u16 = 2;
 /// How long a member may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -114,7 +113,7 @@ impl ClusterHandle {
         query: UsageQuery,
     ) -> Vec<(NodeId, Option<UsageReport>)> {
         let view = self.view();
-        let may_ask = self.shared.level() >= REQUEST_LEVEL;
+        let may_ask = Feature::UsageRequests.is_at(self.shared.level());
         let request = Request::Usage(query).encode();
         let ask = |node| {
             let call = may_ask.then(|| self.peers.call(node, request.clone(), REPORT_TIMEOUT));

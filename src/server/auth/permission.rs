@@ -12,6 +12,7 @@ use crate::server::sentinel::is_sentinel_port_command;
 use crate::server::session::Session;
 use crate::server::session::queue::TransactionQueue;
 use crate::types::Db;
+use crate::types::level::Feature;
 
 /// The reason why a request was not started.
 pub(in crate::server) enum Rejection {
@@ -123,10 +124,10 @@ impl Session {
         }
         let checked = self.user.check(row, args, self.request_db());
         checked.map_err(|it| Rejection::Denied(row, it.reason))?;
-        match restricted_script::row_for(row) {
-            Some(script) if level() < script.level => Err(Rejection::LimitedScript),
-            _ => Ok(()),
+        if row.runs == Runs::Script && !Feature::RestrictedScripts.is_at(level()) {
+            return Err(Rejection::LimitedScript);
         }
+        Ok(())
     }
 
     /// Returns the database in which the next request would run, taking into account a `SELECT`

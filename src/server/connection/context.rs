@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::annotation::{ANNOTATION_LEVEL, Annotation};
+use crate::command::annotation::Annotation;
 use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::Encoder;
@@ -21,6 +21,7 @@ use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
 use crate::types::WallMillis;
+use crate::types::level::Feature;
 
 /// A blocking command, such as `BLPOP`, that has no reply yet.
 pub(super) struct BlockedCommand {
@@ -102,7 +103,7 @@ impl<B: Backend> RequestContext<'_, B> {
         } else {
             Annotation::Writer(tracking?.tag_for(row)?)
         };
-        (self.backend.level() >= ANNOTATION_LEVEL).then_some(annotation)
+        Feature::Annotations.is_at(self.backend.level()).then_some(annotation)
     }
 
     /// Runs a command about the connection or the node.

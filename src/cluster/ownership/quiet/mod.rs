@@ -26,15 +26,13 @@ use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, RoundNotice, SlotReport};
 use crate::runtime::tasks::lock;
+use crate::types::level::Feature;
 use crate::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
 
 use super::Ownership;
 use super::reports::PeerReport;
 pub(super) use schedule::RoundSchedule;
 use schedule::{Revisions, RoundKind, RoundStart};
-
-/// The cluster level from which all members send alarms.
-const QUIET_LEVEL: u16 = 2;
 
 /// The requests of a round.
 pub(super) struct RoundScope {
@@ -125,7 +123,7 @@ impl ClusterState {
     /// Checks those conditions for quiet rounds that the change counters in [`Revisions`] do not
     /// cover.
     fn has_no_problem(&self, view: &View) -> bool {
-        view.table.level.current >= QUIET_LEVEL
+        Feature::QuietRounds.is_at(view.table.level.current)
             && self.clocks.agree()
             && self.replication.unresponsive(view).is_empty()
             && self.lagging(view).is_empty()

@@ -20,7 +20,7 @@ use crate::command::memory_keyspace::OwnedEntry;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
 use crate::types::WallMillis;
-use crate::types::level::FIRST_LEVEL;
+use crate::types::level::Feature;
 
 const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name already exists.");
 
@@ -52,7 +52,7 @@ pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
         call.reply.null();
         return Ok(());
     };
-    let payload = if level > FIRST_LEVEL {
+    let payload = if Feature::RedisDumps.is_at(level) {
         encode::encode(value, seed, now, call.reply.room()).ok_or(CommandError::ReplyTooLong)?
     } else {
         level_one::encode(value, seed, now)
