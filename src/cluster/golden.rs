@@ -14,6 +14,7 @@ use crate::command::{Id, WatchedState, blocking, transaction};
 use crate::golden::Golden;
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
+use crate::peer::wire::operation::NO_CONTEXT;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Reply;
@@ -136,7 +137,8 @@ fn execute(shared: &ClusterState, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec
     let row = parse::resolve(args).unwrap();
     let run = operation_on_slot(row.id.wire(), args);
     let mut reply = Vec::new();
-    let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
+    let operation =
+        Operation { row, run: &run, context: &NO_CONTEXT, now: shared.clock.wall(), place: None };
     drop(shared.read_or_write(operation, (&mut reply).into(), to_drive));
     assert!(reply.first().is_some_and(|it| *it != b'-'), "{}: {}", row.name, reply.escape_ascii());
     reply

@@ -23,6 +23,7 @@
 //!
 //! The path of a command:
 //!
+//! - `plan`: decides whether a program runs at one slot, under key locks, or not at all.
 //! - `coordinator/`: routes, orders and retries the commands of this node's clients.
 //! - `serve`: dispatches the requests of peers.
 //! - `primary/`: executes operations and evicts entries.
@@ -67,6 +68,7 @@ mod view;
 // The path of a command.
 mod compression;
 mod coordinator;
+mod plan;
 mod primary;
 mod replication;
 mod serve;
@@ -110,6 +112,9 @@ use crate::runtime::tasks::TaskGroup;
 use ownership::{fence, reconcile};
 use recovery::repair;
 
+pub(crate) use crate::peer::wire::legacy::outcome_of;
+pub(crate) use crate::peer::wire::operation::OperationOutcome;
+pub use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 /// The kind of access that [`ClusterHandle::warm`] prefetches for.
 pub(crate) use crate::store::Access;
 /// The location of a key. The server gets it from [`ClusterHandle::warm`] and passes it with the
@@ -119,12 +124,13 @@ pub(crate) use crate::store::KeyPlace;
 pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
 pub use coordinator::bundle::{BundlePosition, BundleReply, Bundles, SentBundle};
-pub use coordinator::call::{CommandCall, Port, StartResult};
+pub use coordinator::call::{CommandCall, StartResult};
 pub use coordinator::ordering::{CommandOrder, LockWait};
 pub use facts::{CopyFacts, GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
 pub use ownership::agreement::{Agreement, MemberProblem};
 pub use ownership::fence::FenceReason;
 pub use ownership::progress::Progress;
+pub use plan::Port;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 pub use recovery::warm_restart::Loaded;
 pub(crate) use recovery::warm_restart::UNKNOWN_CLOCK;

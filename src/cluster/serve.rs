@@ -11,8 +11,8 @@ use crate::cluster::facts::explain_local;
 use crate::cluster::recovery::repair::answer_list;
 use crate::cluster::recovery::repair::digests;
 use crate::cluster::recovery::repair::fetch_records;
-use crate::command::{self, CommandSpec};
 use crate::peer::wire::bundle;
+use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::raw::Raw;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
@@ -34,16 +34,21 @@ impl PeerService {
         Self { cache, members }
     }
 
-    fn run(&self, run: &SlotOperation<'_>, budget: Duration) -> ServerAnswer {
-        let Some(row) = command::table::by_wire(run.command) else {
+    /// Executes an operation. `request` is its encoded form.
+    fn run(&self, decoded: Request<'_>, request: &[u8], budget: Duration) -> ServerAnswer {
+        self.cache.shared.peer_operations.add(1);
+        let Some(envelope) = &Envelope::of(decoded) else {
             return respond_now(&Response::Unsupported);
         };
-        let (executed, reply) = self.cache.execute_for_peer(row, run);
+        if envelope.is_long {
+            return self.run_long(Bytes::copy_from_slice(request));
+        }
+        let (executed, reply) = self.cache.execute_for_peer(envelope);
         match executed {
-            ExecutionResult::NotPrimary(_) if run.failover && row.is_write() => {
-                self.run_in_failover(row, run, budget)
+            ExecutionResult::NotPrimary(_) if envelope.run.failover && envelope.row.is_write() => {
+                self.run_in_failover(envelope.run.slot, Bytes::copy_from_slice(request), budget)
             }
-            executed => self.cache.respond(executed, reply, run),
+            executed => self.cache.respond(executed, reply, envelope),
         }
     }
 
@@ -51,11 +56,11 @@ impl PeerService {
     fn run_long(&self, request: Bytes) -> ServerAnswer {
         let cache = self.cache.clone();
         ServerAnswer::Later(Box::pin(async move {
-            let Some(Request::RunLong(run)) = Request::decode(&request) else {
+            let Some(envelope) = Envelope::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            let (executed, out) = cache.run_long_script(&run).await;
-            cache.respond(executed, Response::Reply(Raw(&out)).encode(), &run).ready().await
+            let (executed, reply) = cache.run_long_script(&envelope).await;
+            cache.respond(executed, envelope.response(&reply), &envelope).ready().await
         }))
     }
 
@@ -71,19 +76,12 @@ impl PeerService {
 
     /// Waits until the failover is decided, and executes the operation if this node has become the
     /// primary.
-    fn run_in_failover(
-        &self,
-        row: &'static CommandSpec,
-        run: &SlotOperation<'_>,
-        budget: Duration,
-    ) -> ServerAnswer {
+    fn run_in_failover(&self, slot: Slot, request: Bytes, budget: Duration) -> ServerAnswer {
         let cache = self.cache.clone();
-        let slot = run.slot;
-        let request = Request::Run(run.clone()).encode();
         let deadline = cache.shared.clock.now() + budget;
         ServerAnswer::Later(Box::pin(async move {
             cache.failover(slot, budget).await;
-            let Some(Request::Run(run)) = Request::decode(&request) else {
+            let Some(envelope) = Envelope::decode(&request) else {
                 return Response::Unsupported.encode();
             };
             // The coordinator's call has timed out, and its client has received *outcome unknown*,
@@ -91,8 +89,8 @@ impl PeerService {
             if cache.shared.clock.now() >= deadline {
                 return Response::NotPrimary(None).encode();
             }
-            let (executed, reply) = cache.execute_for_peer(row, &run);
-            cache.respond(executed, reply, &run).ready().await
+            let (executed, reply) = cache.execute_for_peer(&envelope);
+            cache.respond(executed, reply, &envelope).ready().await
         }))
     }
 
@@ -144,15 +142,15 @@ impl Serve for PeerService {
             return respond_now(&Response::Unsupported);
         };
         let shared = &self.cache.shared;
-        // The operations of a bundle are counted in `execute_bundle`.
-        if matches!(decoded, Request::Run(_) | Request::RunLong(_) | Request::Round(_)) {
-            shared.peer_operations.add(1);
-        }
         match decoded {
-            Request::Run(run) => self.run(&run, budget),
+            Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
+                self.run(decoded, request, budget)
+            }
             Request::RunAll(Raw(bundle)) => self.cache.execute_bundle(bundle),
-            Request::RunLong(_) => self.run_long(Bytes::copy_from_slice(request)),
-            Request::Round(round) => self.cache.serve_round(&round),
+            Request::Round(round) => {
+                shared.peer_operations.add(1);
+                self.cache.serve_round(&round)
+            }
             Request::WaitForLock { id, slot, request } => self.cache.serve_lock(id, slot, request),
             Request::Collect(ticket) => self.cache.serve_ticket(ticket),
             Request::Failover(slot) => self.fail_over(slot, budget),

@@ -220,7 +220,9 @@ mod tests {
     use crate::command::CommandSpec;
     use crate::command::table::parse;
     use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::envelope::Envelope;
     use crate::peer::wire::message::{Response, SlotOperation};
+    use crate::peer::wire::operation::NO_CONTEXT;
     use crate::peer::wire::raw::{Args, Raw};
     use crate::ring::slot_of;
     use crate::store::SlotCopy;
@@ -260,7 +262,13 @@ mod tests {
         let execute = |args: &[&[u8]]| {
             let ((row, run), mut out) = (run(args), Vec::new());
             let reply = (&mut out).into();
-            let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
+            let operation = Operation {
+                row,
+                run: &run,
+                context: &NO_CONTEXT,
+                now: shared.clock.wall(),
+                place: None,
+            };
             shared.read_or_write(operation, reply, &mut ToDrive::new())
         };
         assert!(matches!(execute(&[b"SET", b"k", &[b'v'; 100]]), ExecutionResult::Waiting(_)));
@@ -300,13 +308,17 @@ mod tests {
         shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
         let value = vec![b'v'; 200_000];
         let (row, set) = run(&[b"SET", b"k", &value]);
-        assert!(matches!(cache.execute_for_peer(row, &set).0, ExecutionResult::Waiting(_)));
+        assert!(matches!(
+            cache.execute_for_peer(&Envelope::new(row, set.clone(), &NO_CONTEXT, || 1)).0,
+            ExecutionResult::Waiting(_)
+        ));
 
         let (row, get) = run(&[b"GET", b"k"]);
         let mut sending = Vec::new();
         let mut refused = false;
         while !refused {
-            let (executed, reply) = cache.execute_for_peer(row, &get);
+            let (executed, reply) =
+                cache.execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT, || 1));
             refused = matches!(executed, ExecutionResult::MemoryBusy);
             sending.push(reply);
         }
@@ -320,7 +332,10 @@ mod tests {
         assert!(reply.starts_with(b"$200000\r\nvvv") && reply.len() == 200_011);
         drop(sending);
         assert!(shared.transient_memory.is_empty());
-        assert!(matches!(cache.execute_for_peer(row, &get).0, ExecutionResult::Done));
+        assert!(matches!(
+            cache.execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT, || 1)).0,
+            ExecutionResult::Done
+        ));
     }
 
     #[test]

@@ -48,13 +48,11 @@
 //! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
 //! - `function`: the description of a function that a library registers (`FUNCTION LOAD`).
-//! - `rights`, `restricted_script`: ACL permissions, and how they travel with a script.
-//! - `annotation`: extra data that a connection sends with a command to the node that executes it.
+//! - `rights`: ACL permissions.
+//! - `owned`: a command that owns its arguments.
 //! - `script_trace`: the commands that a script has run, as reported to its client's connection.
-//! - `ledger_age`: internal variants of `MGET` and `EXISTS` for requests over several slots.
 //! - `memory_keyspace`: owned values, and a [`Keyspace`] backed by a map.
 
-pub(crate) mod annotation;
 pub(crate) mod blocking;
 mod call;
 pub mod error;
@@ -65,12 +63,11 @@ mod hash;
 mod items;
 pub mod key;
 pub mod keyspace;
-pub(crate) mod ledger_age;
 mod list;
 mod memory_keyspace;
 pub(crate) mod number;
+mod owned;
 pub mod pubsub;
-pub(crate) mod restricted_script;
 pub(crate) mod rights;
 mod sampling;
 pub(crate) mod script_trace;
@@ -88,6 +85,7 @@ pub(crate) use key::object::ENCODING_LIMITS;
 pub use key::scan::KeyspaceCommand;
 pub use keyspace::{EntryStats, EntryView, Keyspace, Value};
 pub use memory_keyspace::{MemoryKeyspace, OwnedEntries, OwnedEntry};
+pub(crate) use owned::OwnedCommand;
 pub use pubsub::ChannelCommand;
 pub(crate) use table::Id;
 pub use table::spec::{CommandSpec, Flags, Merge, Runs};

@@ -4,7 +4,7 @@
 //! it; the permissions of different selectors are never combined.
 //!
 //! The server checks each request of a client. The selectors are also sent with a script, to the
-//! node that runs it, as [`Rights`] (see [`restricted_script`](super::restricted_script)), so their
+//! node that runs it, as [`Rights`] in the context of the script's operation, so their
 //! encoding is part of the protocol between nodes.
 
 use serde::{Deserialize, Serialize};

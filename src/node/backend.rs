@@ -11,9 +11,10 @@ use crate::cluster::{
     Transaction, View, WatchedKey,
 };
 use crate::command::table::parse::first_key;
+use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
 use crate::persist::machine::{processor_time, resident_memory};
 use crate::pubsub::Channels;
-use crate::resp::{Encoder, Proto, errors};
+use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::backend::SnapshotFacts;
@@ -64,20 +65,46 @@ impl FrontEnd {
         let master = topology.master(slot).filter(|node| node.id != topology.me && !has_tls)?;
         is_it(master).then(|| errors::moved(slot, master.cluster))
     }
+
+    /// Returns the `MOVED` error that answers a command, if its client is to be redirected.
+    #[inline]
+    fn redirection(&self, call: &CommandCall<'_>) -> Option<String> {
+        match call.port {
+            Port::Cluster if self.node.stopping.is_open() => self.moved(call),
+            Port::Cluster if call.may_redirect => self.redirect(call),
+            Port::Client | Port::Cluster => None,
+        }
+    }
 }
 
 impl Backend for FrontEnd {
     fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
-        let moved = match call.port {
-            Port::Cluster if self.node.stopping.is_open() => self.moved(call),
-            Port::Cluster if call.may_redirect => self.redirect(call),
-            Port::Client | Port::Cluster => None,
-        };
-        if let Some(moved) = moved {
-            Encoder::new(out, call.proto).error(moved);
-            return StartResult::Done;
+        self.start_with(call, &NO_CONTEXT, out)
+    }
+
+    fn start_with(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        match self.redirection(call) {
+            Some(moved) => call.refuse(&moved, out),
+            None => self.cache.start_with(call, context, out),
         }
-        self.cache.start(call, out)
+    }
+
+    fn start_script(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        match self.redirection(call) {
+            Some(moved) => call.refuse(&moved, out),
+            None => self.cache.start_script(call, context, out, details),
+        }
     }
 
     fn send(&self, bundles: &Bundles) -> Vec<SentBundle> {
@@ -100,6 +127,14 @@ impl Backend for FrontEnd {
 
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
         self.cache.transact(transaction)
+    }
+
+    fn transact_with(
+        &self,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        self.cache.transact_with(transaction, contexts)
     }
 
     fn is_busy(&self) -> bool {

@@ -160,11 +160,6 @@ pub(crate) fn outcome_unknown(why: &str) -> String {
     format!("ERR outcome unknown: {why}")
 }
 
-/// Returns whether an encoded reply is an [`outcome_unknown`] error.
-pub(crate) fn is_outcome_unknown(reply: &[u8]) -> bool {
-    reply.starts_with(b"-ERR outcome unknown")
-}
-
 /// Returns the error for an unknown command. It quotes the client's bytes unchanged.
 pub(crate) fn unknown_command(args: &[&[u8]]) -> Vec<u8> {
     let name = quoted(args.first().copied().unwrap_or_default(), QUOTED_MAX);

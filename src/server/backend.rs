@@ -22,8 +22,12 @@ pub(crate) use crate::cluster::{
     acknowledgements,
 };
 pub use crate::cluster::{
-    CommandCall, Port, Queued, SaveMode, StartResult, Transaction, WatchedKey,
+    CommandCall, OperationContext, OperationReply, Port, Queued, ReplyDetails, SaveMode,
+    StartResult, Transaction, WatchedKey,
 };
+
+/// The error of a backend that would run a script without checking its user's rights.
+const RIGHTS_UNSUPPORTED: &str = "NOPERM this server runs no scripts for users with limited rights";
 
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {
@@ -31,6 +35,32 @@ pub trait Backend: Send + Sync + 'static {
     /// `out` or delivered as [`StartResult`] describes. Requests to other nodes are sent in call
     /// order.
     fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult;
+
+    /// Like [`Backend::start`], for a command that has a context and is no script. The default
+    /// implementation ignores the context.
+    fn start_with(
+        &self,
+        call: &CommandCall<'_>,
+        _context: &OperationContext,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        self.start(call, out)
+    }
+
+    /// Like [`Backend::start`], for a script. If the reply is appended to `out`, its details are
+    /// stored in `details`. The default implementation refuses a script with limited rights.
+    fn start_script(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        _details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        if context.is_restricted() {
+            return call.refuse(RIGHTS_UNSUPPORTED, out);
+        }
+        self.start(call, out).convert()
+    }
 
     /// Sends the commands that a connection has bundled, and returns the bundles in flight.
     fn send(&self, _bundles: &Bundles) -> Vec<SentBundle> {
@@ -54,6 +84,19 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Runs a transaction and returns its reply.
     fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes>;
+
+    /// Like [`Backend::transact`], with the contexts of those commands that have one, by position.
+    /// The default implementation refuses scripts with limited rights.
+    fn transact_with(
+        &self,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        if contexts.values().any(OperationContext::is_restricted) {
+            return Box::pin(async { format!("-{RIGHTS_UNSUPPORTED}\r\n").into() });
+        }
+        self.transact(transaction)
+    }
 
     /// Returns whether commands with large values are in flight. Only then is
     /// [`Backend::wait_for_memory`] called.

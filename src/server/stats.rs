@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::cluster::{OperationOutcome, outcome_of};
 use crate::command::script_trace::{Lookups, ScriptTrace};
 use crate::command::{CommandSpec, Flags, table};
-use crate::resp::errors;
 use crate::runtime::tasks::lock;
 
 /// The upper bounds of the duration buckets, in microseconds. One more bucket has no bound.
@@ -330,8 +330,8 @@ impl CommandStats {
     }
 
     /// Counts the commands and the lookups of a script.
-    pub(super) fn count_script(&self, trace: &ScriptTrace) {
-        self.add_lookups(trace.lookups);
+    pub(super) fn count_script(&self, trace: &ScriptTrace, lookups: Lookups) {
+        self.add_lookups(lookups);
         for (row, calls) in trace.calls() {
             if let Some(of) = self.of(row) {
                 of.in_scripts.fetch_add(calls, Ordering::Relaxed);
@@ -388,7 +388,7 @@ impl CommandStats {
                 *codes.entry(code.into_owned()).or_default() += 1;
             }
         }
-        if errors::is_outcome_unknown(reply) {
+        if outcome_of(reply) == OperationOutcome::Unknown {
             self.unknown.fetch_add(1, Ordering::Relaxed);
         }
     }

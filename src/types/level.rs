@@ -38,6 +38,8 @@ pub(crate) enum Feature {
     RedisDumps,
     /// Answers to Sentinel clients.
     Sentinel,
+    /// Operations and replies with typed fields for their context and details.
+    TypedOperations,
 }
 
 impl Feature {
@@ -57,6 +59,7 @@ impl Feature {
             | Self::Summaries
             | Self::RedisDumps
             | Self::Sentinel => 2,
+            Self::TypedOperations => 3,
         }
     }
 

@@ -77,7 +77,10 @@ pub(crate) fn calls(input: &[u8]) {
         let allowed = 5 * LISTS + 4 * REPLICATION_QUEUE_MAX + 512 * input.len();
         let Some(answer) = within(allowed, || node.call(input)) else { return };
         let Some(response) = Response::decode(&answer) else { panic!("not an answer: {answer:?}") };
-        if let Response::Reply(Raw(reply)) | Response::ReplyUnder(_, Raw(reply)) = response {
+        if let Response::Reply(Raw(reply))
+        | Response::ReplyUnder(_, Raw(reply))
+        | Response::Executed { reply: Raw(reply), .. } = response
+        {
             let decoded = Reply::decode(reply);
             assert!(matches!(decoded, Ok(Some((_, taken))) if taken == reply.len()), "{reply:?}");
         }
@@ -196,7 +199,7 @@ fn table() -> MemberTable {
         me: ME,
         members: vec![member(ME), member(INSIDER.node)],
         facts,
-        level: chickadee::types::LevelReport { current: 2, supported: 2, ..Default::default() },
+        level: chickadee::types::LevelReport { current: 3, supported: 3, ..Default::default() },
         refutations: 0,
         formed: true,
         waiting_for: String::new(),

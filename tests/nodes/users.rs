@@ -379,3 +379,33 @@ fn commands_of_later_servers_need_the_rights_for_their_keys() {
         );
     }
 }
+
+/// Each key has one primary, so at least one of the two nodes has to proxy each script.
+#[test]
+fn the_script_of_a_restricted_user_shows_in_monitor_at_any_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("users.acl");
+    fs::write(&file, "user default on >d ~* +@all\nuser app on >a ~app:* +@all -del\n").unwrap();
+    let cluster = Cluster::started(2, &[&setting("acl_file", &file)]);
+    let script = "for _, key in ipairs(KEYS) do redis.call('set', key, 'v') end \
+                  return redis.call('del', KEYS[1])";
+    for node in 0..2 {
+        let mut monitor = cluster.client(node);
+        let mut app = cluster.client(node);
+        assert_eq!(monitor.run(&["AUTH", "d"]), ok());
+        assert_eq!(app.run(&["AUTH", "app", "a"]), ok());
+        assert_eq!(monitor.run(&["MONITOR"]), ok());
+        for keys in [&["app:1"][..], &["app:2", "app:3"]] {
+            let count = keys.len().to_string();
+            assert!(app.run(&[&["EVAL", script, &count], keys].concat()).is_error());
+            assert_eq!(app.run(&["GET", keys[0]]), bulk("v"), "the script may not delete");
+            let lines = std::iter::repeat_with(|| monitor.receive().unwrap().text().unwrap());
+            let lines: Vec<_> =
+                lines.take_while(|line| !line.to_lowercase().contains(r#""get""#)).collect();
+            for key in keys {
+                let shown = format!(r#"lua] "set" "{key}" "v""#);
+                assert!(lines.iter().any(|line| line.contains(&shown)), "{lines:?}");
+            }
+        }
+    }
+}

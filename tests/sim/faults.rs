@@ -104,6 +104,9 @@ pub(crate) struct Script {
     pub(crate) nodes: usize,
     /// Whether the nodes support only the first cluster level.
     pub(crate) first_level: bool,
+    /// Whether the nodes support no cluster level above the second.
+    #[serde(default)]
+    pub(crate) second_level: bool,
     /// The replication factor. If it is 1, no fault may kill a node.
     pub(crate) copies: u8,
     /// Whether writes that reach too few copies are refused.
@@ -167,6 +170,7 @@ impl Script {
             quorum: copies == 3 && rng.random_bool(0.5),
             // New draws go last, so that existing seeds keep their values for the fields above.
             slow_disks: rng.random_bool(0.2),
+            second_level: rng.random_bool(0.2),
             only_pairs: false,
             troubles,
         }

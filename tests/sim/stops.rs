@@ -32,6 +32,7 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         quorum: false,
         short_grace: false,
         first_level: false,
+        second_level: false,
         forgetful: false,
         lopsided: false,
         saving: false,

@@ -20,6 +20,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
     Script {
         nodes: INITIAL_NODES,
         first_level: false,
+        second_level: false,
         copies: 2,
         strict: true,
         quorum: false,

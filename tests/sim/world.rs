@@ -680,6 +680,8 @@ async fn run_node(
         storage: Arc::new(storage),
         protocols: if script.first_level {
             Protocols { oldest: 1, newest: 1 }
+        } else if script.second_level {
+            Protocols { oldest: 1, newest: 2 }
         } else {
             Protocols::OWN
         },

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::cluster::coordinator::call::null_reply;
+use crate::cluster::coordinator::call::{StartFn, null_reply};
 use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::transaction::watch::are_equal;
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
@@ -26,7 +26,9 @@ use crate::command::table::parse::{keys, streams};
 use crate::command::{CommandSpec, Id, blocking};
 use crate::limits::{BLOCKED_MAX, BLOCKED_REMOTE_MAX};
 use crate::peer::ServerAnswer;
+use crate::peer::wire::legacy::outcome_of;
 use crate::peer::wire::message::{Request, Response, Ticket, WaitRequest};
+use crate::peer::wire::operation::{OperationContext, OperationOutcome};
 use crate::peer::wire::raw::Args;
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
@@ -48,7 +50,9 @@ const QUEUE_FULL_PAUSE: Duration = Duration::from_secs(1);
 /// A blocking command in progress.
 struct BlockingCommand {
     cache: ClusterHandle,
-    command: OwnedCall,
+    owned: OwnedCall,
+    /// Starts one attempt, which does not block.
+    start: StartFn,
     kind: Kind,
     ticket: Ticket,
     deadline: Option<Instant>,
@@ -72,11 +76,13 @@ struct RemoteWaitGuard<'b> {
 }
 
 impl ClusterHandle {
-    /// Starts a command that waits for a value of type `kind`.
+    /// Starts a command that waits for a value of type `kind`. `start` starts each attempt.
     pub(in crate::cluster) fn start_blocking(
         &self,
         call: &CommandCall<'_>,
+        context: &OperationContext,
         kind: Kind,
+        start: StartFn,
         out: &mut Vec<u8>,
     ) -> StartResult {
         let shared = &self.shared;
@@ -95,7 +101,7 @@ impl ClusterHandle {
         // before the first attempt.
         let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
-            match self.resolve_slot(&call, out) {
+            match start(self, &call, context, out) {
                 StartResult::Waiting(reply) => first = Some(reply),
                 StartResult::Done if !is_over && out.get(from..).is_some_and(is_null) => {
                     out.truncate(from);
@@ -114,9 +120,9 @@ impl ClusterHandle {
         call.order.reset_blocking();
         let number = shared.waits.next_ticket_number();
         let ticket = Ticket { since: shared.clock.wall(), node: shared.options.me, number };
-        let command = OwnedCall::of(&call);
+        let owned = OwnedCall::of(&call, context);
         let blocked =
-            BlockingCommand { cache: self.clone(), command, kind, ticket, deadline: until };
+            BlockingCommand { cache: self.clone(), owned, start, kind, ticket, deadline: until };
         StartResult::Waiting(Box::pin(blocked.run(first)))
     }
 
@@ -194,7 +200,7 @@ impl BlockingCommand {
         if let Some(error) = self.resolve_last_ids().await {
             return error;
         }
-        let is_unblocked = || self.command.order.is_unblock_requested();
+        let is_unblocked = || self.owned.order.is_unblock_requested();
         loop {
             let reply = match first.take() {
                 Some(reply) => reply.await,
@@ -203,16 +209,16 @@ impl BlockingCommand {
             let is_over = self.time_left().is_some_and(|left| left.is_zero()) || is_unblocked();
             if is_null(&reply) {
                 if is_over {
-                    return null_reply(self.command.proto);
+                    return null_reply(self.owned.proto);
                 }
                 if has_waited {
                     // Another client was faster, or the wake-up was spurious.
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                self.command.order.set_blocked();
+                self.owned.order.set_blocked();
                 self.wait_for_data().await;
                 has_waited = true;
-            } else if reply.starts_with(b"-TRYAGAIN") && !is_over {
+            } else if outcome_of(&reply) == OperationOutcome::NotExecuted && !is_over {
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;
             } else {
                 return reply;
@@ -229,19 +235,19 @@ impl BlockingCommand {
     async fn reply_to(&self, row: &'static CommandSpec, args: &[&[u8]], room: usize) -> Bytes {
         let mut out = Vec::new();
         let call =
-            CommandCall { row, reply_limit: room, ..self.command.call(args, &self.cache.shared) };
-        let started = self.cache.resolve_slot(&call, &mut out);
-        self.cache.finish(started, out, self.command.proto).await
+            CommandCall { row, reply_limit: room, ..self.owned.call(args, &self.cache.shared) };
+        let started = (self.start)(&self.cache, &call, &self.owned.context, &mut out);
+        self.cache.finish(started, out, self.owned.proto).await
     }
 
     /// Replaces each reference to a stream's last id by the current id. Returns the error reply if
     /// one cannot be read.
     async fn resolve_last_ids(&mut self) -> Option<Bytes> {
-        let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
+        let args = self.owned.command.borrowed_args();
         let mut ids = Vec::new();
-        for (at, key) in blocking::last_ids(self.command.row, &args) {
+        for (at, key) in blocking::last_ids(self.owned.command.row, &args) {
             let args: [&[u8]; 6] = [b"xrevrange", key, b"+", b"-", b"COUNT", b"1"];
-            let reply = self.reply_to(Id::XRevRange.row(), &args, self.command.reply_limit).await;
+            let reply = self.reply_to(Id::XRevRange.row(), &args, self.owned.reply_limit).await;
             if reply.starts_with(b"-") {
                 return Some(reply);
             }
@@ -255,7 +261,7 @@ impl BlockingCommand {
             ids.push((at, id));
         }
         for (at, id) in ids {
-            if let Some(arg) = self.command.args.get_mut(at) {
+            if let Some(arg) = self.owned.command.args.get_mut(at) {
                 *arg = id;
             }
         }
@@ -265,17 +271,17 @@ impl BlockingCommand {
     /// Runs the command once. If it `has_waited`, it skips keys that now have another type, unless
     /// it is `XREADGROUP` or a list move.
     async fn attempt(&self, has_waited: bool) -> Bytes {
-        let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
-        let row = self.command.row;
-        let proto = self.command.proto;
-        let is_split = has_waited || is_split(&self.command.call(&args, &self.cache.shared));
+        let args = self.owned.command.borrowed_args();
+        let row = self.owned.command.row;
+        let proto = self.owned.proto;
+        let is_split = has_waited || is_split(&self.owned.call(&args, &self.cache.shared));
         let parts: Vec<Vec<&[u8]>> = if is_split && blocking::may_split(row) {
             blocking::split_by_key(row, &args)
         } else {
             vec![args]
         };
         let mut of_streams = Vec::new();
-        let mut room = self.command.reply_limit;
+        let mut room = self.owned.reply_limit;
         for args in parts {
             let reply = self.reply_to(row, &args, room).await;
             // These errors are not skipped: a group consumer must learn that its stream is gone,
@@ -310,8 +316,8 @@ impl BlockingCommand {
 
     /// Waits until there may be data, the deadline passes, or the client is unblocked.
     async fn wait_for_data(&self) {
-        let args: Vec<&[u8]> = self.command.args.iter().map(|arg| &**arg).collect();
-        let row = self.command.row;
+        let args = self.owned.command.borrowed_args();
+        let row = self.owned.command.row;
         let args = blocking::without_repeated_options(row, &args);
         let sources = if blocking::may_split(row) { usize::MAX } else { 1 };
         let mut of_slots: BTreeMap<Slot, Vec<(Key, Vec<u8>)>> = BTreeMap::new();
@@ -324,7 +330,7 @@ impl BlockingCommand {
             }
             let mark =
                 ids.get(at).map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
-            let key_at = (Key::new(self.command.db, key), mark);
+            let key_at = (Key::new(self.owned.command.db, key), mark);
             of_slots.entry(slot_of(key)).or_default().push(key_at);
         }
         let mut places: FuturesUnordered<_> =
@@ -332,7 +338,7 @@ impl BlockingCommand {
         let called = async {
             tokio::select! {
                 biased;
-                () = self.command.order.until_unblock_requested() => {}
+                () = self.owned.order.until_unblock_requested() => {}
                 _ = places.next() => {}
             }
         };

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::ClusterHandle;
 use crate::cluster::replication::quorum::PendingWrite;
+use crate::cluster::{ClusterHandle, Port};
 use crate::command::CommandSpec;
 use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::raw::Args;
 use crate::resp::{Encoder, Proto};
 use crate::runtime::tasks::BoxFuture;
@@ -16,15 +17,6 @@ use crate::types::{Db, Slot, WallMillis};
 
 use super::bundle::{BundlePosition, Bundles};
 use super::ordering::CommandOrder;
-
-/// The port on which a command arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Port {
-    /// Commands on the whole keyspace, such as `DBSIZE` and `SCAN`, cover the whole cluster.
-    Client,
-    /// Commands on the whole keyspace cover this node only: cluster clients ask every node.
-    Cluster,
-}
 
 /// A command of a client.
 #[derive(Clone, Copy)]
@@ -86,7 +78,7 @@ impl<'a> CommandCall<'a> {
     }
 
     /// Ends the command with an error reply.
-    pub(in crate::cluster) fn refuse(&self, text: &str, out: &mut Vec<u8>) -> StartResult {
+    pub(crate) fn refuse<R>(&self, text: &str, out: &mut Vec<u8>) -> StartResult<R> {
         Encoder::new(out, self.proto).error(text);
         StartResult::Done
     }
@@ -102,21 +94,35 @@ pub(in crate::cluster) struct ReplyOptions {
     pub(in crate::cluster) reply_limit: usize,
 }
 
-/// The function that starts a command. It is passed to multi-slot scripts, which can run any
-/// command.
+/// A function of the dispatcher that starts a command. The dispatcher passes it to the lower layers
+/// that issue commands of their own: `blocking` and `level_one`.
 pub(in crate::cluster) type StartFn =
-    fn(&ClusterHandle, &CommandCall<'_>, &mut Vec<u8>) -> StartResult;
+    fn(&ClusterHandle, &CommandCall<'_>, &OperationContext, &mut Vec<u8>) -> StartResult;
 
-/// The result of starting a command.
-pub enum StartResult {
+/// The result of starting a command. `R` is the form of a reply that arrives later.
+pub enum StartResult<R = Bytes> {
     /// Done: the reply was appended.
     Done,
     /// The reply was appended, but may be sent only after replicas have acknowledged the write.
     Written(PendingWrite),
     /// In flight: the future returns the encoded reply.
-    Waiting(BoxFuture<'static, Bytes>),
+    Waiting(BoxFuture<'static, R>),
     /// Added to a bundle: [`ClusterHandle::send_bundles`] returns the future of the replies.
     Bundled(BundlePosition),
+}
+
+impl<R: 'static> StartResult<R> {
+    /// Changes the form of a reply that arrives later.
+    pub(crate) fn convert<T: From<R>>(self) -> StartResult<T> {
+        match self {
+            Self::Done => StartResult::Done,
+            Self::Written(awaited) => StartResult::Written(awaited),
+            Self::Waiting(reply) => {
+                StartResult::Waiting(Box::pin(async move { reply.await.into() }))
+            }
+            Self::Bundled(position) => StartResult::Bundled(position),
+        }
+    }
 }
 
 /// Builds the operation for a command whose keys are all in `slot`.

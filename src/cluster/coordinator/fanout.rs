@@ -4,17 +4,18 @@
 use std::sync::Arc;
 
 use crate::cluster::primary::eviction::args_len;
+use crate::cluster::primary::execute::ReplyTo;
 use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transaction::Program;
 use crate::cluster::transaction::snapshot_read::may_be_torn;
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Merge, ledger_age};
+use crate::command::{CommandSpec, Id, Merge, OwnedCommand};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
+use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
 use crate::types::Instant;
 
 use super::bundle::Bundles;
-use super::call::operation_of;
 use super::merge::ReplyMerger;
 use super::ordering::OrderGuard;
 use super::pending_parts::PendingParts;
@@ -30,8 +31,8 @@ struct FanOut {
     in_flight: PendingParts,
     /// Local writes that await acknowledgements.
     written: Vec<PendingWrite>,
-    /// The command that the parts run.
-    row: &'static CommandSpec,
+    /// The context of each part.
+    context: OperationContext,
     /// The start time, if the command is a read that must see either all of a transaction's writes
     /// or none.
     began: Option<Instant>,
@@ -46,12 +47,13 @@ impl ClusterHandle {
     pub(in crate::cluster) fn start_fan_out(
         &self,
         call: &CommandCall<'_>,
+        context: &OperationContext,
         merge: Merge,
         out: &mut Vec<u8>,
     ) -> StartResult {
         let mut parts = CommandSplitter::of(call.row, call.args);
         if let Some(slot) = parts.only_slot() {
-            return self.route_operation(call, operation_of(call, slot), out);
+            return self.route_operation(call, context, slot, out.into());
         }
         if let Some(earlier) = call.bundles {
             // The parts must not overtake earlier commands that are still in a bundle.
@@ -62,13 +64,11 @@ impl ClusterHandle {
         let mut merged = ReplyMerger::new(merge, total, call.proto, call.reply_limit);
         let mut in_flight = PendingParts::default();
         let mut written = Vec::new();
-        let aged =
-            ledger_age::row_for(call.row).filter(|_| total > 1 && self.shared.has_transactions());
-        let row = aged.unwrap_or(call.row);
-        let began = aged.map(|_| self.shared.clock.now());
-        if aged.is_some() {
-            merged.expect_ages();
-        }
+        let wants_ledger_age = matches!(call.row.id, Id::MGet | Id::Exists)
+            && total > 1
+            && self.shared.has_transactions();
+        let context = OperationContext { wants_ledger_age, ..context.clone() };
+        let began = wants_ledger_age.then(|| self.shared.clock.now());
         let arg = |at| call.args.get(at).copied().unwrap_or_default();
         while in_flight.len() < FAN_OUT_MAX
             && parts.consumed() < FAN_OUT_STEP
@@ -80,7 +80,6 @@ impl ClusterHandle {
             let store = &self.shared.store;
             let place = part.args.get(1).map(|name| store.place_in(part.slot, call.db, name));
             let call = CommandCall {
-                row,
                 args: &part.args,
                 place: place.as_ref(),
                 reply_limit: merged.reply_limit(),
@@ -88,8 +87,11 @@ impl ClusterHandle {
                 ..*call
             };
             let mut reply = Vec::new();
-            match self.route_operation(&call, operation_of(&call, part.slot), &mut reply) {
-                StartResult::Done => merged.add(&part.positions, reply.into()),
+            let mut details = ReplyDetails::default();
+            let to = ReplyTo::detailed(&mut reply, &mut details);
+            match self.route_operation(&call, &context, part.slot, to) {
+                StartResult::Done => merged
+                    .add_detailed(&part.positions, OperationReply { bytes: reply.into(), details }),
                 StartResult::Written(awaited) => {
                     merged.add(&part.positions, reply.into());
                     written.push(awaited);
@@ -98,7 +100,7 @@ impl ClusterHandle {
                 StartResult::Bundled(place) => in_flight.push_bundled(part.positions, place),
             }
         }
-        for sent in self.send_bundles(&bundles) {
+        for sent in self.send_bundles_as(&bundles) {
             in_flight.add_bundle(sent);
         }
         let slots = parts.slots().filter(|_| !can_skip_rest(call.row, &merged));
@@ -111,7 +113,7 @@ impl ClusterHandle {
             merged.encode(out);
             return StartResult::Done;
         }
-        self.end_fan_out(call, FanOut { parts, guards, merged, in_flight, written, row, began })
+        self.end_fan_out(call, FanOut { parts, guards, merged, in_flight, written, context, began })
     }
 
     /// Returns whether the parts of a read may have seen only some of a transaction's writes.
@@ -124,8 +126,9 @@ impl ClusterHandle {
     /// Starts the remaining parts as earlier ones finish, and waits for all. If the command is a
     /// read that may have seen only some of a transaction's writes, runs it again as a transaction.
     fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
-        let FanOut { mut parts, guards, mut merged, mut in_flight, written, row, began } = fan_out;
-        let (cache, CommandCall { row: whole, db, proto, port, reply_limit: room, .. }) =
+        let FanOut { mut parts, guards, mut merged, mut in_flight, written, context, began } =
+            fan_out;
+        let (cache, CommandCall { row, db, proto, port, reply_limit: room, .. }) =
             (self.clone(), *call);
         let later = (!guards.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
         let connection = Arc::clone(call.order);
@@ -149,7 +152,7 @@ impl ClusterHandle {
                     let guards = &Arc::default();
                     let alone = CommandCall::standalone(row, args, guards, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
-                    let reply = cache.run_in_turn(&call, part.slot, guard);
+                    let reply = cache.run_in_turn(&call, &context, part.slot, guard);
                     in_flight.push(part.positions, reply);
                 } else if let Some(keys) = in_flight.merge_next(&mut merged).await {
                     looked_at += keys;
@@ -163,9 +166,10 @@ impl ClusterHandle {
             }
             if let Some(args) = later.filter(|_| cache.is_torn(began, &merged)) {
                 drop((merged, permit));
+                let command = OwnedCommand { row, db, args: args.into_args() };
                 let program =
-                    Program { row: whole, db, args: args.into_args(), proto, reply_limit: room };
-                return cache.run_transaction(program, &connection).await;
+                    Program { command, context: NO_CONTEXT.clone(), proto, reply_limit: room };
+                return cache.run_transaction(program, &connection).await.bytes;
             }
             acknowledgements(&written).await;
             let unknown = written.iter().filter_map(|write| cache.unknown_outcome(write, proto));

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::{Merge, ledger_age};
+use crate::command::Merge;
 use crate::limits::REPLY_LIMIT_MIN;
+use crate::peer::wire::operation::OperationReply;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 
 use super::call::error_reply;
@@ -23,10 +24,8 @@ pub(in crate::cluster) struct ReplyMerger {
     answer: MergeState,
     /// The bytes still available for the replies of further parts.
     reply_limit: usize,
-    /// Whether each reply begins with the age of its slot's ledger: the time since a transaction
-    /// over several slots last changed the slot.
-    has_ages: bool,
-    /// The lowest of those ages, in milliseconds.
+    /// The lowest ledger age that a part has reported: the milliseconds since a transaction over
+    /// several slots last changed the part's slot.
     ledger_age: Option<u64>,
 }
 
@@ -50,18 +49,7 @@ impl ReplyMerger {
             Merge::Array => MergeState::Values(vec![Bytes::new(); total]),
             Merge::Ok => MergeState::Ok,
         };
-        Self {
-            proto,
-            answer,
-            reply_limit: reply_limit.max(REPLY_LIMIT_MIN),
-            has_ages: false,
-            ledger_age: None,
-        }
-    }
-
-    /// Expects each reply to begin with a ledger age (see `command::ledger_age`).
-    pub(in crate::cluster) const fn expect_ages(&mut self) {
-        self.has_ages = true;
+        Self { proto, answer, reply_limit: reply_limit.max(REPLY_LIMIT_MIN), ledger_age: None }
     }
 
     /// Returns the age of the youngest ledger among the slots of the parts.
@@ -85,14 +73,17 @@ impl ReplyMerger {
         if self.has_failed() {
             return;
         }
-        let (age, reply) =
-            if self.has_ages { ledger_age::split_reply(reply) } else { (None, reply) };
-        self.ledger_age = self.ledger_age.into_iter().chain(age).min();
         if reply.starts_with(b"-") {
             self.answer = MergeState::Failed(reply);
         } else if let Err(text) = self.merge(positions, &reply) {
             self.answer = MergeState::Failed(error_reply(self.proto, text));
         }
+    }
+
+    /// Like [`Self::add`], for a reply that may report the age of its slot's ledger.
+    pub(in crate::cluster) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
+        self.ledger_age = self.ledger_age.into_iter().chain(reply.details.ledger_age).min();
+        self.add(positions, reply.bytes);
     }
 
     /// Merges a successful reply, or returns the error to send to the client instead.

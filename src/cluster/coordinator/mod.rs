@@ -5,14 +5,13 @@
 //! | step | file | task |
 //! |---|---|---|
 //! | `start` | `dispatch` | chooses the kind of execution by the command table |
-//! | `resolve_slot` | `key_slots` | hashes the key to its slot |
+//! | `resolve_slot` | `dispatch` | hashes the key to its slot |
 //! | `route_operation` | `send` | finds the slot's primary, using `ordering` and `route` |
 //! | `execute_locally` | `primary::local` | runs it, if this node is the primary |
 //! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone through `retry` |
 //!
-//! The module `primary` continues the path. If a command has keys in several slots, `resolve_slot`
-//! passes it to the module `transaction` instead, provided that it came from the client port and
-//! the cluster level has transactions.
+//! The module `primary` continues the path. For a command with several keys, and for a script,
+//! `dispatch` first asks the module `plan` whether it runs at one slot.
 //!
 //! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which the
 //! client may retry); or `outcome unknown`, for a write that was sent, was not answered, and is not
@@ -27,7 +26,6 @@ mod standalone;
 
 // One operation on one slot.
 pub(super) mod bundle;
-mod key_slots;
 pub(super) mod ordering;
 pub(super) mod peer_call;
 pub(super) mod retry;

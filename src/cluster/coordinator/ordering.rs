@@ -238,9 +238,7 @@ impl CommandOrder {
         if waited < LOCK_WAIT_MIN {
             return;
         }
-        // Log the name from the command table, because `args[0]` is not always the name: for a
-        // script of a user with limited ACL rights, it holds those rights. Omit the arguments of
-        // `EXEC`, which are encoded commands.
+        // Omit the arguments of `EXEC`, which are encoded commands.
         let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| row.id != Id::Exec);
         let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
         let mut waits = lock(&self.lock_waits);

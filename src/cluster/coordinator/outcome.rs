@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::cluster::replication::quorum::{PendingWrite, Verdict, acknowledgements};
 use crate::cluster::{ClusterHandle, StartResult};
 use crate::config::AcksShortfall;
+use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
 use crate::resp::{Proto, errors};
 
 use super::call::error_reply;
@@ -59,6 +60,37 @@ impl ClusterHandle {
             StartResult::Waiting(reply) => reply.await,
             StartResult::Bundled(_) => not_sent(proto),
         }
+    }
+
+    /// Calls `start` with a buffer and a place for details, and waits for the reply.
+    pub(in crate::cluster) async fn run_to_reply(
+        &self,
+        proto: Proto,
+        start: impl FnOnce(&mut Vec<u8>, &mut ReplyDetails) -> StartResult<OperationReply>,
+    ) -> OperationReply {
+        let mut out = Vec::new();
+        let mut details = ReplyDetails::default();
+        match start(&mut out, &mut details) {
+            StartResult::Done => OperationReply { bytes: out.into(), details },
+            StartResult::Written(awaited) => {
+                self.acknowledged(awaited, OperationReply { bytes: out.into(), details }, proto)
+                    .await
+            }
+            StartResult::Waiting(reply) => reply.await,
+            StartResult::Bundled(_) => not_sent(proto).into(),
+        }
+    }
+
+    /// Waits for a write's acknowledgements. Returns `reply`, unless the outcome is unknown.
+    pub(in crate::cluster) async fn acknowledged(
+        &self,
+        awaited: PendingWrite,
+        reply: OperationReply,
+        proto: Proto,
+    ) -> OperationReply {
+        acknowledgements(std::slice::from_ref(&awaited)).await;
+        let error = self.unknown_outcome(&awaited, proto);
+        error.map_or(reply, |error| OperationReply::new(OperationOutcome::Unknown, error))
     }
 }
 

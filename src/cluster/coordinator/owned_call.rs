@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::cluster::{ClusterState, CommandCall, CommandOrder, Port};
-use crate::command::CommandSpec;
+use crate::command::OwnedCommand;
+use crate::peer::wire::operation::OperationContext;
 use crate::resp::Proto;
-use crate::types::Db;
 
-/// An owned copy of a [`CommandCall`].
+/// An owned copy of a [`CommandCall`] and its context.
 pub(in crate::cluster) struct OwnedCall {
-    pub(in crate::cluster) row: &'static CommandSpec,
-    pub(in crate::cluster) args: Vec<Bytes>,
-    pub(in crate::cluster) db: Db,
+    pub(in crate::cluster) command: OwnedCommand,
+    pub(in crate::cluster) context: OperationContext,
     pub(in crate::cluster) proto: Proto,
     pub(in crate::cluster) port: Port,
     pub(in crate::cluster) reply_limit: usize,
@@ -21,11 +18,10 @@ pub(in crate::cluster) struct OwnedCall {
 }
 
 impl OwnedCall {
-    pub(in crate::cluster) fn of(call: &CommandCall<'_>) -> Self {
+    pub(in crate::cluster) fn of(call: &CommandCall<'_>, context: &OperationContext) -> Self {
         Self {
-            row: call.row,
-            args: call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
-            db: call.db,
+            command: OwnedCommand::copy(call.row, call.db, call.args),
+            context: context.clone(),
             proto: call.proto,
             port: call.port,
             reply_limit: call.reply_limit,
@@ -38,8 +34,9 @@ impl OwnedCall {
         args: &'a [&'a [u8]],
         shared: &ClusterState,
     ) -> CommandCall<'a> {
-        let Self { db, proto, port, reply_limit: room, .. } = *self;
-        let alone = CommandCall::standalone(self.row, args, &self.order, shared.clock.wall());
+        let OwnedCommand { row, db, .. } = self.command;
+        let Self { proto, port, reply_limit: room, .. } = *self;
+        let alone = CommandCall::standalone(row, args, &self.order, shared.clock.wall());
         CommandCall { db, proto, port, reply_limit: room, ..alone }
     }
 }

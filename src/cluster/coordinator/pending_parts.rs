@@ -3,10 +3,10 @@
 
 use std::mem;
 
-use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
+use crate::peer::wire::operation::OperationReply;
 use crate::runtime::tasks::BoxFuture;
 
 use super::bundle::{BundlePosition, BundleReply, SentBundle};
@@ -24,8 +24,8 @@ pub(super) struct PendingParts {
 }
 
 enum CallResult {
-    Part { positions: Positions, reply: Bytes },
-    Bundle { number: u32, replies: Vec<BundleReply> },
+    Part { positions: Positions, reply: OperationReply },
+    Bundle { number: u32, replies: Vec<BundleReply<OperationReply>> },
 }
 
 impl PendingParts {
@@ -39,7 +39,7 @@ impl PendingParts {
     }
 
     /// Adds a part that has its own call.
-    pub(super) fn push(&mut self, positions: Positions, reply: BoxFuture<'static, Bytes>) {
+    pub(super) fn push(&mut self, positions: Positions, reply: BoxFuture<'static, OperationReply>) {
         self.count += 1;
         self.calls.push(Box::pin(reply.map(|reply| CallResult::Part { positions, reply })));
     }
@@ -51,7 +51,10 @@ impl PendingParts {
     }
 
     /// Adds the call that answers the parts of a bundle.
-    pub(super) fn add_bundle(&mut self, SentBundle { number, replies }: SentBundle) {
+    pub(super) fn add_bundle(
+        &mut self,
+        SentBundle { number, replies }: SentBundle<OperationReply>,
+    ) {
         let result = replies.map(move |replies| CallResult::Bundle { number, replies });
         self.calls.push(Box::pin(result));
     }
@@ -62,7 +65,7 @@ impl PendingParts {
         match self.calls.next().await? {
             CallResult::Part { positions, reply } => {
                 self.count -= 1;
-                merged.add(&positions, reply);
+                merged.add_detailed(&positions, reply);
                 Some(positions.len())
             }
             CallResult::Bundle { number, replies } => {
@@ -76,7 +79,7 @@ impl PendingParts {
     fn merge_bundle(
         &mut self,
         number: u32,
-        replies: Vec<BundleReply>,
+        replies: Vec<BundleReply<OperationReply>>,
         merged: &mut ReplyMerger,
     ) -> usize {
         let mut bundled = mem::take(&mut self.bundled);
@@ -88,7 +91,7 @@ impl PendingParts {
             match result {
                 BundleReply::Reply(reply) => {
                     keys += positions.len();
-                    merged.add(&positions, reply);
+                    merged.add_detailed(&positions, reply);
                 }
                 BundleReply::Retry(reply) => self.push(positions, reply),
             }
@@ -106,8 +109,8 @@ mod tests {
     use crate::command::Merge;
     use crate::resp::Proto;
 
-    fn value(text: &str) -> Bytes {
-        format!("*1\r\n$1\r\n{text}\r\n").into()
+    fn value(text: &str) -> OperationReply {
+        bytes::Bytes::from(format!("*1\r\n$1\r\n{text}\r\n")).into()
     }
 
     #[tokio::test]

@@ -7,20 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::ClusterHandle;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::args_len;
 use crate::cluster::primary::eviction::edited_len;
-use crate::cluster::primary::execute::{ExecutionResult, Operation};
+use crate::cluster::primary::execute::{Disposition, ExecutionResult, Operation, ReplyTo};
 use crate::cluster::state::transfer_time;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
 use crate::cluster::view::Liveness;
-use crate::cluster::{ClusterHandle, StartResult};
 use crate::command::CommandSpec;
 use crate::command::table::parse::{is_repeatable, may_write};
 use crate::config::Acks;
 use crate::limits::FAILOVER_TIMEOUT;
-use crate::peer::wire::message::{PrimaryHint, Request, Response, SlotOperation};
-use crate::peer::wire::raw::Raw;
+use crate::peer::wire::envelope::{Envelope, ReplyDecoder};
+use crate::peer::wire::message::{PrimaryHint, Response};
+use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails, ReplyForm};
 use crate::peer::{Answer, Call, CallError};
 use crate::resp::{Proto, errors};
 use crate::types::{Instant, NodeId, Slot};
@@ -54,6 +55,7 @@ pub(in crate::cluster) struct ProxiedCommand {
     slot: Slot,
     proto: Proto,
     pub(in crate::cluster) request: Bytes,
+    decoder: ReplyDecoder,
     /// The transient memory charged for the request. Other commands may have to wait until it is
     /// released.
     permit: Option<MemoryPermit>,
@@ -68,7 +70,7 @@ pub(in crate::cluster) struct ProxiedCommand {
 
 /// The result of one attempt.
 pub(in crate::cluster) enum AttemptResult {
-    Reply(Bytes),
+    Reply(OperationReply),
     /// Not executed: the node is not the primary. It may name the node that is.
     NotPrimary(Option<PrimaryHint>),
     /// Not executed: other commands hold the memory that it needs.
@@ -104,12 +106,12 @@ impl ClusterHandle {
     /// request, and returns the command's position in the connection's command order.
     pub(in crate::cluster) fn proxied_command(
         &self,
-        row: &'static CommandSpec,
-        run: SlotOperation<'_>,
+        envelope: &Envelope<'_>,
         take_turn: impl FnOnce(usize) -> OrderGuard,
     ) -> ProxiedCommand {
+        let Envelope { row, run, .. } = envelope;
         let slot = run.slot;
-        let proto = proto_of(&run);
+        let proto = proto_of(run);
         let repeatable = is_repeatable(row, &run.args) || Rule::RepeatOnlyHarmless.is_broken();
         let effect = match (may_write(row, &run.args), repeatable) {
             (false, _) => Effect::Reads,
@@ -119,10 +121,10 @@ impl ClusterHandle {
         let stored = if repeatable {
             0
         } else {
-            edited_len(&self.shared.store, &self.shared.options, row, &run)
+            edited_len(&self.shared.store, &self.shared.options, row, run)
         };
         let permit = self.shared.transient_memory.charge(args_len(&run.args));
-        let request = Request::Run(run).encode();
+        let request = envelope.encode();
         let bytes = request.len() + stored;
         let timeout = self.shared.op_timeout_for(bytes);
         ProxiedCommand {
@@ -136,6 +138,7 @@ impl ClusterHandle {
             proto,
             turn: take_turn(request.len()),
             request,
+            decoder: envelope.reply_decoder(),
             permit,
             transfer: transfer_time(bytes),
             timeout,
@@ -148,16 +151,16 @@ impl ClusterHandle {
 impl ProxiedCommand {
     /// Waits for the answer to the first attempt, which ends most commands. `answers` is as for
     /// `read_answer`. The retry loop is boxed separately, because its future is much larger.
-    pub(in crate::cluster) async fn run(
+    pub(in crate::cluster) async fn run<R: ReplyForm>(
         mut self,
         target: Target,
         answers: u64,
         call: Call,
-    ) -> Bytes {
+    ) -> R {
         let answer = call.await;
         match self.read_answer(target, answers, answer) {
-            AttemptResult::Reply(reply) => self.served(reply),
-            tried => Box::pin(self.retry(Some((target, tried)))).await,
+            AttemptResult::Reply(reply) => self.served(reply).into(),
+            tried => Box::pin(self.retry(Some((target, tried)))).await.into(),
         }
     }
 
@@ -166,7 +169,7 @@ impl ProxiedCommand {
     pub(in crate::cluster) async fn retry(
         mut self,
         mut last: Option<(Target, AttemptResult)>,
-    ) -> Bytes {
+    ) -> OperationReply {
         let mut has_turn = false;
         let mut needs_primary = false;
         loop {
@@ -233,7 +236,7 @@ impl ProxiedCommand {
     fn note_lock_wait(&mut self, since: Instant) {
         let waited = self.cache.shared.clock.now().saturating_since(since);
         self.deadline += waited;
-        if let Some(Request::Run(run)) = Request::decode(&self.request) {
+        if let Some(Envelope { run, .. }) = Envelope::decode(&self.request) {
             self.turn.order().note_lock_wait(waited, self.row, &run.args);
         }
     }
@@ -244,7 +247,7 @@ impl ProxiedCommand {
         &mut self,
         addressee: Target,
         tried: AttemptResult,
-    ) -> ControlFlow<Bytes, Option<Target>> {
+    ) -> ControlFlow<OperationReply, Option<Target>> {
         match tried {
             AttemptResult::Reply(reply) => return ControlFlow::Break(self.served(reply)),
             AttemptResult::NotPrimary(hint) => {
@@ -298,8 +301,8 @@ impl ProxiedCommand {
         None
     }
 
-    fn served(&mut self, reply: Bytes) -> Bytes {
-        if self.perhaps_executed && reply.starts_with(b"-") {
+    fn served(&mut self, reply: OperationReply) -> OperationReply {
+        if self.perhaps_executed && reply.bytes.starts_with(b"-") {
             return self.fail("it was repeated, and then refused");
         }
         self.turn.set_outcome(if self.row.is_write() {
@@ -312,23 +315,25 @@ impl ProxiedCommand {
     }
 
     /// Ends the command without its reply. The error says whether it may have been executed.
-    fn fail(&mut self, why: &str) -> Bytes {
+    fn fail(&mut self, why: &str) -> OperationReply {
         let metrics = &self.cache.shared.metrics.cluster;
+        let reply =
+            |outcome, text: &str| OperationReply::new(outcome, error_reply(self.proto, text));
         if !self.perhaps_executed {
             metrics.proxied_failed.increment(1);
-            return error_reply(self.proto, &errors::try_again(why));
+            return reply(OperationOutcome::NotExecuted, &errors::try_again(why));
         }
         self.turn.set_outcome(CommandOutcome::Unknown);
         if Rule::UnknownIsReported.is_broken() {
-            return error_reply(self.proto, &errors::try_again(why));
+            return reply(OperationOutcome::NotExecuted, &errors::try_again(why));
         }
         metrics.proxied_failed.increment(1);
         metrics.outcome_unknown.increment(1);
-        error_reply(self.proto, &errors::outcome_unknown(why))
+        reply(OperationOutcome::Unknown, &errors::outcome_unknown(why))
     }
 
     /// Tries a read on the members of the replica set, except `addressee` and those that are gone.
-    async fn try_replicas(&mut self, addressee: NodeId) -> Option<Bytes> {
+    async fn try_replicas(&mut self, addressee: NodeId) -> Option<OperationReply> {
         let view = self.cache.view();
         let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);
         let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != addressee).collect();
@@ -366,12 +371,15 @@ impl ProxiedCommand {
 
     /// Returns the request, encoded for the given target.
     fn request_for(&self, Target { term, failover, .. }: Target) -> Bytes {
-        match Request::decode(&self.request) {
-            Some(Request::Run(run)) if self.is_long => {
-                Request::RunLong(SlotOperation { failover, term, ..run }).encode()
-            }
-            Some(Request::Run(run)) if (run.failover, run.term) != (failover, term) => {
-                Request::Run(SlotOperation { failover, term, ..run }).encode()
+        match Envelope::decode(&self.request) {
+            Some(mut envelope)
+                if self.is_long
+                    || (envelope.run.failover, envelope.run.term) != (failover, term) =>
+            {
+                envelope.is_long = self.is_long;
+                envelope.run.failover = failover;
+                envelope.run.term = term;
+                envelope.encode()
             }
             _ => self.request.clone(),
         }
@@ -386,51 +394,48 @@ impl ProxiedCommand {
             Ok(bytes) => bytes,
             Err(error) => return AttemptResult::without_reply(Err(error)),
         };
-        match Response::decode(&bytes) {
-            Some(Response::Reply(Raw(reply))) => AttemptResult::Reply(bytes.slice_ref(reply)),
-            Some(Response::ReplyUnder(term, Raw(reply))) => {
-                self.cache.shared.ownership.hints().set(self.slot, node, term);
-                AttemptResult::Reply(bytes.slice_ref(reply))
-            }
-            response => AttemptResult::without_reply(Ok(response)),
+        let Some((reply, term)) = self.decoder.reply(&bytes) else {
+            return AttemptResult::without_reply(Ok(Response::decode(&bytes)));
+        };
+        if term != 0 {
+            self.cache.shared.ownership.hints().set(self.slot, node, term);
         }
+        AttemptResult::Reply(reply)
     }
 
     async fn try_locally(&mut self, failover: bool) -> AttemptResult {
         let cache = self.cache.clone();
         let request = self.request.clone();
-        let mut out = Vec::new();
-        let Some(Request::Run(run)) = Request::decode(&request) else {
+        let Some(mut envelope) = Envelope::decode(&request) else {
             return AttemptResult::NotPrimary(None);
         };
-        let row = self.row;
-        let run = &SlotOperation { failover, term: 0, ..run };
-        let now = cache.shared.wall();
+        envelope.run.failover = failover;
+        envelope.run.term = 0;
+        let mut out = Vec::new();
+        let mut details = ReplyDetails::default();
         let mut executed = ExecutionResult::Long;
         if !self.is_long {
-            executed =
-                cache.execute_locally(Operation { row, run, now, place: None }, (&mut out).into());
+            let Envelope { row, run, context, .. } = &envelope;
+            let operation = Operation { row, run, context, now: cache.shared.wall(), place: None };
+            executed = cache.execute_locally(operation, ReplyTo::detailed(&mut out, &mut details));
         }
+        let mut reply = OperationReply { bytes: out.into(), details };
         if matches!(executed, ExecutionResult::Long) {
-            (executed, out) = Box::pin(cache.run_long_script(run)).await;
+            (executed, reply) = Box::pin(cache.run_long_script(&envelope)).await;
         }
-        let tried = match executed {
-            ExecutionResult::Done => AttemptResult::Reply(out.into()),
-            ExecutionResult::Waiting(awaited) => AttemptResult::Reply(
-                cache.finish(StartResult::Written(awaited), out, self.proto).await,
-            ),
-            ExecutionResult::NotPrimary(hint) => AttemptResult::NotPrimary(hint),
-            ExecutionResult::MemoryBusy => AttemptResult::MemoryBusy,
-            ExecutionResult::Long => AttemptResult::Long,
-            ExecutionResult::Locked => {
+        let tried = match executed.into() {
+            Disposition::Reply(None) => AttemptResult::Reply(reply),
+            Disposition::Reply(Some(awaited)) => {
+                AttemptResult::Reply(cache.acknowledged(awaited, reply, self.proto).await)
+            }
+            Disposition::Refuse(response) => AttemptResult::without_reply(Ok(Some(*response))),
+            Disposition::Park => {
                 let since = cache.shared.clock.now();
-                let response = cache.park_command(run).await;
+                let response = cache.park_command(&envelope).await;
                 self.note_lock_wait(since);
-                match Response::decode(&response) {
-                    Some(Response::Reply(Raw(reply)) | Response::ReplyUnder(_, Raw(reply))) => {
-                        AttemptResult::Reply(response.slice_ref(reply))
-                    }
-                    other => AttemptResult::without_reply(Ok(other)),
+                match self.decoder.reply(&response) {
+                    Some((reply, _)) => AttemptResult::Reply(reply),
+                    None => AttemptResult::without_reply(Ok(Response::decode(&response))),
                 }
             }
         };
@@ -456,7 +461,7 @@ impl ProxiedCommand {
         self.cache.shared.clock.now() >= self.deadline
     }
 
-    fn give_up(&mut self) -> Bytes {
+    fn give_up(&mut self) -> OperationReply {
         if self.was_busy {
             return self.fail(MEMORY_BUSY);
         }
@@ -473,6 +478,7 @@ mod tests {
     use crate::cluster::tests::{cache_beside, node, table};
     use crate::command::table::parse::resolve;
     use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::raw::Raw;
     use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
     use crate::ring::slot_of;
     use crate::store::SlotCopy;

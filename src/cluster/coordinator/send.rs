@@ -2,15 +2,19 @@
 //! the connection have finished.
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::primary::execute::{ExecutionResult, Operation};
+use crate::cluster::primary::execute::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
+use crate::peer::Directory as _;
+use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
 use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
@@ -25,14 +29,15 @@ impl ClusterHandle {
     /// sent to the primary at once, if it can follow those commands there in order. Failing that,
     /// it waits until they have finished.
     #[inline]
-    pub(in crate::cluster) fn route_operation(
+    pub(in crate::cluster) fn route_operation<R: ReplyForm>(
         &self,
         call: &CommandCall<'_>,
-        mut run: SlotOperation<'_>,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
+        context: &OperationContext,
+        slot: Slot,
+        reply: ReplyTo<'_>,
+    ) -> StartResult<R> {
         let me = self.shared.options.me;
-        let slot = run.slot;
+        let mut run = operation_of(call, slot);
         let row = call.row;
         let before = if Rule::CommandOrder.is_broken() {
             Predecessors::Nothing
@@ -57,7 +62,7 @@ impl ClusterHandle {
             let run = &run;
             let now = call.now;
             let place = call.place;
-            match self.execute_locally(Operation { row, run, now, place }, out.into()) {
+            match self.execute_locally(Operation { row, run, context, now, place }, reply) {
                 ExecutionResult::Done => return StartResult::Done,
                 ExecutionResult::Waiting(awaited) => return StartResult::Written(awaited),
                 ExecutionResult::NotPrimary(_)
@@ -68,30 +73,32 @@ impl ClusterHandle {
                 }
             }
         }
-        self.send_to_primary(call, run, target, before)
+        self.send_to_primary(call, context, run, target, before)
     }
 
     /// Sends an operation to `target`, or makes it wait for `before`, the connection's earlier
     /// commands that are still in flight.
     #[inline(never)]
-    fn send_to_primary(
+    fn send_to_primary<R: ReplyForm>(
         &self,
         call: &CommandCall<'_>,
+        context: &OperationContext,
         mut run: SlotOperation<'_>,
         target: Target,
         before: Predecessors,
-    ) -> StartResult {
+    ) -> StartResult<R> {
         let slot = run.slot;
         let row = call.row;
         (run.failover, run.term) = (target.failover, target.term);
-        if let Some(place) = self.add_to_bundle(call, &run, target.route()) {
+        if let Some(place) = self.add_to_bundle(call, context, &run, target.route()) {
             return StartResult::Bundled(place);
         }
         if let Some(bundles) = call.bundles {
             self.send_open(bundles);
         }
         let mut goes_now = before == Predecessors::Nothing;
-        let command = self.proxied_command(row, run, |largest| {
+        let envelope = Envelope::new(row, run, context, || self.shared.level());
+        let command = self.proxied_command(&envelope, |largest| {
             // A large request travels on a stream of its own instead of the ordered lane, and may
             // be refused for lack of capacity. Either could reorder commands. So it is not
             // pipelined behind another command, and none is pipelined behind it.
@@ -103,7 +110,7 @@ impl ClusterHandle {
         // which first checks that the replica to be asked answers a ping.
         let fails_over = target.failover && row.is_write();
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
-            return StartResult::Waiting(Box::pin(command.retry(None)));
+            return StartResult::Waiting(Box::pin(command.retry(None).map(R::from)));
         };
         let answers = self.shared.replication.answers_of(node);
         let sent = self.call(node, &command.request, false, command.transfer);
@@ -114,10 +121,13 @@ impl ClusterHandle {
     pub(in crate::cluster) fn run_in_turn(
         &self,
         call: &CommandCall<'_>,
+        context: &OperationContext,
         slot: Slot,
         turn: OrderGuard,
-    ) -> BoxFuture<'static, Bytes> {
-        Box::pin(self.proxied_command(call.row, operation_of(call, slot), |_| turn).retry(None))
+    ) -> BoxFuture<'static, OperationReply> {
+        let envelope =
+            Envelope::new(call.row, operation_of(call, slot), context, || self.shared.level());
+        Box::pin(self.proxied_command(&envelope, |_| turn).retry(None))
     }
 
     /// Runs an operation at the primary of `slot`. `db` does not apply to the commands inside an
@@ -134,7 +144,7 @@ impl ClusterHandle {
             if !cache.shared.transient_memory.has_capacity(args_len(call.args)) {
                 return call.refuse(&errors::try_again(MEMORY_BUSY), out);
             }
-            cache.route_operation(call, operation_of(call, slot), out)
+            cache.route_operation(call, &NO_CONTEXT, slot, out.into())
         };
         self.run_standalone(id.row(), db, args, options, start).await
     }

@@ -11,6 +11,7 @@ use crate::cluster::primary::execute::Operation;
 use crate::collections::HashRef;
 use crate::command::DROP_EXPIRED_FIELDS;
 use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::NO_CONTEXT;
 use crate::peer::wire::raw::Args;
 use crate::ring::slot_of;
 use crate::runtime::clock::SharedClock;
@@ -106,7 +107,13 @@ impl ClusterHandle {
         };
         let now = self.shared.clock.wall();
         let mut out = Vec::new();
-        let operation = Operation { row: &DROP_EXPIRED_FIELDS, run: &run, now, place: None };
+        let operation = Operation {
+            row: &DROP_EXPIRED_FIELDS,
+            run: &run,
+            context: &NO_CONTEXT,
+            now,
+            place: None,
+        };
         // The sweep does not wait for the replicas to acknowledge the removal.
         drop(self.execute_locally(operation, (&mut out).into()));
     }

@@ -16,16 +16,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::cluster::coordinator::call::{ReplyOptions, error_reply, null_reply};
+use crate::cluster::coordinator::call::{ReplyOptions, StartFn, error_reply, null_reply};
 use crate::cluster::coordinator::merge::ReplyMerger;
 use crate::cluster::coordinator::split::CommandSplitter;
-use crate::cluster::script::needs_many_slots;
 use crate::cluster::transaction::multi::{Queued, Transaction, is_message, splits};
 use crate::cluster::transaction::watch::{WatchedKey, are_equal, watches};
 use crate::cluster::{ClusterHandle, Port};
 use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Id, Runs, WatchedState, transaction};
+use crate::command::{CommandSpec, Id, OwnedCommand, Runs, WatchedState, transaction};
 use crate::limits::{CONSISTENT_READ_ATTEMPTS_MAX, CONSISTENT_READ_KEYS_MAX, READ_AHEAD_MAX};
+use crate::peer::wire::legacy::outcome_of;
+use crate::peer::wire::operation::{NO_CONTEXT, OperationOutcome};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
@@ -64,6 +65,8 @@ type KeysBySlot = BTreeMap<Slot, Vec<(Db, Bytes)>>;
 /// A transaction in progress.
 struct Execution {
     cache: ClusterHandle,
+    /// Starts a command outside any part.
+    start: StartFn,
     proto: Proto,
     port: Port,
     room: usize,
@@ -77,7 +80,7 @@ struct Execution {
     part_of: BTreeMap<Slot, usize>,
     /// The pub/sub messages to publish after `parts` have run, with their positions in the
     /// transaction.
-    messages: Vec<(usize, &'static CommandSpec, Vec<Bytes>)>,
+    messages: Vec<(usize, OwnedCommand)>,
     /// Whether any part has run, or may have.
     has_begun: bool,
 }
@@ -87,6 +90,7 @@ impl ClusterHandle {
     pub(in crate::cluster) fn transact_by_slot(
         &self,
         transaction: Transaction,
+        start: StartFn,
     ) -> BoxFuture<'static, Bytes> {
         let Transaction { commands, watched, proto, port, reply_limit: room, .. } = transaction;
         let mut of_slots: BTreeMap<Slot, Vec<WatchedKey>> = BTreeMap::new();
@@ -95,6 +99,7 @@ impl ClusterHandle {
         }
         let execution = Execution {
             cache: self.clone(),
+            start,
             proto,
             port,
             room,
@@ -112,9 +117,6 @@ impl ClusterHandle {
 
 impl Execution {
     async fn run(mut self, commands: Vec<Queued>) -> Bytes {
-        if self.port == Port::Cluster && !are_equal(self.slots(&commands)) {
-            return error_reply(self.proto, errors::CROSSSLOT);
-        }
         if commands.iter().filter_map(Queued::row).any(|row| row.runs == Runs::Script) {
             if let Some(reply) = Box::pin(self.run_with_scripts(&commands)).await {
                 return reply;
@@ -181,7 +183,7 @@ impl Execution {
             self.maybe_yield().await;
         }
         match self.run_parts(true).await {
-            Some(whole) if needs_many_slots(&whole) => {
+            Some(whole) if outcome_of(&whole) == OperationOutcome::NeedsManySlots => {
                 self.answers.clear();
                 self.messages.clear();
                 None
@@ -204,8 +206,8 @@ impl Execution {
     /// Publishes the deferred pub/sub messages. Called after the parts that were collected together
     /// with these messages have run.
     async fn publish(&mut self) {
-        for (place, row, args) in std::mem::take(&mut self.messages) {
-            let reply = self.run_keyspace_command(row, Db::default(), &args).await;
+        for (place, OwnedCommand { row, db, args }) in std::mem::take(&mut self.messages) {
+            let reply = self.run_keyspace_command(row, db, &args).await;
             self.answer(place, &[], reply);
         }
     }
@@ -227,8 +229,8 @@ impl Execution {
         let place = self.answers.len();
         let (row, db, args) = match command {
             Queued::Done(reply) => return self.answers.push(CommandReply::Complete(reply)),
-            Queued::Command { row, args, .. } if is_message(row) => {
-                self.messages.push((place, row, args));
+            Queued::Command { row, db, args } if is_message(row) => {
+                self.messages.push((place, OwnedCommand { row, db, args }));
                 return self.answers.push(CommandReply::Missing);
             }
             Queued::Command { row, db, args } => (row, db, args),
@@ -320,7 +322,7 @@ impl Execution {
                 PartOutcome::Failed(error) if is_alone => return Some(error),
                 PartOutcome::Failed(error) => error,
             };
-            self.has_begun |= errors::is_outcome_unknown(&error);
+            self.has_begun |= outcome_of(&error) == OperationOutcome::Unknown;
             for (place, values) in &part.positions {
                 self.answer(*place, values, error.clone());
             }
@@ -394,7 +396,7 @@ impl Execution {
                 db,
                 args,
                 ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.room },
-                ClusterHandle::start,
+                |cache, call, out| (self.start)(cache, call, &NO_CONTEXT, out),
             )
             .await
     }
@@ -506,7 +508,7 @@ mod tests {
             reply_limit: usize::MAX,
             order: Arc::default(),
         };
-        cache.transact_by_slot(transaction).await
+        cache.transact_by_slot(transaction, ClusterHandle::start_with).await
     }
 
     /// Clients repeat a transaction whose reply is null. If the first part had run, its counter

@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{error_reply, operation_of};
+use crate::cluster::coordinator::call::error_reply;
 use crate::cluster::coordinator::owned_call::OwnedCall;
 use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
+use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
-use crate::command::{self, Id, MemoryKeyspace, OwnedEntries, transaction};
+use crate::command::{self, Id, MemoryKeyspace, OwnedEntries, Runs, transaction};
 use crate::limits::FAN_OUT_STEP;
+use crate::peer::wire::operation::NO_CONTEXT;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
 
@@ -31,10 +32,10 @@ struct PendingFetch {
 
 impl ClusterHandle {
     /// Starts a read-only command whose keys are in several slots. Returns `None` if the command is
-    /// a write, has more than `FAN_OUT_STEP` distinct keys, or did not come from the client port.
+    /// a write, has more than `FAN_OUT_STEP` distinct keys, or is a whole transaction.
     pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<StartResult> {
         let names: BTreeSet<&[u8]> = keys(call.row, call.args).collect();
-        if call.port != Port::Client || call.row.is_write() || names.len() > FAN_OUT_STEP {
+        if call.row.runs != Runs::Slot || call.row.is_write() || names.len() > FAN_OUT_STEP {
             return None;
         }
         if let Some(bundles) = call.bundles {
@@ -54,12 +55,12 @@ impl ClusterHandle {
             let one = CommandCall::standalone(Id::Exec.row(), &args, call.order, call.now);
             let one = CommandCall { reply_limit: room, ..one };
             let mut out = Vec::new();
-            let started = self.route_operation(&one, operation_of(&one, slot_of(name)), &mut out);
+            let started = self.route_operation(&one, &NO_CONTEXT, slot_of(name), (&mut out).into());
             PendingFetch { key, started, out }
         };
         let fetches: Vec<PendingFetch> = names.into_iter().map(ask).collect();
         let cache = self.clone();
-        let owned = OwnedCall::of(call);
+        let owned = OwnedCall::of(call, &NO_CONTEXT);
         Some(StartResult::Waiting(Box::pin(
             async move { cache.run_gathered(owned, fetches).await },
         )))
@@ -92,7 +93,7 @@ impl ClusterHandle {
         let seed = shared.store.hash_seed();
         let run = async move {
             let _is_held = room;
-            let db = owned.db;
+            let db = owned.command.db;
             let mut entries = OwnedEntries::new();
             let mut keyspace =
                 MemoryKeyspace { entries: &mut entries, db, now, max_value_size, seed };
@@ -107,10 +108,10 @@ impl ClusterHandle {
                     }
                 }
             }
-            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+            let args = owned.command.borrowed_args();
             let mut out = Vec::new();
             let mut reply = Encoder::within(&mut out, proto, owned.reply_limit);
-            command::execute(owned.row, &args, &mut keyspace, &mut reply);
+            command::execute(owned.command.row, &args, &mut keyspace, &mut reply);
             Bytes::from(out)
         };
         if bytes <= INLINE_BYTES_MAX {

@@ -32,8 +32,10 @@ use crate::cluster::transaction::{answer_plainly, selected};
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall};
 use crate::command::table::parse::keys;
 use crate::command::{
-    CommandSpec, Flags, Id, Runs, WatchedState, restricted_script, table, transaction,
+    CommandSpec, Flags, Id, OwnedCommand, Runs, WatchedState, table, transaction,
 };
+use crate::peer::wire::legacy::outcome_of;
+use crate::peer::wire::operation::{NO_CONTEXT, OperationOutcome};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
@@ -67,10 +69,8 @@ const fn stop_error(stop: Stop) -> &'static str {
 
 /// A command that the script has issued, and its reply.
 struct ScriptStep {
-    row: &'static CommandSpec,
-    db: Db,
+    command: OwnedCommand,
     proto: Proto,
-    args: Vec<Bytes>,
     reply: Bytes,
 }
 
@@ -114,7 +114,7 @@ async fn wait_for_permit<'s>(
     call: &OwnedCall,
 ) -> Option<SemaphorePermit<'s>> {
     let [of_all, of_slots] = &scripts.wide;
-    let is_of_all = call.args.get(1).is_some_and(|text| may_scan_keyspace(text));
+    let is_of_all = call.command.args.get(1).is_some_and(|text| may_scan_keyspace(text));
     let permits = if is_of_all { of_all } else { of_slots };
     within(scripts.time_limit(), permits.acquire()).await?.ok()
 }
@@ -190,7 +190,7 @@ impl ClusterHandle {
 impl ScriptStep {
     /// Returns the size of the arguments and the reply, in bytes.
     fn bytes(&self) -> usize {
-        self.args.iter().chain([&self.reply]).map(Bytes::len).sum()
+        self.command.args.iter().chain([&self.reply]).map(Bytes::len).sum()
     }
 }
 
@@ -212,17 +212,18 @@ impl ClusterHandle {
         looked: &mut ReadSet,
         room: usize,
     ) -> Option<Bytes> {
+        let OwnedCommand { row, db, .. } = step.command;
         let names: Vec<Bytes> = {
-            let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
-            keys(step.row, &args).map(Bytes::copy_from_slice).collect()
+            let args = step.command.borrowed_args();
+            keys(row, &args).map(Bytes::copy_from_slice).collect()
         };
         let mut slots = names.iter().map(|name| slot_of(name));
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot));
-        let is_at_slots = matches!(step.row.runs, Runs::Slot | Runs::FanOut(_));
+        let is_at_slots = matches!(row.runs, Runs::Slot | Runs::FanOut(_));
         let slot = slot.filter(|_| is_at_slots && !looked.has_written);
         let options = ReplyOptions { proto: step.proto, port: script.port, reply_limit: room };
         let mut args = transaction::begin();
-        if step.row.is_write() && !looked.has_written {
+        if row.is_write() && !looked.has_written {
             for (other, watched) in &looked.by_slot {
                 if Some(*other) == slot {
                     args = watches(watched);
@@ -234,32 +235,34 @@ impl ClusterHandle {
             }
         }
         let Some(slot) = slot else {
-            looked.has_written |= step.row.is_write();
+            looked.has_written |= row.is_write();
             if is_at_slots && !looked.has_written {
                 // Watch the keys before reading them, so that a change in between restarts the
                 // script.
-                let seen = self.watch(script.port, step.db, step.proto, names);
+                let seen = self.watch(script.port, db, step.proto, names);
                 for key in within(self.shared.scripts.time_limit(), seen).await?.ok()? {
                     looked.by_slot.entry(slot_of(&key.key)).or_default().push(key);
                 }
             }
             return Some(self.run_anywhere(script, start, step, room).await);
         };
-        transaction::put(&mut args, step.row, step.db, step.args.iter().cloned());
-        for name in names.iter().filter(|_| !step.row.is_write()) {
-            transaction::put_watch(&mut args, step.db, name.clone(), None);
+        transaction::put(&mut args, row, db, step.command.args.iter().cloned());
+        for name in names.iter().filter(|_| !row.is_write()) {
+            transaction::put_watch(&mut args, db, name.clone(), None);
         }
         let reply = self.run_at(Id::Exec, slot, Db::default(), &args, options).await;
         if is_null(&reply) {
             return None;
         }
-        looked.has_written = errors::is_outcome_unknown(&reply);
+        looked.has_written = outcome_of(&reply) == OperationOutcome::Unknown;
         let Some(replies) = elements(&reply) else { return Some(reply) };
         let (reply, seen) = replies.split_first()?;
-        looked.has_written = step.row.is_write() && !reply.starts_with(b"-");
+        looked.has_written = row.is_write() && !reply.starts_with(b"-");
         let watched = looked.by_slot.entry(slot).or_default();
         for (key, seen) in names.into_iter().zip(seen) {
-            let (db, Some(seen)) = (step.db, WatchedState::from_reply(seen)) else { continue };
+            let Some(seen) = WatchedState::from_reply(seen) else {
+                continue;
+            };
             match watched.iter().find(|known| known.db == db && known.key == key) {
                 Some(known) if known.seen != seen => return None,
                 Some(_) => {}
@@ -279,26 +282,29 @@ impl ClusterHandle {
         step: &ScriptStep,
         room: usize,
     ) -> Bytes {
-        let args: Vec<&[u8]> = step.args.iter().map(|arg| &**arg).collect();
+        let args = step.command.borrowed_args();
         let mut out = Vec::new();
-        if !matches!(step.row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes) {
+        if !matches!(
+            step.command.row.runs,
+            Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes
+        ) {
             let mut reply = Encoder::new(&mut out, step.proto);
-            answer_plainly(&self.shared, step.row, &args, &mut reply);
+            answer_plainly(&self.shared, step.command.row, &args, &mut reply);
             return out.into();
         }
         let now = self.shared.clock.wall();
         // The script's reads are watched, so only primaries may answer them.
         script.order.set_watching(true);
-        let alone = CommandCall::standalone(step.row, &args, &script.order, now);
+        let alone = CommandCall::standalone(step.command.row, &args, &script.order, now);
         let call = CommandCall {
-            db: step.db,
+            db: step.command.db,
             proto: step.proto,
             port: script.port,
             reply_limit: room,
             ..alone
         };
-        let started = start(self, &call, &mut out);
-        if step.row.flags.has(Flags::BLOCKING) {
+        let started = start(self, &call, &NO_CONTEXT, &mut out);
+        if step.command.row.flags.has(Flags::BLOCKING) {
             // A script never waits for data: the command makes one attempt, and then times out.
             script.order.unblock();
         }
@@ -326,14 +332,14 @@ impl ClusterState {
         random_seed: u64,
     ) -> Option<Bytes> {
         let Replay { steps, channel: line } = replay;
-        let args: Vec<&[u8]> = script.args.iter().map(|arg| &**arg).collect();
+        let args = script.command.borrowed_args();
         let (Ok(EvalArgs { keys, arguments }), Some(text)) = (EvalArgs::of(&args), args.get(1))
         else {
             return Some(error_reply(script.proto, errors::SYNTAX));
         };
-        let is_read_only = is_read_only(script.row);
+        let is_read_only = is_read_only(script.command.row);
         let memory = self.transient_memory.limit();
-        let rights = restricted_script::rights(script.row, &args);
+        let rights = script.context.rights_of(0);
         let call = Call {
             text,
             function: None,
@@ -348,7 +354,7 @@ impl ClusterState {
             shared: self,
             steps,
             next: 0,
-            db: script.db,
+            db: script.command.db,
             channel: line,
             since: None,
             is_reply_pending: false,
@@ -399,7 +405,7 @@ impl Commands for Replayer<'_> {
     ) -> Result<(), Stop> {
         self.next += 1;
         if let Some(step) = self.steps.get(self.next - 1) {
-            let is_same = step.args.iter().map(|arg| &**arg).eq(args.iter().copied());
+            let is_same = step.command.args.iter().map(|arg| &**arg).eq(args.iter().copied());
             if is_same {
                 self.db = selected(row, args).unwrap_or(self.db);
                 reply.encoded(&step.reply);
@@ -415,9 +421,8 @@ impl Commands for Replayer<'_> {
         if std::mem::replace(&mut self.is_reply_pending, true) {
             return Err(Stop::Restart);
         }
-        let own = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let step =
-            ScriptStep { row, db: self.db, proto: reply.proto(), args: own, reply: Bytes::new() };
+        let command = OwnedCommand::copy(row, self.db, args);
+        let step = ScriptStep { command, proto: reply.proto(), reply: Bytes::new() };
         // The receiver is dropped if the client has disconnected.
         self.channel.steps.try_send(step).map_err(|_| Stop::Restart)?;
         let received =
@@ -452,7 +457,8 @@ mod tests {
         let order = Arc::default();
         let now = cache.shared.clock.wall();
         let call = CommandCall::standalone(resolve(&args).unwrap(), &args, &order, now);
-        let script = cache.run_by_command(OwnedCall::of(&call), ClusterHandle::start);
+        let script =
+            cache.run_by_command(OwnedCall::of(&call, &NO_CONTEXT), ClusterHandle::start_with);
         within(Duration::from_mins(1), script).await
     }
 

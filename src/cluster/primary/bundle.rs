@@ -4,17 +4,18 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::ClusterHandle;
-use crate::cluster::coordinator::bundle::{INITIAL_CAPACITY, REPLY, RESPONSE, may_be_bundled};
+use crate::cluster::coordinator::bundle::{INITIAL_CAPACITY, may_be_bundled};
 use crate::cluster::coordinator::call::proto_of;
-use crate::cluster::primary::execute::{ExecutionResult, Operation};
+use crate::cluster::primary::execute::{Disposition, ExecutionResult, Operation};
 use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::CommandSpec;
-use crate::command::table::{self, parse};
+use crate::command::table::parse;
 use crate::limits::READ_AHEAD_MAX;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::message::{HEAD_MAX, Response, SlotOperation};
+use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE};
+use crate::peer::wire::message::{HEAD_MAX, Response};
+use crate::peer::wire::operation::ReplyDetails;
 use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Slot, WallMillis};
@@ -47,22 +48,18 @@ impl ClusterHandle {
         let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
         let mut runs = parts(bundle).peekable();
         let mut number = 0;
-        let mut next: SmallVec<[Option<(&CommandSpec, SlotOperation<'_>)>; READ_AHEAD_MAX]> =
-            SmallVec::new();
+        let mut next: SmallVec<[Option<Envelope<'_>>; READ_AHEAD_MAX]> = SmallVec::new();
         let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
-        let read = |part| {
-            SlotOperation::read(part).and_then(|run| Some((table::by_wire(run.command)?, run)))
-        };
-        let place = |one: &Option<(&CommandSpec, SlotOperation<'_>)>| {
-            let (row, run) = one.as_ref()?;
+        let place = |one: &Option<Envelope<'_>>| {
+            let Envelope { row, run, .. } = one.as_ref()?;
             Some(store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
         };
         while runs.peek().is_some() {
             next.clear();
-            next.extend(runs.by_ref().take(READ_AHEAD_MAX).map(read));
+            next.extend(runs.by_ref().take(READ_AHEAD_MAX).map(Envelope::of_part));
             places.clear();
             places.extend(next.iter().map(place));
-            let writes = next.iter().flatten().filter(|(row, _)| row.is_write()).count();
+            let writes = next.iter().flatten().filter(|one| one.row.is_write()).count();
             answering.written.reserve(writes);
             answering.numbers.reserve(writes);
             store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
@@ -80,36 +77,41 @@ impl ClusterHandle {
         &self,
         number: usize,
         now: WallMillis,
-        one: Option<&(&CommandSpec, SlotOperation<'_>)>,
+        one: Option<&Envelope<'_>>,
         place: Option<&KeyPlace>,
         answering: &mut BundleAnswer,
     ) {
         let BundleAnswer { out, permits, written, numbers, refused } = answering;
         let mut permit = None;
         put(out, |out| {
-            let Some((row, run)) = one.filter(|(row, _)| may_be_bundled(row)) else {
+            let Some(envelope) = one.filter(|one| may_be_bundled(one.row)) else {
                 out.push(RESPONSE);
                 return out.extend_from_slice(&Response::Unsupported.encode());
             };
             let start = out.len();
             out.push(REPLY);
-            let operation = Operation { row, run, now, place };
+            let Envelope { row, run, context, .. } = envelope;
+            let operation = Operation { row, run, context, now, place };
             let executed = if refused.contains(&run.slot) {
                 ExecutionResult::MemoryBusy
+            } else if envelope.wants_details() {
+                let mut details = ReplyDetails::default();
+                let executed =
+                    self.execute_proxied(operation, out, Some(&mut details), &mut permit);
+                envelope.add_details(&details, out, start);
+                executed
             } else {
-                self.execute_proxied(operation, out, &mut permit)
+                self.execute_proxied(operation, out, None, &mut permit)
             };
-            let response = match executed {
-                ExecutionResult::Done => return,
-                ExecutionResult::Waiting(awaited) => {
+            let response = match executed.into() {
+                Disposition::Reply(None) => return,
+                Disposition::Reply(Some(awaited)) => {
                     written.push(awaited);
                     return numbers.push((number, proto_of(run)));
                 }
-                ExecutionResult::NotPrimary(hint) => Response::NotPrimary(hint),
-                ExecutionResult::MemoryBusy => Response::MemoryBusy,
-                ExecutionResult::Long => Response::Long,
-                ExecutionResult::Locked => {
-                    let ticket = self.issue_ticket(|| self.park_command(run));
+                Disposition::Refuse(response) => *response,
+                Disposition::Park => {
+                    let ticket = self.issue_ticket(|| self.park_command(envelope));
                     refused.extend(ticket.is_none().then_some(run.slot));
                     ticket.map_or(Response::MemoryBusy, Response::Parked)
                 }

@@ -293,6 +293,7 @@ mod tests {
     use crate::command;
     use crate::peer::wire::bundle::parts;
     use crate::peer::wire::message::{EventCursor, Response};
+    use crate::peer::wire::operation::NO_CONTEXT;
     use crate::peer::wire::raw::Args;
     use crate::store::SlotCopy;
     use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
@@ -317,7 +318,7 @@ mod tests {
         let (row, run) = operation(args);
         let mut out = Vec::new();
         let now = shared.clock.wall();
-        let operation = Operation { row, run: &run, now, place: None };
+        let operation = Operation { row, run: &run, context: &NO_CONTEXT, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(!matches!(executed, ExecutionResult::NotPrimary(_)), "this node is the primary");
         String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
@@ -431,7 +432,7 @@ mod tests {
         let row = command::table::by_wire(command).expect("a known command");
         let mut out = Vec::new();
         let now = shared.clock.wall();
-        let operation = Operation { row, run: &run, now, place: None };
+        let operation = Operation { row, run: &run, context: &NO_CONTEXT, now, place: None };
         let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)));
         String::from_utf8(out).expect("it is text")
@@ -489,7 +490,13 @@ mod tests {
         let count_events = |args: &[&[u8]], shortage| {
             let start = read(EventCursor::default()).next;
             let (row, run) = operation(args);
-            let operation = Operation { row, run: &run, now: shared.clock.wall(), place: None };
+            let operation = Operation {
+                row,
+                run: &run,
+                context: &NO_CONTEXT,
+                now: shared.clock.wall(),
+                place: None,
+            };
             let mut shard = shared.store.lock(run.slot);
             let mut keyspace = SlotKeyspace::new(&shared, &mut shard, operation);
             keyspace.shortage = shortage;

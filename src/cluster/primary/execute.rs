@@ -3,7 +3,7 @@
 //! for the replicas.
 
 use crate::cluster::ClusterState;
-use crate::cluster::coordinator::call::proto_of;
+use crate::cluster::coordinator::call::{error_reply, proto_of};
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::primary::eviction::reserve_memory;
 use crate::cluster::primary::eviction::{memory_needed, needs_memory};
@@ -13,10 +13,11 @@ use crate::cluster::replication::quorum::PendingWrite;
 use crate::cluster::transaction::Access;
 use crate::cluster::view::View;
 use crate::command::table::parse;
-use crate::command::{CommandSpec, Flags, blocking, transaction};
+use crate::command::{CommandSpec, Flags, Keyspace as _, blocking, transaction};
 use crate::limits::{LANE_PAYLOAD_MAX, RESERVE_ATTEMPTS_MAX};
-use crate::peer::wire::message::{PrimaryHint, SlotOperation};
-use crate::resp::{Encoder, GrowthCheck, errors};
+use crate::peer::wire::message::{PrimaryHint, Response, SlotOperation};
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use crate::resp::{GrowthCheck, errors};
 use crate::store::{KeyPlace, Shard, SlotHeader};
 use crate::types::{Key, Slot, WallMillis};
 
@@ -41,11 +42,36 @@ pub(in crate::cluster) enum ExecutionResult {
     Locked,
 }
 
+/// The next step for the node that has tried to execute an operation.
+pub(in crate::cluster) enum Disposition {
+    /// Send the reply, after the acknowledgements of the write if there is one.
+    Reply(Option<PendingWrite>),
+    /// Send this response instead.
+    Refuse(Box<Response<'static>>),
+    /// Add the operation to the slot's queue for key locks.
+    Park,
+}
+
+impl From<ExecutionResult> for Disposition {
+    #[inline]
+    fn from(executed: ExecutionResult) -> Self {
+        Self::Refuse(Box::new(match executed {
+            ExecutionResult::Done => return Self::Reply(None),
+            ExecutionResult::Waiting(awaited) => return Self::Reply(Some(awaited)),
+            ExecutionResult::Locked => return Self::Park,
+            ExecutionResult::NotPrimary(hint) => Response::NotPrimary(hint),
+            ExecutionResult::MemoryBusy => Response::MemoryBusy,
+            ExecutionResult::Long => Response::Long,
+        }))
+    }
+}
+
 /// An operation that this node is to execute.
 #[derive(Clone, Copy)]
 pub(in crate::cluster) struct Operation<'o, 'a> {
     pub(in crate::cluster) row: &'o CommandSpec,
     pub(in crate::cluster) run: &'o SlotOperation<'a>,
+    pub(in crate::cluster) context: &'o OperationContext,
     /// The time at which it runs.
     pub(in crate::cluster) now: WallMillis,
     /// The store location of its first key, if that was already computed.
@@ -57,19 +83,42 @@ pub(in crate::cluster) struct ReplyTo<'a> {
     pub(in crate::cluster) out: &'a mut Vec<u8>,
     /// Called for permission before a long reply grows.
     pub(in crate::cluster) grows: Option<GrowthCheck<'a>>,
+    /// The place for the reply's details, if the caller needs them.
+    pub(in crate::cluster) details: Option<&'a mut ReplyDetails>,
 }
 
-impl ReplyTo<'_> {
+impl<'a> ReplyTo<'a> {
+    /// Creates a destination for a reply and its details.
+    pub(in crate::cluster) const fn detailed(
+        out: &'a mut Vec<u8>,
+        details: &'a mut ReplyDetails,
+    ) -> Self {
+        Self { out, grows: None, details: Some(details) }
+    }
+
+    /// Appends an encoded reply, and stores its details.
+    pub(in crate::cluster) fn append(&mut self, bytes: &[u8], details: ReplyDetails) {
+        self.out.extend_from_slice(bytes);
+        if let Some(place) = &mut self.details {
+            **place = details;
+        }
+    }
+
+    /// Like [`Self::append`], for a complete reply.
+    pub(in crate::cluster) fn put(&mut self, reply: OperationReply) {
+        self.append(&reply.bytes, reply.details);
+    }
+
     /// Reborrows the destination.
     fn reborrow(&mut self) -> ReplyTo<'_> {
         let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
-        ReplyTo { out: self.out, grows }
+        ReplyTo { out: self.out, grows, details: self.details.as_deref_mut() }
     }
 }
 
 impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
     fn from(out: &'a mut Vec<u8>) -> Self {
-        Self { out, grows: None }
+        Self { out, grows: None, details: None }
     }
 }
 
@@ -101,6 +150,11 @@ impl ClusterState {
             return obstacle;
         }
         SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply.reborrow());
+        if operation.context.wants_ledger_age
+            && let Some(details) = reply.details
+        {
+            details.ledger_age = SlotKeyspace::new(self, &mut shard, operation).ledger_age();
+        }
         self.observe_operation(&mut shard, operation, reply.out.len() - start);
         ExecutionResult::Done
     }
@@ -116,13 +170,13 @@ impl ClusterState {
     ) -> ExecutionResult {
         let Operation { row, run, .. } = operation;
         let start = reply.out.len();
-        let refuse = |out: &mut Vec<u8>, text| {
-            out.truncate(start);
-            Encoder::new(out, proto_of(run)).error(text);
+        let refuse = |mut reply: ReplyTo<'_>, text| {
+            reply.out.truncate(start);
+            reply.put(error_reply(proto_of(run), text).into());
             ExecutionResult::Done
         };
         if let Some(refusal) = self.refusal(run.slot) {
-            return refuse(reply.out, refusal);
+            return refuse(reply, refusal);
         }
         let bytes = memory_needed(run);
         let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
@@ -159,7 +213,7 @@ impl ClusterState {
                 keyspace.permit = permit;
                 keyspace.may_repeat = more == 0;
                 keyspace.enable_replication(&view, bytes);
-                keyspace.tag_events(row, run);
+                keyspace.tag_events(operation.context.writer);
                 keyspace.run(row, run, reply.reborrow());
                 let Some(short) = keyspace.shortage else {
                     let written = keyspace.end();
@@ -175,7 +229,7 @@ impl ClusterState {
             }
         }
         self.metrics.store.refused.increment(1);
-        refuse(reply.out, errors::OOM)
+        refuse(reply, errors::OOM)
     }
 
     /// Returns whether a pop would take an item for which a blocked client has been woken.

@@ -5,13 +5,14 @@ use bytes::Bytes;
 use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::call::proto_of;
 use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::{CommandSpec, Id};
+use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{HEAD_MAX, Response, SlotOperation};
-use crate::peer::wire::raw::Raw;
+use crate::peer::wire::envelope::Envelope;
+use crate::peer::wire::message::HEAD_MAX;
+use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
 
-use super::execute::{ExecutionResult, Operation, ReplyTo};
+use super::execute::{Disposition, ExecutionResult, Operation, ReplyTo};
 
 /// The initial capacity of a reply buffer. Most replies are shorter.
 const REPLY_LEN: usize = 256;
@@ -20,19 +21,21 @@ impl ClusterHandle {
     /// Executes a peer's operation. A long reply holds transient memory until it is sent.
     pub(in crate::cluster) fn execute_for_peer(
         &self,
-        row: &CommandSpec,
-        run: &SlotOperation<'_>,
+
+        envelope: &Envelope<'_>,
     ) -> (ExecutionResult, Bytes) {
         let mut out = Vec::with_capacity(REPLY_LEN);
         let mut permit = None;
+        let mut details = ReplyDetails::default();
         out.resize(HEAD_MAX, 0);
-        let operation = Operation { row, run, now: self.shared.clock.wall(), place: None };
-        let executed = self.execute_proxied(operation, &mut out, &mut permit);
+        let Envelope { row, run, context, .. } = envelope;
+        let operation = Operation { row, run, context, now: self.shared.clock.wall(), place: None };
+        let executed = self.execute_proxied(operation, &mut out, Some(&mut details), &mut permit);
         if matches!(executed, ExecutionResult::MemoryBusy) {
             return (executed, Bytes::new());
         }
         let term = if run.term == 0 { self.shared.own_term(run.slot) } else { 0 };
-        let start = Response::reply_in_place(term, &mut out);
+        let start = envelope.response_in_place(term, &details, &mut out);
         let reply = match permit {
             Some(room) => room.hold(out),
             None => out.into(),
@@ -46,6 +49,7 @@ impl ClusterHandle {
         &self,
         operation: Operation<'_, '_>,
         out: &mut Vec<u8>,
+        details: Option<&mut ReplyDetails>,
         permit: &mut Option<MemoryPermit>,
     ) -> ExecutionResult {
         let is_exec = operation.row.id == Id::Exec;
@@ -66,7 +70,8 @@ impl ClusterHandle {
             }
             !is_busy
         };
-        let executed = self.execute_locally(operation, ReplyTo { out, grows: Some(&mut grows) });
+        let executed =
+            self.execute_locally(operation, ReplyTo { out, grows: Some(&mut grows), details });
         if is_busy { ExecutionResult::MemoryBusy } else { executed }
     }
 
@@ -76,27 +81,25 @@ impl ClusterHandle {
         &self,
         executed: ExecutionResult,
         reply: Bytes,
-        run: &SlotOperation<'_>,
+        envelope: &Envelope<'_>,
     ) -> Option<ServerAnswer> {
-        let response = match executed {
-            ExecutionResult::Done => return Some(ServerAnswer::Now(reply)),
-            ExecutionResult::NotPrimary(hint) => Response::NotPrimary(hint),
-            ExecutionResult::MemoryBusy => Response::MemoryBusy,
-            ExecutionResult::Long => Response::Long,
-            ExecutionResult::Locked => return None,
-            ExecutionResult::Waiting(awaited) => {
+        match executed.into() {
+            Disposition::Reply(None) => Some(ServerAnswer::Now(reply)),
+            Disposition::Refuse(response) => Some(ServerAnswer::Now(response.encode())),
+            Disposition::Park => None,
+            Disposition::Reply(Some(awaited)) => {
                 let cache = self.clone();
-                let proto = proto_of(run);
+                let proto = proto_of(&envelope.run);
+                let encode = envelope.error_encoder();
                 let deadline = cache.shared.clock.now() + awaited.timeout();
-                return Some(ServerAnswer::Later(Box::pin(async move {
+                Some(ServerAnswer::Later(Box::pin(async move {
                     awaited.decided(|| cache.shared.clock.now() >= deadline).await;
-                    match cache.unknown_outcome(&awaited, proto) {
-                        Some(text) => Response::Reply(Raw(&text)).encode(),
-                        None => reply,
-                    }
-                })));
+                    let error = cache.unknown_outcome(&awaited, proto);
+                    error.map_or(reply, |error| {
+                        encode(OperationReply::new(OperationOutcome::Unknown, error))
+                    })
+                })))
             }
-        };
-        Some(ServerAnswer::Now(response.encode()))
+        }
     }
 }

@@ -1,96 +1,74 @@
-//! The coordinator's side of a script: finds its source code, and sends the script to the primary
-//! of its keys.
+//! The coordinator's side of a script: finds its source code and the slots of its keys.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
-use crate::cluster::coordinator::call::{StartFn, error_reply, operation_of};
+use crate::cluster::coordinator::call::{error_reply, operation_of};
 use crate::cluster::coordinator::owned_call::OwnedCall;
-use crate::cluster::transaction::{Pace, Program, RunResult, Scope};
-use crate::cluster::{ClusterHandle, CommandCall, Port, StartResult};
+use crate::cluster::plan::KeySpan;
+use crate::cluster::transaction::{Pace, RunResult, Scope};
+use crate::cluster::{ClusterHandle, CommandCall};
 use crate::command::{CommandSpec, Id};
+use crate::peer::wire::legacy::needs_many_slots;
+use crate::peer::wire::operation::{OperationContext, OperationReply};
 use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
 use crate::script::Sha;
-use crate::types::Slot;
 
 use super::function_call::{check_arguments, is_function_call};
-use super::{EvalArgs, NEEDS_MANY_SLOTS, is_by_hash, needs_many_slots};
+use super::{EvalArgs, is_by_hash};
+
+/// The source of a script, as far as this node has it.
+pub(in crate::cluster) enum SourceLookup<'a> {
+    /// The command carries it.
+    Inline(&'a [u8]),
+    Cached(Bytes),
+    /// Another member may have it: it may have been loaded before this node joined.
+    Missing,
+}
+
+/// The result of looking for the keys of a script.
+pub(in crate::cluster) enum ScriptProbe {
+    /// The slots of the declared keys or, without any, of the first key that the script touched.
+    Keys(KeySpan),
+    /// The script has ended before it touched a key.
+    Ended(OperationReply),
+}
 
 impl ClusterHandle {
-    /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants.
-    ///
-    /// At cluster level 1, a script over several slots starts each of its commands with `start`.
-    pub(in crate::cluster) fn start_script(
+    /// Looks for the source of a script at this node. The error is the text of the reply.
+    pub(in crate::cluster) fn known_source<'a>(
         &self,
-        call: &CommandCall<'_>,
-        start: StartFn,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        let text = call.args.get(1).copied().unwrap_or_default();
+        call: &CommandCall<'a>,
+    ) -> Result<SourceLookup<'a>, &'static str> {
+        let named = call.args.get(1).copied().unwrap_or_default();
         if is_function_call(call.row) {
-            return self.start_function_call(call, start, out);
+            let Some(callee) = self.known_function(named) else { return Ok(SourceLookup::Missing) };
+            check_arguments(call.args)?;
+            return Ok(SourceLookup::Cached(callee.with_code()));
         }
-        if let Err(error) = EvalArgs::of(call.args) {
-            return call.refuse(error, out);
-        }
+        EvalArgs::of(call.args)?;
         if !is_by_hash(call.row) {
-            self.shared.scripts.keep_text(text);
-            return self.start_with_source(call, text, start, out);
+            self.shared.scripts.keep_text(named);
+            return Ok(SourceLookup::Inline(named));
         }
-        let Some(sha) = Sha::parse(text) else {
-            return call.refuse(errors::NOSCRIPT, out);
-        };
-        if let Some(text) = self.shared.scripts.known_text(sha) {
-            return self.start_with_source(call, &text, start, out);
-        }
-        // Ask the other members: the script may have been loaded before this node joined.
-        let cache = self.clone();
-        let owned = OwnedCall::of(call);
-        StartResult::Waiting(Box::pin(async move {
-            let Some(text) = cache.find_text(sha).await else {
-                return error_reply(owned.proto, errors::NOSCRIPT);
-            };
-            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
-            let mut out = Vec::new();
-            let started =
-                cache.start_with_source(&owned.call(&args, &cache.shared), &text, start, &mut out);
-            cache.finish(started, out, owned.proto).await
-        }))
+        let sha = Sha::parse(named).ok_or(errors::NOSCRIPT)?;
+        Ok(self.shared.scripts.known_text(sha).map_or(SourceLookup::Missing, SourceLookup::Cached))
     }
 
-    fn start_function_call(
+    /// Asks the other members for a source that is [`SourceLookup::Missing`].
+    pub(in crate::cluster) async fn find_source(
         &self,
-        call: &CommandCall<'_>,
-        start: StartFn,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        if let Some(callee) = call.args.get(1).and_then(|name| self.known_function(name)) {
-            return match check_arguments(call.args) {
-                Ok(()) => self.start_with_source(call, &callee.with_code(), start, out),
-                Err(error) => call.refuse(error, out),
-            };
+        row: &CommandSpec,
+        args: &[&[u8]],
+    ) -> Result<Bytes, &'static str> {
+        let named = args.get(1).copied().unwrap_or_default();
+        if is_function_call(row) {
+            let callee = self.find_function(named).await?;
+            return check_arguments(args).map(|()| callee.with_code());
         }
-        let cluster = self.clone();
-        let owned = OwnedCall::of(call);
-        StartResult::Waiting(Box::pin(async move {
-            let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
-            let found = cluster.find_function(args.get(1).copied().unwrap_or_default()).await;
-            let text = match found.and_then(|callee| check_arguments(&args).map(|()| callee)) {
-                Ok(callee) => callee.with_code(),
-                Err(error) => return error_reply(owned.proto, error),
-            };
-            let mut out = Vec::new();
-            let started = cluster.start_with_source(
-                &owned.call(&args, &cluster.shared),
-                &text,
-                start,
-                &mut out,
-            );
-            cluster.finish(started, out, owned.proto).await
-        }))
+        self.find_text(Sha::parse(named).ok_or(errors::NOSCRIPT)?).await.ok_or(errors::NOSCRIPT)
     }
 
     /// Prepares a script command inside a transaction, so that the node that runs it needs no
@@ -129,145 +107,57 @@ impl ClusterHandle {
         Ok(row_with_text(row))
     }
 
-    /// Starts a script whose source is known, at the primary of its keys. If the script came
-    /// through the client port and needs several slots, it runs as a transaction instead, or
-    /// command by command at cluster level 1.
-    fn start_with_source(
+    /// Finds the keys of a script that carries its source. One that declares none runs here until
+    /// it touches a key. Returns `None` if that takes too long for this thread.
+    pub(in crate::cluster) fn probe_briefly(
         &self,
         call: &CommandCall<'_>,
-        text: &[u8],
-        start: StartFn,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        let from = out.len();
-        let started = self.start_single_slot(call, text, out);
-        let is_settled = match &started {
-            StartResult::Done => out.get(from..).is_none_or(|reply| !needs_many_slots(reply)),
-            StartResult::Waiting(_) => false,
-            StartResult::Written(_) | StartResult::Bundled(_) => true,
-        };
-        if call.port != Port::Client || is_settled {
-            return started;
+        context: &OperationContext,
+    ) -> Option<ScriptProbe> {
+        let declared = EvalArgs::of(call.args).map(|parts| parts.keys).unwrap_or_default();
+        if !declared.is_empty() {
+            return Some(ScriptProbe::Keys(KeySpan::Unbound.with_keys(declared.iter().copied())));
         }
-        let cache = self.clone();
-        let mut owned = OwnedCall::of(call);
-        if let Some(place) = owned.args.get_mut(1) {
-            *place = Bytes::copy_from_slice(text);
-        }
-        let first = if let StartResult::Waiting(reply) = started {
-            Some(reply)
-        } else {
-            out.truncate(from);
-            None
-        };
-        StartResult::Waiting(Box::pin(async move {
-            if let Some(reply) = first {
-                let reply = reply.await;
-                if !needs_many_slots(&reply) {
-                    return reply;
-                }
-            }
-            if !cache.shared.has_transactions() {
-                return Box::pin(cache.run_by_command(owned, start)).await;
-            }
-            let OwnedCall { row, db, args, proto, reply_limit: room, order: turns, .. } = owned;
-            let program = Program { row: row_with_text(row), db, args, proto, reply_limit: room };
-            cache.run_transaction(program, &turns).await
-        }))
+        let run = operation_of(call, slot_of(b""));
+        let result = self.shared.run_unlocked(call.row, &run, context, Scope::NoKeys, Pace::Brief);
+        self.end_without_keys(result.ok()?, call.proto)
     }
 
-    /// Starts a script on a single slot. Every script is tried this way first. A script that
-    /// declares keys in several slots is refused. On the client port the error is
-    /// `NEEDS_MANY_SLOTS`, which `start_with_source` intercepts.
-    fn start_single_slot(
-        &self,
-        call: &CommandCall<'_>,
-        text: &[u8],
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        let Ok(parts) = EvalArgs::of(call.args) else {
-            return call.refuse(errors::SYNTAX, out);
-        };
-        let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
-        if let Some(place) = args.get_mut(1) {
-            *place = text;
-        }
-        let call = CommandCall { row: row_with_text(call.row), args: &args, place: None, ..*call };
-        let mut slots = parts.keys.iter().map(|key| slot_of(key));
-        let slot = match slots.next() {
-            Some(slot) if slots.all(|other| other == slot) => slot,
-            Some(_) => {
-                let error =
-                    if call.port == Port::Client { NEEDS_MANY_SLOTS } else { errors::CROSSSLOT };
-                return call.refuse(error, out);
-            }
-            None => {
-                let run = operation_of(&call, slot_of(b""));
-                let result = self.shared.run_unlocked(call.row, &run, Scope::NoKeys, Pace::Brief);
-                match result.map(|result| self.end_without_keys(result, call.proto)) {
-                    Ok(Some(Ok(slot))) => slot,
-                    Ok(Some(Err(reply))) => {
-                        out.extend_from_slice(&reply);
-                        return StartResult::Done;
-                    }
-                    Ok(None) | Err(_) => {
-                        let cache = self.clone();
-                        let owned = OwnedCall::of(&call);
-                        return StartResult::Waiting(Box::pin(async move {
-                            cache.run_without_keys(owned).await
-                        }));
-                    }
-                }
-            }
-        };
-        self.route_operation(&call, operation_of(&call, slot), out)
-    }
-
-    /// Uses a script thread to run a script that declares no keys and did not finish quickly. If
-    /// the script touches a key, it starts again at the primary of that key's slot.
-    async fn run_without_keys(&self, owned: OwnedCall) -> Bytes {
-        let args: Vec<&[u8]> = owned.args.iter().map(|arg| &**arg).collect();
+    /// Uses a script thread to run a script that declares no keys, until it touches a key.
+    pub(in crate::cluster) async fn probe_on_thread(&self, owned: &OwnedCall) -> ScriptProbe {
+        let args = owned.command.borrowed_args();
         let call = owned.call(&args, &self.shared);
         let run = operation_of(&call, slot_of(b""));
-        let result = self.run_on_thread(call.row, &run, Scope::NoKeys).await;
-        match result.ok().and_then(|result| self.end_without_keys(result, call.proto)) {
-            Some(Ok(slot)) => {
-                let call = owned.call(&args, &self.shared);
-                let mut out = Vec::new();
-                let started = self.route_operation(&call, operation_of(&call, slot), &mut out);
-                self.finish(started, out, call.proto).await
-            }
-            Some(Err(reply)) => reply,
-            None => error_reply(call.proto, super::SCRIPTS_BUSY),
-        }
+        let result = self.run_on_thread(call.row, &run, &owned.context, Scope::NoKeys).await;
+        let probe = result.ok().and_then(|result| self.end_without_keys(result, call.proto));
+        probe.unwrap_or_else(|| {
+            ScriptProbe::Ended(error_reply(call.proto, super::SCRIPTS_BUSY).into())
+        })
     }
 
-    /// Interprets the result of a script that declares no keys: returns the slot of the first key
-    /// that it touched, or its reply if it touched none. Returns `None` if the script needs more
-    /// time.
-    fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<Result<Slot, Bytes>> {
-        Some(match result {
+    /// Interprets the result of a script that declares no keys. Returns `None` if the script needs
+    /// more time.
+    fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<ScriptProbe> {
+        Some(ScriptProbe::Ended(match result {
             RunResult::Complete(completion) => {
                 self.publish(completion.messages);
-                Err(completion.reply.into())
+                OperationReply { bytes: completion.reply.into(), details: completion.details }
             }
-            RunResult::OutOfScope(Some(slot)) => Ok(slot),
-            RunResult::OutOfScope(None) | RunResult::NeedsHistory => {
-                Err(error_reply(proto, NEEDS_MANY_SLOTS))
+            RunResult::OutOfScope(Some(slot)) => {
+                return Some(ScriptProbe::Keys(KeySpan::OneSlot(slot)));
             }
-            RunResult::Failed(error) => Err(error_reply(proto, error)),
+            RunResult::OutOfScope(None) | RunResult::NeedsHistory => needs_many_slots(),
+            RunResult::Failed(error) => error_reply(proto, error).into(),
             RunResult::Long | RunResult::Incomplete(_) => return None,
-        })
+        }))
     }
 }
 
 /// Returns the variant of a script command that carries the source instead of the hash.
-fn row_with_text(row: &CommandSpec) -> &'static CommandSpec {
+pub(in crate::cluster) fn row_with_text(row: &CommandSpec) -> &'static CommandSpec {
     let id = match row.id {
         Id::EvalSha => Id::Eval,
         Id::EvalShaRo => Id::EvalRo,
-        Id::EvalShaLimited => Id::EvalLimited,
-        Id::EvalShaRoLimited => Id::EvalRoLimited,
         with_text => with_text,
     };
     id.row()

@@ -56,7 +56,7 @@ impl Callee {
 }
 
 pub(super) const fn is_function_call(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::FCall | Id::FCallRo | Id::FCallLimited | Id::FCallRoLimited)
+    matches!(row.id, Id::FCall | Id::FCallRo)
 }
 
 /// Checks the number of keys of a call.

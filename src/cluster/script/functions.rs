@@ -17,6 +17,7 @@ use crate::command::function::FunctionInfo;
 use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::limits::LIBRARIES_BYTES_MAX;
 use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::operation::NO_CONTEXT;
 use crate::peer::wire::raw::Raw;
 use crate::rdb::{self, Fault, Payload};
 use crate::resp::{Encoder, Proto, errors};
@@ -67,7 +68,7 @@ impl ClusterHandle {
         call: &CommandCall<'_>,
     ) -> StartResult {
         let cluster = self.clone();
-        let call = OwnedCall::of(call);
+        let call = OwnedCall::of(call, &NO_CONTEXT);
         StartResult::Waiting(Box::pin(async move {
             let reply = cluster.run_function_subcommand(&call).await;
             reply.unwrap_or_else(|error| error_reply(call.proto, &error))
@@ -78,8 +79,8 @@ impl ClusterHandle {
         self.wait_for_registry().await?;
         let may_repeat = call.port == Port::Cluster;
         let append = if may_repeat { InstallPolicy::Repeat } else { InstallPolicy::Append };
-        let args = call.args.get(2..).unwrap_or_default();
-        match (call.row.id, args) {
+        let args = call.command.args.get(2..).unwrap_or_default();
+        match (call.command.row.id, args) {
             (Id::FunctionLoad, [options @ .., code]) => {
                 if let Some(option) = options.iter().find(|it| !it.eq_ignore_ascii_case(b"replace"))
                 {
@@ -115,7 +116,7 @@ impl ClusterHandle {
             }
             (Id::FunctionStats, _) => return self.function_stats(call).await,
             _ => {
-                let name = call.args.get(1).map_or(&[][..], |name| &**name);
+                let name = call.command.args.get(1).map_or(&[][..], |name| &**name);
                 return Err(text(&errors::wrong_subcommand_arguments("function", name)));
             }
         }

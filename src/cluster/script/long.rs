@@ -4,11 +4,13 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::call::proto_of;
-use crate::cluster::primary::execute::ExecutionResult;
+use crate::cluster::primary::execute::{ExecutionResult, ReplyTo};
 use crate::cluster::transaction::{Failure, Pace, Program, RunResult, Scope};
-use crate::command::{CommandSpec, table};
+use crate::command::CommandSpec;
 use crate::limits::SCRIPTS_WAITING_MAX;
+use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::peer::wire::raw::Args;
 use crate::runtime::clock::within;
 
@@ -20,24 +22,25 @@ impl ClusterHandle {
     /// within [`ClusterState::transaction_timeout`].
     pub(in crate::cluster) async fn run_long_script(
         &self,
-        run: &SlotOperation<'_>,
-    ) -> (ExecutionResult, Vec<u8>) {
+        Envelope { row, run, context, .. }: &Envelope<'_>,
+    ) -> (ExecutionResult, OperationReply) {
         let shared = &self.shared;
         let mut out = Vec::new();
-        let Some(row) = table::by_wire(run.command) else {
-            return (ExecutionResult::NotPrimary(None), out);
-        };
+        let mut details = ReplyDetails::default();
         let _running = CounterGuard::on(shared.transactions.running());
         let deadline = shared.clock.now() + 2 * shared.scripts.time_limit();
-        let result = self.run_on_thread(row, run, Scope::Slot(run.slot)).await;
-        match self.conclude(row, run, result, &mut out) {
+        let result = self.run_on_thread(row, run, context, Scope::Slot(run.slot)).await;
+        let executed =
+            self.conclude(row, run, result, &mut ReplyTo::detailed(&mut out, &mut details));
+        let reply = OperationReply { bytes: out.into(), details };
+        match executed {
             None | Some(ExecutionResult::Locked) => {}
-            Some(executed) => return (executed, out),
+            Some(executed) => return (executed, reply),
         }
-        match self.run_locked(Program::of(row, run), run.slot, deadline).await {
-            Ok(reply) => (ExecutionResult::Done, reply.into()),
-            Err(Failure::NotPrimary) => (ExecutionResult::NotPrimary(shared.hint(run.slot)), out),
-            Err(failure) => (ExecutionResult::Done, failure.reply(proto_of(run)).into()),
+        match self.run_locked(Program::of(row, run, context), run.slot, deadline).await {
+            Ok(reply) => (ExecutionResult::Done, reply),
+            Err(Failure::NotPrimary) => (ExecutionResult::NotPrimary(shared.hint(run.slot)), reply),
+            Err(failure) => (ExecutionResult::Done, failure.reply(proto_of(run))),
         }
     }
 
@@ -48,6 +51,7 @@ impl ClusterHandle {
         &self,
         row: &'static CommandSpec,
         run: &SlotOperation<'_>,
+        context: &OperationContext,
         scope: Scope,
     ) -> Result<RunResult, ExecutionResult> {
         let shared = &self.shared;
@@ -60,13 +64,13 @@ impl ClusterHandle {
         let mut thread = within(scripts.time_limit(), scripts.wait_for_any_thread()).await;
         while let Some(permit) = thread.take() {
             let is_on_spare = permit.is_spare();
-            let program = Program::of(row, run);
+            let program = Program::of(row, run, context);
             let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
             let result = permit.run(shared, move |shared| {
                 program.with_step(|step| {
                     let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
                     let limits = ScriptLimits { is_on_spare, ..shared.script_limits() };
-                    shared.run_unlocked(row, &run, scope, Pace::Long(limits))
+                    shared.run_unlocked(row, &run, &program.context, scope, Pace::Long(limits))
                 })
             });
             match result.await.unwrap_or(Err(ExecutionResult::NotPrimary(None))) {

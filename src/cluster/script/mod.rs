@@ -42,6 +42,7 @@ use crate::runtime::tasks::Executor;
 use crate::script::{SourceCache, Stop};
 use crate::types::Instant;
 
+pub(super) use coordinator::{ScriptProbe, SourceLookup, row_with_text};
 pub(super) use function_call::ScriptSource;
 pub(super) use info::info;
 use running::{RunningFunctions, RunningGuard};
@@ -50,11 +51,6 @@ use running::{RunningFunctions, RunningGuard};
 pub(super) const SCRIPTS_BUSY: &str =
     "TRYAGAIN the script timed out while waiting for other scripts (script.time_limit)";
 pub(super) const NODE_STOPPING: &str = "this node is stopping";
-/// The error for a script that needs more than one slot. If the client is connected to the client
-/// port, and not to the cluster port, the coordinator intercepts the error, and runs the script
-/// again over several slots.
-pub(super) const NEEDS_MANY_SLOTS: &str = "ERR Script attempted to access keys that do not hash to the same \
-slot, or all keys: that is for the client port";
 /// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
 /// over several slots.
 const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
@@ -220,12 +216,6 @@ impl ThreadPermit<'_> {
     }
 }
 
-/// Returns whether a reply is that of a script which needs more than one slot.
-pub(super) fn needs_many_slots(reply: &[u8]) -> bool {
-    let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
-    text == Some(NEEDS_MANY_SLOTS.as_bytes())
-}
-
 /// The arguments of `EVAL`.
 pub(super) struct EvalArgs<'a> {
     pub(super) keys: &'a [&'a [u8]],
@@ -264,19 +254,11 @@ impl ScriptLimits {
 }
 
 const fn is_by_hash(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::EvalSha | Id::EvalShaRo | Id::EvalShaLimited | Id::EvalShaRoLimited)
+    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
 }
 
 pub(super) const fn is_read_only(row: &CommandSpec) -> bool {
-    matches!(
-        row.id,
-        Id::EvalRo
-            | Id::EvalShaRo
-            | Id::EvalRoLimited
-            | Id::EvalShaRoLimited
-            | Id::FCallRo
-            | Id::FCallRoLimited
-    )
+    matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::FCallRo)
 }
 
 pub(super) const fn stop_error(stop: Stop) -> &'static str {

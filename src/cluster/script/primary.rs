@@ -6,16 +6,16 @@ use std::sync::Arc;
 use crate::cluster::coordinator::call::{error_reply, proto_of};
 use crate::cluster::primary::execute::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::transaction::{
-    Access, BaseValue, Completion, History, Message, Pace, RunOptions, RunResult, Scope, Source,
+    Access, BaseValue, Completion, History, Pace, RunOptions, RunResult, Scope, Source,
 };
 use crate::cluster::{ClusterHandle, ClusterState, CommandCall, StartResult};
-use crate::command::CommandSpec;
 use crate::command::transaction::Step;
+use crate::command::{CommandSpec, OwnedCommand};
+use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::OperationContext;
 use crate::runtime::tasks;
 use crate::types::{Key, WallMillis};
-
-use super::NEEDS_MANY_SLOTS;
 
 /// The number of conflicts after which a short script is treated as a long one.
 const CONFLICTS_MAX: usize = 4;
@@ -52,6 +52,7 @@ impl ClusterState {
         &self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,
+        context: &OperationContext,
         scope: Scope,
         pace: Pace,
     ) -> Result<RunResult, ExecutionResult> {
@@ -62,6 +63,7 @@ impl ClusterState {
             random_seed: self.scripts.next_seed(),
             pace,
             scope,
+            context,
             speculates: false,
             history: &History::default(),
             proto: proto_of(run),
@@ -79,12 +81,13 @@ impl ClusterHandle {
     /// conflicts `CONFLICTS_MAX` times.
     pub(in crate::cluster) fn run_script(
         &self,
-        Operation { row, run, .. }: Operation<'_, '_>,
-        ReplyTo { out, .. }: ReplyTo<'_>,
+        Operation { row, run, context, .. }: Operation<'_, '_>,
+        mut out: ReplyTo<'_>,
     ) -> ExecutionResult {
         for _ in 0..CONFLICTS_MAX {
-            let result = self.shared.run_unlocked(row, run, Scope::Slot(run.slot), Pace::Brief);
-            if let Some(executed) = self.conclude(row, run, result, out) {
+            let result =
+                self.shared.run_unlocked(row, run, context, Scope::Slot(run.slot), Pace::Brief);
+            if let Some(executed) = self.conclude(row, run, result, &mut out) {
                 return executed;
             }
         }
@@ -98,20 +101,21 @@ impl ClusterHandle {
         row: &CommandSpec,
         run: &SlotOperation<'_>,
         result: Result<RunResult, ExecutionResult>,
-        out: &mut Vec<u8>,
+        out: &mut ReplyTo<'_>,
     ) -> Option<ExecutionResult> {
         let mut fail = |error: &str| {
-            out.extend_from_slice(&error_reply(proto_of(run), error));
+            out.put(error_reply(proto_of(run), error).into());
             Some(ExecutionResult::Done)
         };
-        let Completion { now, reply, reads, writes, messages, .. } = match result {
+        let Completion { now, reply, details, reads, writes, messages, .. } = match result {
             Ok(RunResult::Complete(completion)) => completion,
             // The blocks of a large value are loaded on demand, and the value changed before the
             // script had read all that it needed. This counts as a conflict.
             Ok(RunResult::Incomplete(_)) => return None,
             Ok(RunResult::Long) => return Some(ExecutionResult::Long),
             Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
-                return fail(NEEDS_MANY_SLOTS);
+                out.put(needs_many_slots());
+                return Some(ExecutionResult::Done);
             }
             Ok(RunResult::Failed(error)) => return fail(error),
             Err(obstacle) => return Some(obstacle),
@@ -127,7 +131,7 @@ impl ClusterHandle {
             }
         };
         if matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)) {
-            out.extend_from_slice(&reply);
+            out.append(&reply, details);
             self.publish(messages);
         }
         Some(executed)
@@ -135,12 +139,12 @@ impl ClusterHandle {
 
     /// Publishes the Pub/Sub messages of a script, in their order. The answers of the nodes that
     /// receive them are discarded.
-    pub(in crate::cluster) fn publish(&self, messages: Vec<Message>) {
-        for Message { row, args } in messages {
-            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+    pub(in crate::cluster) fn publish(&self, messages: Vec<OwnedCommand>) {
+        for message in messages {
+            let args = message.borrowed_args();
             let turns = &Arc::default();
             let now = self.shared.clock.wall();
-            let alone = CommandCall::standalone(row, &args, turns, now);
+            let alone = CommandCall::standalone(message.row, &args, turns, now);
             let call = CommandCall { reply_limit: 64, ..alone };
             if let StartResult::Waiting(answers) = self.start_on_all_nodes(&call, &mut Vec::new()) {
                 tasks::spawn("publish", async move { drop(answers.await) });

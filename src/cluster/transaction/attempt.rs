@@ -45,6 +45,8 @@ pub(super) enum Interruption {
     Retry(&'static str),
     /// Nothing was written. The text is the client's error.
     Refused(String),
+    /// A program that is confined to one slot needs others. Nothing was written.
+    OutOfScope,
     /// The transaction may have committed.
     Unknown(&'static str),
 }

@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
-use crate::cluster::script::{
-    CounterGuard, NEEDS_MANY_SLOTS, NODE_STOPPING, ScriptLimits, stop_error,
-};
+use crate::cluster::script::{CounterGuard, NODE_STOPPING, ScriptLimits, stop_error};
 use crate::cluster::{ClusterHandle, CommandOrder, Port};
+use crate::command::OwnedCommand;
 use crate::command::transaction::has_script;
+use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
+use crate::peer::wire::operation::{OperationOutcome, OperationReply};
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::clock::within;
@@ -50,6 +49,8 @@ const KEY_TIMEOUT: Duration = Duration::from_millis(50);
 pub(in crate::cluster) enum Failure {
     /// The error for the client.
     Error(String),
+    /// A program confined to one slot was not executed: it needs others.
+    OutOfScope,
     /// A program confined to one slot was not executed: this node is not the primary any more.
     NotPrimary,
 }
@@ -123,10 +124,13 @@ impl Source for BlindSource {
 
 impl Failure {
     /// Returns the encoded reply for the client.
-    pub(in crate::cluster) fn reply(&self, proto: Proto) -> Bytes {
+    pub(in crate::cluster) fn reply(&self, proto: Proto) -> OperationReply {
         match self {
-            Self::Error(text) => error_reply(proto, text),
-            Self::NotPrimary => error_reply(proto, &errors::try_again(super::attempt::NO_PRIMARY)),
+            Self::Error(text) => error_reply(proto, text).into(),
+            Self::OutOfScope => needs_many_slots(),
+            Self::NotPrimary => {
+                error_reply(proto, &errors::try_again(super::attempt::NO_PRIMARY)).into()
+            }
         }
     }
 }
@@ -137,7 +141,7 @@ impl ClusterHandle {
         &self,
         program: Program,
         order: &CommandOrder,
-    ) -> Bytes {
+    ) -> OperationReply {
         let deadline = self.shared.clock.now() + self.shared.transaction_timeout();
         let mut coordinator = Box::new(Coordinator::new(self, program, Scope::Cluster, deadline));
         let result = Box::pin(coordinator.run()).await;
@@ -152,7 +156,7 @@ impl ClusterHandle {
         program: Program,
         slot: Slot,
         deadline: Instant,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<OperationReply, Failure> {
         Box::pin(Coordinator::new(self, program, Scope::Slot(slot), deadline).run()).await
     }
 }
@@ -183,7 +187,7 @@ impl<'c> Coordinator<'c> {
         }
     }
 
-    async fn run(&mut self) -> Result<Bytes, Failure> {
+    async fn run(&mut self) -> Result<OperationReply, Failure> {
         let shared = &self.cache.shared;
         let _running = CounterGuard::on(shared.transactions.running());
         let metrics = &shared.metrics.transactions;
@@ -205,19 +209,26 @@ impl<'c> Coordinator<'c> {
             Err(Interruption::Retry(_)) if self.has_lost_slot() => return Err(Failure::NotPrimary),
             Err(Interruption::Retry(why)) => errors::try_again(why),
             Err(Interruption::Refused(error)) => error,
+            Err(Interruption::OutOfScope) => {
+                metrics.failed.increment(1);
+                return Err(Failure::OutOfScope);
+            }
         };
         metrics.failed.increment(1);
         Err(Failure::Error(if self.has_written { errors::after_writes(&error) } else { error }))
     }
 
-    async fn run_to_end(&mut self) -> Result<Bytes, Interruption> {
+    async fn run_to_end(&mut self) -> Result<OperationReply, Interruption> {
         let mut messenger = Messenger::new(self.cache);
         loop {
             let (completion, has_written) = self.run_attempts(&mut messenger).await?;
             self.has_written |= has_written;
             self.cache.publish(completion.messages);
             let Some(Checkpoint { records, next }) = completion.checkpoint else {
-                return Ok(completion.reply.into());
+                return Ok(OperationReply {
+                    bytes: completion.reply.into(),
+                    details: completion.details,
+                });
             };
             self.cache.shared.metrics.transactions.splits.increment(u64::from(has_written));
             let history = Arc::make_mut(&mut self.history);
@@ -225,9 +236,9 @@ impl<'c> Coordinator<'c> {
                 history.push(record);
             }
             self.wanted.clear();
-            if let Some(command) = next {
-                self.has_written |= command.row.is_write();
-                let record = self.run_on_keyspace(command).await?;
+            if let Some(next) = next {
+                self.has_written |= next.command.row.is_write();
+                let record = self.run_on_keyspace(*next).await?;
                 Arc::make_mut(&mut self.history).push(record);
             }
         }
@@ -267,7 +278,10 @@ impl<'c> Coordinator<'c> {
                 never = leases.keep(cache, id) => match never {},
             };
             self.waited += attempt.waited;
-            if matches!(result, Err(Interruption::Retry(_) | Interruption::Refused(_))) {
+            if matches!(
+                result,
+                Err(Interruption::Retry(_) | Interruption::Refused(_) | Interruption::OutOfScope)
+            ) {
                 attempt.abort();
             }
             let Err(Interruption::Retry(_)) = result else { return result };
@@ -320,6 +334,7 @@ impl<'c> Coordinator<'c> {
             random_seed,
             pace,
             scope,
+            context: &self.program.context,
             speculates: false,
             history,
             proto,
@@ -369,7 +384,7 @@ impl<'c> Coordinator<'c> {
                     self.pace = Pace::Long(self.limits);
                 }
                 RunResult::NeedsHistory => Arc::make_mut(&mut self.history).start_recording(),
-                RunResult::OutOfScope(_) => return refused(NEEDS_MANY_SLOTS),
+                RunResult::OutOfScope(_) => return Err(Interruption::OutOfScope),
                 RunResult::Failed(error) => return refused(error),
             }
             // Requests to this node's own slots complete without suspending the task, so yield to
@@ -409,6 +424,7 @@ impl<'c> Coordinator<'c> {
                 random_seed,
                 pace,
                 scope,
+                context: &program.context,
                 speculates: true,
                 history,
                 proto,
@@ -448,8 +464,9 @@ impl<'c> Coordinator<'c> {
 
     /// Runs a command that a script called and that covers the whole keyspace, such as `SCAN` or
     /// `FLUSHDB`. Returns the command with its reply, for the script's history.
-    async fn run_on_keyspace(&mut self, command: Program) -> Result<Record, Interruption> {
-        let Program { row, db, args, proto, reply_limit: room } = command;
+    async fn run_on_keyspace(&mut self, program: Program) -> Result<Record, Interruption> {
+        let Program { command: OwnedCommand { row, db, args }, proto, reply_limit: room, .. } =
+            program;
         let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
         let scan = as_scan(row, &borrowed);
         let mut sent = args.clone();
@@ -463,12 +480,12 @@ impl<'c> Coordinator<'c> {
             .await;
         // These two errors are not passed to the script, which could not handle them: the command
         // may or may not have written.
-        if errors::is_outcome_unknown(&reply) {
+        if outcome_of(&reply) == OperationOutcome::Unknown {
             return Err(Interruption::Unknown(
                 "a FLUSHDB or FLUSHALL that the script called was not acknowledged",
             ));
         }
-        if reply.starts_with(b"-TRYAGAIN") {
+        if outcome_of(&reply) == OperationOutcome::NotExecuted {
             return Err(Interruption::Retry(super::attempt::NO_PRIMARY));
         }
         if let Some(scan) = scan {

@@ -8,28 +8,27 @@
 //! alone. In a `MULTI` without `WATCH`, a piece over several slots also ends when it grows too
 //! large, so that bulk loads work.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{ReplyOptions, error_reply, operation_of};
+use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
+use crate::cluster::plan::{KeySpan, Plan, plan};
 use crate::cluster::primary::eviction::args_len;
-use crate::cluster::script::needs_many_slots;
-use crate::cluster::transaction::Program;
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::cluster::{ClusterHandle, CommandCall, CommandOrder, Port};
 use crate::command::table::parse::{keys, reads_other_keys};
-use crate::command::{CommandSpec, Id, Runs, transaction};
+use crate::command::{Id, OwnedCommand, Runs, transaction};
 use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
+use crate::peer::Directory as _;
+use crate::peer::wire::operation::{OperationContext, OperationOutcome, OperationReply};
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
-use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
 use crate::script::Sha;
-use crate::types::{Db, Slot};
 
 use super::multi::{Queued, Transaction, is_message, splits};
-use super::watch::{WatchedKey, are_equal, watches};
+use super::watch::{WatchedKey, watches};
 
 /// In a `MULTI` without `WATCH`, a piece over several slots ends once the size of its arguments
 /// reaches the transient memory limit divided by this number.
@@ -47,16 +46,15 @@ struct Piece {
     watched: Vec<WatchedKey>,
     /// The positions of its commands in the transaction.
     positions: Vec<usize>,
-    /// The slot of the first key.
-    slot: Option<Slot>,
-    /// Whether it has, or may read, keys outside `slot`.
-    is_spread: bool,
+    span: KeySpan,
+    /// The contexts of its commands, combined.
+    context: OperationContext,
     keys: usize,
     bytes: usize,
     /// The scripts whose full source is already among the arguments.
     spelled: BTreeSet<Sha>,
     /// The commands that publish, with their positions. They run after the piece.
-    messages: Vec<(usize, &'static CommandSpec, Vec<Bytes>)>,
+    messages: Vec<(usize, OwnedCommand)>,
 }
 
 /// One `EXEC` in flight.
@@ -66,6 +64,10 @@ struct Execution {
     port: Port,
     reply_limit: usize,
     order: Arc<CommandOrder>,
+    /// The contexts of the commands that have one, by position.
+    contexts: BTreeMap<usize, OperationContext>,
+    /// Whether each script runs alone, outside any piece.
+    scripts_split: bool,
     replies: Vec<Bytes>,
     /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.
     has_begun: bool,
@@ -74,9 +76,29 @@ struct Execution {
 impl ClusterHandle {
     /// Runs a transaction, and returns the whole reply.
     pub fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
-        if !self.shared.has_transactions() {
-            return self.transact_by_slot(transaction);
-        }
+        self.transact_with(transaction, BTreeMap::new())
+    }
+
+    /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
+    pub(crate) fn transact_with(
+        &self,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        let is_restricted = contexts.values().any(OperationContext::is_restricted);
+        self.run_multi(transaction, is_restricted, |whole| self.transact_in_pieces(whole, contexts))
+    }
+
+    fn transact_in_pieces(
+        &self,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        // If nothing in the transaction names a key, a piece has no slot and runs under key locks,
+        // which a script on the cluster port must not use. In that case each script runs alone,
+        // outside any piece, and determines its slot when it runs.
+        let scripts_split =
+            transaction.port == Port::Cluster && transaction.key_span() == KeySpan::Unbound;
         let Transaction { commands, watched, proto, port, reply_limit, order } = transaction;
         let replies = vec![Bytes::new(); commands.len()];
         let mut execution = Execution {
@@ -85,6 +107,8 @@ impl ClusterHandle {
             port,
             reply_limit,
             order,
+            contexts,
+            scripts_split,
             replies,
             has_begun: false,
         };
@@ -99,33 +123,34 @@ impl ClusterHandle {
 
 impl Piece {
     fn new(watched: &[WatchedKey]) -> Self {
-        let mut piece = Self {
+        Self {
             args: watches(watched),
             watched: watched.to_vec(),
             positions: Vec::new(),
-            slot: None,
-            is_spread: false,
-            keys: 0,
+            span: KeySpan::Unbound.with_keys(watched.iter().map(|watched| &*watched.key)),
+            context: OperationContext::default(),
+            keys: watched.len(),
             bytes: 0,
             spelled: BTreeSet::new(),
             messages: Vec::new(),
-        };
-        for watched in watched {
-            piece.add_key(&watched.key);
         }
-        piece
     }
 
-    fn add_key(&mut self, name: &[u8]) {
-        let slot = slot_of(name);
-        self.is_spread |= *self.slot.get_or_insert(slot) != slot;
-        self.keys += 1;
-    }
-
-    fn push(&mut self, position: usize, row: &CommandSpec, db: Db, args: Vec<Bytes>, port: Port) {
+    fn push(&mut self, position: usize, command: OwnedCommand, context: Option<&OperationContext>) {
+        let OwnedCommand { row, db, args } = command;
+        self.context.writer = self.context.writer.or_else(|| context?.writer);
+        if row.runs == Runs::Script {
+            let rights = context.and_then(|context| context.rights_of(0));
+            self.context.rights.push(rights.map(Bytes::copy_from_slice));
+        }
         let borrowed: smallvec::SmallVec<[&[u8]; 8]> = args.iter().map(|arg| &**arg).collect();
-        keys(row, &borrowed).for_each(|name| self.add_key(name));
-        self.is_spread |= port == Port::Client && reads_other_keys(row, &borrowed);
+        for name in keys(row, &borrowed) {
+            self.span = self.span.with_keys([name]);
+            self.keys += 1;
+        }
+        if reads_other_keys(row, &borrowed) {
+            self.span = self.span.with_patterns();
+        }
         self.bytes += args_len(&borrowed);
         drop(borrowed);
         self.positions.push(position);
@@ -137,41 +162,36 @@ impl Execution {
     /// Runs all commands. An `Err` is the complete reply to `EXEC`, which replaces the array of
     /// replies. It is returned only if no earlier piece has run.
     async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
-        if self.port == Port::Cluster && !are_equal(slots(&commands, watched)) {
-            return Err(error_reply(self.proto, errors::CROSSSLOT));
-        }
-        // If nothing in the transaction names a key, a piece has no slot and runs under key locks,
-        // which a script on the cluster port must not use. In that case each script runs alone,
-        // outside any piece, and determines its slot when it runs.
-        let scripts_split =
-            self.port == Port::Cluster && slots(&commands, watched).next().is_none();
         let bytes_max = self.cache.shared.transient_memory.limit() / WORKSPACE_PART;
         let mut piece = Piece::new(watched);
         for (position, command) in commands.into_iter().enumerate() {
             let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
-            if is_full && piece.is_spread && watched.is_empty() && command.row().is_some() {
+            if is_full && self.is_spread(&piece) && watched.is_empty() && command.row().is_some() {
                 self.cache.shared.metrics.transactions.splits.increment(1);
                 self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
             }
+            let context = self.contexts.get(&position);
             match command {
                 Queued::Done(reply) => self.replies[position] = reply,
-                Queued::Command { row, args, .. } if is_message(row) => {
-                    piece.messages.push((position, row, args));
+                Queued::Command { row, db, args } if is_message(row) => {
+                    piece.messages.push((position, OwnedCommand { row, db, args }));
                 }
                 Queued::Command { row, db, mut args }
-                    if row.runs == Runs::Script && !scripts_split =>
+                    if row.runs == Runs::Script && !self.scripts_split =>
                 {
                     match self.cache.expand_script(row, &mut args, &mut piece.spelled).await {
-                        Ok(row) => piece.push(position, row, db, args, self.port),
+                        Ok(row) => piece.push(position, OwnedCommand { row, db, args }, context),
                         Err(error) => self.replies[position] = error_reply(self.proto, error),
                     }
                 }
                 Queued::Command { row, db, args } if splits(row) => {
                     self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
-                    self.run_alone(position, row, db, &args).await;
+                    self.run_alone(position, OwnedCommand { row, db, args }).await;
                     self.has_begun = true;
                 }
-                Queued::Command { row, db, args } => piece.push(position, row, db, args, self.port),
+                Queued::Command { row, db, args } => {
+                    piece.push(position, OwnedCommand { row, db, args }, context);
+                }
             }
             if (position + 1).is_multiple_of(READ_AHEAD_MAX * READ_AHEAD_MAX) {
                 tokio::task::yield_now().await;
@@ -180,17 +200,22 @@ impl Execution {
         self.run_piece(piece).await
     }
 
+    /// Returns whether a piece has keys, and they make it a transaction under key locks.
+    fn is_spread(&self, piece: &Piece) -> bool {
+        piece.keys > 0 && plan(piece.span, self.port, self.cache.shared.level()) == Plan::Locked
+    }
+
     async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
-        if piece.slot.is_some() || !piece.positions.is_empty() {
+        if piece.keys > 0 || !piece.positions.is_empty() {
             let reply = self.reply_with_renewals(&mut piece).await;
-            match elements(&reply).filter(|_| !is_null(&reply)) {
+            match elements(&reply.bytes).filter(|_| !is_null(&reply.bytes)) {
                 Some(replies) => {
-                    self.reply_limit = self.reply_limit.saturating_sub(reply.len());
+                    self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
                     for (position, reply) in piece.positions.iter().zip(replies) {
                         self.replies[*position] = reply;
                     }
                 }
-                None if !self.has_begun => return Err(reply),
+                None if !self.has_begun => return Err(reply.bytes),
                 None => {
                     let error = self.error_of_part(reply);
                     let messages = piece.messages.iter().map(|(position, ..)| position);
@@ -202,8 +227,8 @@ impl Execution {
             }
             self.has_begun = true;
         }
-        for (position, row, args) in piece.messages {
-            self.run_alone(position, row, Db::default(), &args).await;
+        for (position, message) in piece.messages {
+            self.run_alone(position, message).await;
         }
         Ok(())
     }
@@ -211,12 +236,12 @@ impl Execution {
     /// Like [`Self::reply_of`], but repeats a piece whose `WATCH` check failed although a watched
     /// key was missing and has stayed missing. A deletion or a flush can change the version of such
     /// a key, which the check takes for a change.
-    async fn reply_with_renewals(&self, piece: &mut Piece) -> Bytes {
+    async fn reply_with_renewals(&self, piece: &mut Piece) -> OperationReply {
         if piece.watched.iter().any(|watched| !watched.seen.is_live) {
             let commands = piece.args[watches(&piece.watched).len()..].to_vec();
             for _ in 0..RENEWALS_MAX {
                 let reply = self.reply_of(piece).await;
-                if !is_null(&reply)
+                if !is_null(&reply.bytes)
                     || !self.cache.renew_missing(&mut piece.watched, self.port).await
                 {
                     return reply;
@@ -229,54 +254,47 @@ impl Execution {
     }
 
     /// Runs the commands of a piece, and returns their replies as an array.
-    async fn reply_of(&self, piece: &mut Piece) -> Bytes {
+    async fn reply_of(&self, piece: &mut Piece) -> OperationReply {
         let Self { cache, proto, port, reply_limit, order, .. } = self;
         let row = Id::Exec.row();
         let proto = *proto;
         let port = *port;
         let reply_limit = *reply_limit;
         if !cache.shared.transient_memory.has_capacity(piece.bytes) {
-            return error_reply(proto, &errors::try_again(MEMORY_BUSY));
+            let error = error_reply(proto, &errors::try_again(MEMORY_BUSY));
+            return OperationReply::new(OperationOutcome::NotExecuted, error);
         }
-        if let Some(slot) = piece.slot.filter(|_| !piece.is_spread) {
-            let args: Vec<&[u8]> = piece.args.iter().map(|arg| &**arg).collect();
+        let reply = cache.run_to_reply(proto, |out, details| {
+            // A program that has to wait keeps a copy, so these arguments are freed at once.
+            let args = std::mem::take(&mut piece.args);
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             let alone = CommandCall::standalone(row, &args, order, cache.shared.wall());
             let call = CommandCall { proto, port, reply_limit, ..alone };
-            let mut out = Vec::new();
-            let started = cache.route_operation(&call, operation_of(&call, slot), &mut out);
-            let reply = cache.finish(started, out, proto).await;
-            // A script may turn out to need other slots.
-            if !needs_many_slots(&reply) || port == Port::Cluster {
-                return reply;
-            }
-        }
-        let db = Db::default();
-        let args = std::mem::take(&mut piece.args);
-        cache.run_transaction(Program { row, db, args, proto, reply_limit }, order).await
+            cache.start_planned(piece.span, &call, &piece.context, out, details)
+        });
+        reply.await
     }
 
     /// Runs a command that is part of no piece.
-    async fn run_alone(
-        &mut self,
-        position: usize,
-        row: &'static CommandSpec,
-        db: Db,
-        args: &[Bytes],
-    ) {
+    async fn run_alone(&mut self, position: usize, OwnedCommand { row, db, args }: OwnedCommand) {
+        let context = self.contexts.remove(&position).unwrap_or_default();
+        let start = |cache: &ClusterHandle, call: &CommandCall<'_>, out: &mut Vec<u8>| {
+            cache.start_with(call, &context, out)
+        };
         let options =
             ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.reply_limit };
-        let reply = self.cache.run_standalone(row, db, args, options, ClusterHandle::start).await;
+        let reply = self.cache.run_standalone(row, db, &args, options, start).await;
         self.reply_limit = self.reply_limit.saturating_sub(reply.len());
-        self.replies[position] = self.error_of_part(reply);
+        self.replies[position] = self.error_of_part(reply.into());
     }
 
     /// Replaces a `TRYAGAIN` with an error that clients do not retry. A client's retry of the whole
     /// transaction would repeat those of its commands that have already run.
-    fn error_of_part(&self, reply: Bytes) -> Bytes {
-        if !reply.starts_with(b"-TRYAGAIN") {
-            return reply;
+    fn error_of_part(&self, reply: OperationReply) -> Bytes {
+        if reply.details.outcome != OperationOutcome::NotExecuted {
+            return reply.bytes;
         }
-        let error = String::from_utf8_lossy(&reply[1..]);
+        let error = String::from_utf8_lossy(reply.bytes.get(1..).unwrap_or_default());
         error_reply(self.proto, &errors::after_writes(error.trim_end()))
     }
 
@@ -286,16 +304,4 @@ impl Execution {
         self.replies.iter().for_each(|reply| out.extend_from_slice(reply));
         out.into()
     }
-}
-
-/// Returns the slots of the watched keys, and of the keys of all commands.
-fn slots(commands: &[Queued], watched: &[WatchedKey]) -> impl Iterator<Item = Slot> {
-    let of_commands = commands.iter().flat_map(|command| match command {
-        Queued::Done(_) => Vec::new(),
-        Queued::Command { row, args, .. } => {
-            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-            keys(row, &args).map(slot_of).collect()
-        }
-    });
-    watched.iter().map(|watched| slot_of(&watched.key)).chain(of_commands)
 }

@@ -72,9 +72,7 @@ pub(super) use history::History;
 pub(super) use locks::Access;
 pub(super) use program::Program;
 pub use recovery::StalledIntent;
-pub(super) use runner::{
-    Completion, Message, Pace, RunOptions, RunResult, Scope, answer_plainly, selected,
-};
+pub(super) use runner::{Completion, Pace, RunOptions, RunResult, Scope, answer_plainly, selected};
 
 /// How long locks stay without a message from their coordinator.
 const LEASE: Duration = Duration::from_millis(500);

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::cluster::plan::KeySpan;
 use crate::cluster::{CommandOrder, Port};
+use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::Proto;
 use crate::types::Db;
@@ -52,6 +54,18 @@ pub struct Transaction {
     pub reply_limit: usize,
     /// The connection's record of its commands in flight, which keeps them in order.
     pub order: Arc<CommandOrder>,
+}
+
+impl Transaction {
+    /// Returns the slots of the watched keys, and of the keys that the commands name.
+    pub(in crate::cluster) fn key_span(&self) -> KeySpan {
+        let watched = KeySpan::Unbound.with_keys(self.watched.iter().map(|watched| &*watched.key));
+        self.commands.iter().fold(watched, |span, command| {
+            let Queued::Command { row, args, .. } = command else { return span };
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            span.with_keys(keys(row, &args))
+        })
+    }
 }
 
 /// Returns whether a command publishes a message. A transaction may run as several consecutive

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use crate::cluster::script::{EvalArgs, ScriptSource, is_read_only};
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{CommandSpec, Flags, Id, Runs, WatchedState, restricted_script};
+use crate::command::{CommandSpec, Flags, Id, OwnedCommand, Runs, WatchedState};
 use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
-use crate::types::{Db, Key};
+use crate::types::Key;
 
 use super::attempt::WantedKeys;
 use super::runner::Runner;
@@ -21,14 +20,13 @@ use super::runner::Runner;
 /// the same count of work as a script.
 const STEP_WORK: usize = 200;
 
-/// A program that owns its arguments, so that it can outlive its request. `args` is encoded like
-/// the arguments of a `SlotOperation`, and contains the full source of each of its scripts. Only a
+/// A program that owns its arguments, so that it can outlive its request. They are encoded like
+/// the arguments of a `SlotOperation`, and contain the full source of each of its scripts. Only a
 /// later use of the same script in a `MULTI` may refer to it by its hash.
 #[derive(Debug)]
 pub(in crate::cluster) struct Program {
-    pub(in crate::cluster) row: &'static CommandSpec,
-    pub(in crate::cluster) db: Db,
-    pub(in crate::cluster) args: Vec<Bytes>,
+    pub(in crate::cluster) command: OwnedCommand,
+    pub(in crate::cluster) context: OperationContext,
     pub(in crate::cluster) proto: Proto,
     /// The maximum size of the reply, in bytes.
     pub(in crate::cluster) reply_limit: usize,
@@ -36,17 +34,14 @@ pub(in crate::cluster) struct Program {
 
 impl Program {
     /// Copies the program of an operation.
-    pub(in crate::cluster) fn of(row: &'static CommandSpec, run: &SlotOperation<'_>) -> Self {
-        let joined = Bytes::from(run.args.concat());
-        let mut end = 0;
-        let slice = |arg: &&[u8]| {
-            end += arg.len();
-            joined.slice(end - arg.len()..end)
-        };
+    pub(in crate::cluster) fn of(
+        row: &'static CommandSpec,
+        run: &SlotOperation<'_>,
+        context: &OperationContext,
+    ) -> Self {
         Self {
-            row,
-            db: run.db,
-            args: run.args.iter().map(slice).collect(),
+            command: OwnedCommand::copy(row, run.db, &run.args),
+            context: context.clone(),
             proto: crate::cluster::coordinator::call::proto_of(run),
             reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
         }
@@ -55,8 +50,8 @@ impl Program {
     /// Calls `visit` with the whole program as a single `Step`, that is, as one command. For a
     /// `MULTI`, that command is `EXEC`, with the queued commands encoded in its arguments.
     pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
-        let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
-        visit(Step { row: self.row, db: self.db, args: &args })
+        let args = self.command.borrowed_args();
+        visit(Step { row: self.command.row, db: self.command.db, args: &args })
     }
 }
 
@@ -99,14 +94,19 @@ pub(super) fn walks_values(whole: Step<'_, '_>) -> bool {
 pub(super) fn run(
     runner: &mut Runner<'_>,
     whole: Step<'_, '_>,
+    context: &OperationContext,
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
     if whole.row.id != Id::Exec {
         runner.select(whole.db);
         return match whole.row.runs {
-            Runs::Script => {
-                run_script(runner, whole, ScriptSource::of(whole.row, whole.args), reply)
-            }
+            Runs::Script => run_script(
+                runner,
+                whole,
+                ScriptSource::of(whole.row, whole.args),
+                context.rights_of(0),
+                reply,
+            ),
             _ => runner.run(whole.row.id.row(), whole.args, reply),
         };
     }
@@ -123,6 +123,7 @@ pub(super) fn run(
     reply.array(commands().count());
     // A script's source is sent only once: later commands of the `MULTI` refer to it by its hash.
     let mut texts = BTreeMap::new();
+    let mut scripts = 0;
     for step in commands() {
         let row = step.row.id.row();
         if reply.is_over() {
@@ -134,6 +135,8 @@ pub(super) fn run(
             if row.runs != Runs::Script {
                 return runner.run(row, step.args, reply);
             }
+            let rights = context.rights_of(scripts);
+            scripts += 1;
             let source = ScriptSource::of(row, step.args);
             let named = source.text;
             let text = if source.is_hash {
@@ -145,7 +148,7 @@ pub(super) fn run(
                 reply.error(errors::NOSCRIPT);
                 return Ok(());
             };
-            run_script(runner, step, ScriptSource { text, ..source }, reply)
+            run_script(runner, step, ScriptSource { text, ..source }, rights, reply)
         })?;
     }
     Ok(())
@@ -155,6 +158,7 @@ fn run_script(
     runner: &mut Runner<'_>,
     Step { row, args, .. }: Step<'_, '_>,
     ScriptSource { function, text, .. }: ScriptSource<'_>,
+    rights: Option<&[u8]>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
     let EvalArgs { keys, arguments } = match EvalArgs::of(args) {
@@ -166,7 +170,6 @@ fn run_script(
     };
     let (memory, random_seed) = runner.begin_script(text)?;
     let is_read_only = is_read_only(row);
-    let rights = restricted_script::rights(row, args);
     let call = Call { text, function, keys, arguments, is_read_only, rights, memory, random_seed };
     match function {
         Some(name) => {

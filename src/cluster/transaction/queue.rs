@@ -18,11 +18,12 @@ use crate::cluster::ClusterHandle;
 use crate::cluster::coordinator::call::{error_reply, proto_of};
 use crate::cluster::primary::execute::ExecutionResult;
 use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::{CommandSpec, blocking, table};
+use crate::command::{CommandSpec, blocking};
 use crate::metrics::GaugeGuard;
 use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response, SlotOperation};
-use crate::peer::wire::raw::Raw;
+use crate::peer::wire::envelope::Envelope;
+use crate::peer::wire::message::{Response, SlotOperation};
+use crate::peer::wire::operation::{OperationOutcome, OperationReply};
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::resp::errors;
 use crate::runtime::clock::within;
@@ -50,7 +51,7 @@ pub(super) struct Waiter {
 }
 
 enum Work {
-    /// An encoded `Request::Run`.
+    /// An encoded `Envelope`.
     Command(Bytes),
     Lock(TransactionId, LockRequest),
 }
@@ -59,11 +60,6 @@ impl std::fmt::Debug for Waiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Waiter").field("since", &self.since).finish_non_exhaustive()
     }
-}
-
-fn decode_run(request: &[u8]) -> Option<(&'static CommandSpec, SlotOperation<'_>)> {
-    let Request::Run(run) = Request::decode(request)? else { return None };
-    Some((table::by_wire(run.command)?, run))
 }
 
 fn lock_response(response: SlotResponse) -> ServerAnswer {
@@ -77,19 +73,19 @@ impl ClusterHandle {
         &self,
         executed: ExecutionResult,
         reply: Bytes,
-        run: &SlotOperation<'_>,
+        envelope: &Envelope<'_>,
     ) -> ServerAnswer {
-        self.try_respond(executed, reply, run)
-            .unwrap_or_else(|| self.serve_parked(|| self.park_command(run)))
+        self.try_respond(executed, reply, envelope)
+            .unwrap_or_else(|| self.serve_parked(|| self.park_command(envelope)))
     }
 
     /// Queues a command that found its keys locked. The future returns the encoded response.
     pub(in crate::cluster) fn park_command(
         &self,
-        run: &SlotOperation<'_>,
+        envelope: &Envelope<'_>,
     ) -> BoxFuture<'static, Bytes> {
-        let request = Request::Run(run.clone()).encode();
-        self.park(run.slot, request.len(), Work::Command(request))
+        let request = envelope.encode();
+        self.park(envelope.run.slot, request.len(), Work::Command(request))
     }
 
     /// Queues a request for locks. The future returns the encoded response.
@@ -178,10 +174,10 @@ impl ClusterHandle {
                 response => Some(lock_response(response)),
             },
             Work::Command(request) => {
-                let (row, run) = decode_run(request)?;
-                self.drain_after_turns(row, &run);
-                let (executed, reply) = self.execute_for_peer(row, &run);
-                self.try_respond(executed, reply, &run)
+                let envelope = Envelope::decode(request)?;
+                self.drain_after_turns(envelope.row, &envelope.run);
+                let (executed, reply) = self.execute_for_peer(&envelope);
+                self.try_respond(executed, reply, &envelope)
             }
         };
         let Some(served) = served else { return Some(waiter) };
@@ -234,9 +230,10 @@ impl ClusterHandle {
             let served = match &work {
                 Work::Lock(..) => lock_response(SlotResponse::Busy),
                 Work::Command(request) => {
-                    let Some((_, run)) = decode_run(request) else { continue };
-                    let error = error_reply(proto_of(&run), &errors::try_again(LOCKED));
-                    ServerAnswer::Now(Response::Reply(Raw(&error)).encode())
+                    let Some(envelope) = Envelope::decode(request) else { continue };
+                    let error = error_reply(proto_of(&envelope.run), &errors::try_again(LOCKED));
+                    let reply = OperationReply::new(OperationOutcome::NotExecuted, error);
+                    ServerAnswer::Now(envelope.response(&reply))
                 }
             };
             drop(result.send(served));

@@ -23,12 +23,13 @@ use crate::command::pubsub::check_name;
 use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{self, CommandSpec, Id, Keyspace, Runs, WatchedState};
+use crate::command::{self, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState};
 use crate::limits::{
     ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
     SLOT_REPLY_MAX,
 };
 use crate::peer::Directory as _;
+use crate::peer::wire::operation::{OperationContext, ReplyDetails};
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::script::{self, Commands, Stop};
@@ -76,6 +77,7 @@ pub(in crate::cluster) struct RunOptions<'o> {
     pub(in crate::cluster) random_seed: u64,
     pub(in crate::cluster) pace: Pace,
     pub(in crate::cluster) scope: Scope,
+    pub(in crate::cluster) context: &'o OperationContext,
     /// Whether the run continues after a miss, to find further missing keys and blocks.
     pub(in crate::cluster) speculates: bool,
     pub(in crate::cluster) history: &'o History,
@@ -107,9 +109,11 @@ pub(in crate::cluster) enum RunResult {
 pub(in crate::cluster) struct Completion {
     pub(in crate::cluster) now: WallMillis,
     pub(in crate::cluster) reply: Vec<u8>,
+    pub(in crate::cluster) details: ReplyDetails,
     pub(in crate::cluster) reads: Vec<(Key, WatchedState)>,
     pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
-    pub(in crate::cluster) messages: Vec<Message>,
+    /// The `PUBLISH` and `SPUBLISH` commands of scripts.
+    pub(in crate::cluster) messages: Vec<OwnedCommand>,
     /// Set if the script continues after the commit. `reply` is then meaningless.
     pub(super) checkpoint: Option<Checkpoint>,
 }
@@ -120,13 +124,7 @@ pub(super) struct Checkpoint {
     pub(super) records: Vec<Record>,
     /// The command over the whole keyspace that comes next. `None` if the script commits because it
     /// already has a history and the draft has reached `ATOMIC_KEYS_MAX` keys.
-    pub(super) next: Option<program::Program>,
-}
-
-/// A message that a script has published: `PUBLISH` or `SPUBLISH`.
-pub(in crate::cluster) struct Message {
-    pub(in crate::cluster) row: &'static CommandSpec,
-    pub(in crate::cluster) args: Vec<Bytes>,
+    pub(super) next: Option<Box<program::Program>>,
 }
 
 /// Executes the commands of a program on a draft.
@@ -143,7 +141,7 @@ pub(super) struct Runner<'r> {
     /// The number of commands so far.
     position: usize,
     scripts: u64,
-    messages: Vec<Message>,
+    messages: Vec<OwnedCommand>,
     records: Vec<Record>,
     /// The commands so far, if the request asks for a trace of the script along with the reply.
     script_trace: Option<ScriptTrace>,
@@ -153,7 +151,7 @@ pub(super) struct Runner<'r> {
 
 enum Interruption {
     Result(RunResult),
-    Checkpoint(Option<program::Program>),
+    Checkpoint(Option<Box<program::Program>>),
 }
 
 impl ClusterState {
@@ -195,14 +193,18 @@ impl ClusterState {
             scripts: 0,
             messages: Vec::new(),
             records: Vec::new(),
-            script_trace: ScriptTrace::requested(whole.row, whole.args),
+            script_trace: options
+                .context
+                .trace
+                .filter(|_| whole.row.runs == Runs::Script)
+                .map(ScriptTrace::with_limit),
             interruption: None,
         };
         let longest = self.options.max_value().saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
         let mut reply = Vec::new();
         let mut encoder =
             Encoder::within(&mut reply, options.proto, options.reply_limit.min(longest));
-        let ended = program::run(&mut runner, whole, &mut encoder);
+        let ended = program::run(&mut runner, whole, options.context, &mut encoder);
         let is_too_long = encoder.take_back();
         runner.end(ended, (!is_too_long).then_some(reply))
     }
@@ -285,7 +287,7 @@ impl Runner<'_> {
         Err(Stop::Restart)
     }
 
-    fn checkpoint(&mut self, next: Option<program::Program>) -> Result<(), Stop> {
+    fn checkpoint(&mut self, next: Option<Box<program::Program>>) -> Result<(), Stop> {
         self.interruption.get_or_insert(Interruption::Checkpoint(next));
         Err(Stop::Restart)
     }
@@ -315,15 +317,16 @@ impl Runner<'_> {
         if self.draft.misses() > 0 && !matches!(ended, Err(Stop::Killed | Stop::Time)) {
             return RunResult::Incomplete(self.draft.into_missing());
         }
+        let mut details = ReplyDetails::default();
         let (reply, checkpoint) = match (ended, self.interruption, reply) {
             (_, Some(Interruption::Result(result)), _) => return result,
             (_, Some(Interruption::Checkpoint(next)), _) => {
                 (Vec::new(), Some(Checkpoint { records: self.records, next }))
             }
-            (Ok(()), None, Some(mut reply)) => {
-                if let Some(mut trace) = self.script_trace {
-                    trace.lookups = self.draft.lookups();
-                    trace.prepend_to(&mut reply);
+            (Ok(()), None, Some(reply)) => {
+                if let Some(trace) = self.script_trace {
+                    details.lookups = self.draft.lookups();
+                    details.trace = Some(Box::new(trace));
                 }
                 (reply, None)
             }
@@ -344,7 +347,7 @@ impl Runner<'_> {
         let (reads, writes) = self.draft.into_parts();
         let now = self.options.now;
         let messages = self.messages;
-        RunResult::Complete(Completion { now, reply, reads, writes, messages, checkpoint })
+        RunResult::Complete(Completion { now, reply, details, reads, writes, messages, checkpoint })
     }
 
     /// Runs a command that is not part of the history.
@@ -401,10 +404,16 @@ impl Runner<'_> {
         if as_scan(row, args).is_some_and(|scan| history.continue_page(db, &scan, reply)) {
             return Ok(());
         }
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let proto = reply.proto();
         let room = self.shared.transient_memory.limit();
-        self.checkpoint(Some(program::Program { row, db, args, proto, reply_limit: room }))
+        let command = OwnedCommand::copy(row, db, args);
+        let context = OperationContext::default();
+        self.checkpoint(Some(Box::new(program::Program {
+            command,
+            context,
+            proto,
+            reply_limit: room,
+        })))
     }
 
     /// Runs one of the few commands without keys.
@@ -424,8 +433,7 @@ impl Runner<'_> {
         // Count only the subscribers of this node, as a Redis Cluster does.
         reply.count(self.shared.channels.hearers(kind, channel));
         self.bytes += MESSAGE_OVERHEAD + channel.len() + message.len();
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        self.messages.push(Message { row, args });
+        self.messages.push(OwnedCommand::copy(row, self.draft.db(), args));
     }
 }
 

@@ -1,28 +1,38 @@
-//! Starts a single command as a transaction, in the order of its connection.
+//! Starts a program as a transaction, in the order of its connection.
 
 use std::sync::Arc;
 
 use crate::cluster::coordinator::call::operation_of;
 use crate::cluster::coordinator::ordering::{CommandOutcome, Effect};
 use crate::cluster::{ClusterHandle, CommandCall, StartResult};
+use crate::command::Runs;
 use crate::command::table::parse::keys;
+use crate::peer::wire::operation::{OperationContext, ReplyForm};
 use crate::ring::slot_of;
 use crate::types::Slot;
 
 use super::program::Program;
 
 impl ClusterHandle {
-    /// Starts a command as a transaction. It runs after the earlier commands of its connection on
-    /// the same slots, and before the later ones.
-    pub(in crate::cluster) fn start_transaction(&self, call: &CommandCall<'_>) -> StartResult {
+    /// Starts a program as a transaction. A single command runs after the earlier commands of its
+    /// connection on the same slots, and before the later ones. The connection itself orders
+    /// scripts and `EXEC`.
+    pub(in crate::cluster) fn start_transaction<R: ReplyForm>(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+    ) -> StartResult<R> {
         if let Some(bundles) = call.bundles {
             self.send_open(bundles);
         }
-        let mut slots: Vec<Slot> = keys(call.row, call.args).map(slot_of).collect();
+        let mut slots: Vec<Slot> = Vec::new();
+        if !matches!(call.row.runs, Runs::Script | Runs::Transaction) {
+            slots.extend(keys(call.row, call.args).map(slot_of));
+        }
         slots.sort_unstable();
         slots.dedup();
         let mut places: Vec<_> = slots.iter().map(|slot| call.order.join(*slot, None)).collect();
-        let program = Program::of(call.row, &operation_of(call, Slot::from_hash(0)));
+        let program = Program::of(call.row, &operation_of(call, Slot::from_hash(0)), context);
         let cache = self.clone();
         let order = Arc::clone(call.order);
         StartResult::Waiting(Box::pin(async move {
@@ -35,7 +45,7 @@ impl ClusterHandle {
             for place in &mut places {
                 place.set_outcome(CommandOutcome::Served);
             }
-            reply
+            reply.into()
         }))
     }
 }

@@ -17,7 +17,9 @@ use crate::command::Id;
 use crate::command::table::parse::resolve;
 use crate::config::AcksShortfall;
 use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::{Request, SlotReport};
+use crate::peer::wire::operation::NO_CONTEXT;
 use crate::peer::wire::transaction::SlotRequest;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Proto;
@@ -430,7 +432,12 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
             &order,
             participant.shared.wall(),
         );
-        drop(participant.execute_for_peer(call.row, &operation_of(&call, slot)));
+        drop(participant.execute_for_peer(&Envelope::new(
+            call.row,
+            operation_of(&call, slot),
+            &NO_CONTEXT,
+            || 2,
+        )));
     }
     let last = format!("\0{{{}}}999", cluster.keys[1]);
     assert!(participant.shared.store.lock(slot).find(slot, last.as_bytes()).is_some());

@@ -54,7 +54,7 @@ impl ClusterState {
         operation: Operation<'_, '_>,
         reply_len: usize,
     ) {
-        let Operation { row, run, now, place } = operation;
+        let Operation { row, run, now, place, .. } = operation;
         let draw = shard.draw();
         let is_only_key = |place: &&KeyPlace| {
             row.keys.first == 1 && row.keys.last == 1

@@ -2,7 +2,6 @@
 
 use crate::command::table::spec::{CommandSpec, Runs};
 use crate::command::table::{Id, ROWS, TABLE};
-use crate::command::{ledger_age, restricted_script};
 use crate::types::Event;
 
 /// The number of buckets in [`INDEX`]. Four times as many buckets as rows keep probe runs short.
@@ -115,12 +114,25 @@ pub(crate) fn by_wire(wire: u16) -> Option<&'static CommandSpec> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
+/// The commands that have a second number, each with that number. `peer::wire::legacy` uses them.
+pub(crate) const ALIASES: [(Id, Id); 8] = [
+    (Id::Eval, Id::EvalLimited),
+    (Id::EvalSha, Id::EvalShaLimited),
+    (Id::EvalRo, Id::EvalRoLimited),
+    (Id::EvalShaRo, Id::EvalShaRoLimited),
+    (Id::FCall, Id::FCallLimited),
+    (Id::FCallRo, Id::FCallRoLimited),
+    (Id::MGet, Id::MGetAged),
+    (Id::Exists, Id::ExistsAged),
+];
+
 /// Returns the spec of the command or subcommand with this number.
 pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
     let index =
         ROW_BY_NUMBER.get(usize::from(number)).and_then(|index| usize::from(*index).checked_sub(1));
     let Some(index) = index else {
-        return restricted_script::by_number(number).or_else(|| ledger_age::by_number(number));
+        let (command, _) = ALIASES.iter().find(|(_, alias)| alias.wire() == number)?;
+        return by_number(command.wire());
     };
     let row = ROWS.get(index)?;
     let is_it = |row: &&CommandSpec| row.id.wire() == number;

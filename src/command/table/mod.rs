@@ -43,7 +43,7 @@ use crate::command::table::spec::{CommandSpec, Flags, Group, Keys, Merge, Runs, 
 use crate::command::{list, set, transaction};
 
 pub(crate) use crate::command::table::lookup::{
-    COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index,
+    ALIASES, COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index,
 };
 
 const RO: &[&str] = &["RO"];
@@ -147,14 +147,13 @@ macro_rules! commands {
         #[repr(u16)]
         pub enum Id {
             $($id = $wire, $($($sub_id = $sub_wire,)+)?)+
-            // The specs of these internal commands are in `restricted_script`.
+            // Second numbers of other commands: see `ALIASES`.
             EvalLimited = 1000,
             EvalShaLimited = 1001,
             EvalRoLimited = 1002,
             EvalShaRoLimited = 1003,
             FCallLimited = 1102,
             FCallRoLimited = 1103,
-            // The specs of these internal commands are in `ledger_age`.
             MGetAged = 1005,
             ExistsAged = 1006,
         }

@@ -7,6 +7,7 @@
 //! | request | from → to | answered by |
 //! |---|---|---|
 //! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `MemoryBusy`, `Long`, `Parked` |
+//! | `Execute` | coordinator → primary or replica | `Executed`, `NotPrimary`, `MemoryBusy`, `Long`, `Parked` |
 //! | `RunAll` | coordinator → primary | `All` |
 //! | `Replicate`, `ReplicateCompressed` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
@@ -51,6 +52,7 @@ use crate::types::{
 };
 
 use super::member::{MemberAnswer, MemberRequest};
+use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::registry::{RegistryAnswer, RegistryEntry};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
@@ -94,6 +96,8 @@ impl SlotOperation<'_> {
 
 /// The variant number of [`Request::RunAll`] on the wire.
 pub(super) const RUN_ALL: u8 = 2;
+/// The variant number of [`Response::Executed`] on the wire.
+pub(super) const EXECUTED: u8 = 31;
 
 /// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -265,6 +269,15 @@ pub enum Request<'a> {
     ReplicateCompressed(Raw<'a>),
     /// Asks for the receiver's usage by prefix, or for its hot keys.
     Usage(UsageQuery),
+    /// Executes an operation that has a context, or a script. Needs cluster level 3.
+    Execute {
+        /// The data that accompanies the command.
+        context: OperationContext,
+        /// Whether it is a script that takes longer than the timeout of a normal call.
+        is_long: bool,
+        /// The command.
+        run: SlotOperation<'a>,
+    },
 }
 
 /// News in a request for a slot report. The sender includes it because the receiver might not ask
@@ -599,6 +612,15 @@ pub enum Response<'a> {
     FetchedCompressed(Raw<'a>),
     /// The responder's usage by prefix, or its hot keys.
     Usage(UsageReport),
+    /// The reply to an `Execute`.
+    Executed {
+        /// The counter of the primary's term if the coordinator did not know it, and otherwise 0.
+        term: u16,
+        /// The data that accompanies the reply.
+        details: ReplyDetails,
+        /// The encoded reply for the client.
+        reply: Raw<'a>,
+    },
 }
 
 impl Request<'_> {

@@ -2,6 +2,9 @@
 //!
 //! - `hello`, `frame`: the transport's handshake, and the framing of opaque payloads.
 //! - `message`: the requests and responses in those payloads. `raw` has their byte string types.
+//! - `operation`: the context of an operation, and the details of its reply.
+//! - `legacy`: their encodings at cluster levels 1 and 2.
+//! - `envelope`: an operation with its context, in the encoding that the cluster level allows.
 //! - `bundle`: several operations in one request.
 //! - `snapshot`: the encoding of one record (not of a snapshot file), for replication, sync and
 //!   repair.
@@ -18,13 +21,16 @@
 
 pub(crate) mod bundle;
 pub mod compressed;
+pub(crate) mod envelope;
 pub mod frame;
 #[cfg(test)]
 mod golden;
 pub mod hello;
 pub mod keys;
+pub(crate) mod legacy;
 pub mod member;
 pub mod message;
+pub mod operation;
 pub mod raw;
 pub mod registry;
 pub mod replication;

@@ -3,7 +3,7 @@
 
 use crate::command::rights::AclDenial;
 use crate::command::table::parse;
-use crate::command::{CommandError, CommandSpec, Flags, Id, Runs, restricted_script};
+use crate::command::{CommandError, CommandSpec, Flags, Id, Runs};
 use crate::resp::{Encoder, errors};
 use crate::server::Server;
 use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
@@ -150,20 +150,9 @@ impl Session {
         })
     }
 
-    /// Returns the internal command that runs a script with this user's limited rights, and the
-    /// encoded rights, which are sent in place of the command's name. Returns `None` if the command
-    /// is not a script or the user is unrestricted.
-    #[inline]
-    pub(in crate::server) fn limited_script(
-        &self,
-        row: &CommandSpec,
-    ) -> Option<(&'static CommandSpec, Vec<u8>)> {
-        if self.is_unrestricted || row.runs != Runs::Script {
-            return None;
-        }
-        let row =
-            restricted_script::row_for(row).expect("BUG: a script command without a limited row");
-        Some((row, self.user.encoded_rights(self.db)))
+    /// Returns the encoded rights for a script, or `None` if the user is unrestricted.
+    pub(in crate::server) fn script_rights(&self) -> Option<Vec<u8>> {
+        (!self.is_unrestricted).then(|| self.user.encoded_rights(self.db))
     }
 }
 

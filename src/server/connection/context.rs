@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::annotation::Annotation;
 use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::Encoder;
 use crate::runtime::tasks::BoxFuture;
-use crate::server::backend::KeyPlace;
+use crate::server::backend::{KeyPlace, OperationContext};
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext};
 use crate::server::commands::{
@@ -92,18 +91,31 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Returns the annotation (extra data for the primary) of a command on keys, if the command
-    /// needs one and the cluster level allows annotations.
+    /// Returns the context of a write whose key events must carry this client's tag.
     #[inline]
-    pub(super) fn annotation(&self, row: &CommandSpec) -> Option<Annotation> {
-        let tracking = self.session.tracking.as_ref();
-        let annotation = if row.runs == Runs::Script {
-            let needs_commands = tracking.is_some() || self.server.monitors.any();
-            Annotation::Trace(if needs_commands { TRACED_BYTES_MAX } else { 0 })
-        } else {
-            Annotation::Writer(tracking?.tag_for(row)?)
-        };
-        Feature::Annotations.is_at(self.backend.level()).then_some(annotation)
+    pub(super) fn writer_context(&self, row: &CommandSpec) -> Option<OperationContext> {
+        let writer = Some(self.session.tracking.as_ref()?.tag_for(row)?);
+        let is_understood = Feature::Annotations.is_at(self.backend.level());
+        is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
+    }
+
+    /// Returns the context of a script of a user with limited rights.
+    pub(super) fn rights_context(&self) -> Option<OperationContext> {
+        let rights = vec![Some(self.session.script_rights()?.into())];
+        Some(OperationContext { rights, ..OperationContext::default() })
+    }
+
+    /// Returns the context of a script outside a `MULTI`. It asks for a trace if the cluster level
+    /// allows that.
+    pub(super) fn script_context(&self) -> OperationContext {
+        let mut context = self.rights_context().unwrap_or_default();
+        let feature =
+            if context.is_restricted() { Feature::TypedOperations } else { Feature::Annotations };
+        if feature.is_at(self.backend.level()) {
+            let needs_commands = self.session.tracking.is_some() || self.server.monitors.any();
+            context.trace = Some(if needs_commands { TRACED_BYTES_MAX } else { 0 });
+        }
+        context
     }
 
     /// Runs a command about the connection or the node.

@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::command::annotation::{Annotation, plain_name};
 use crate::command::pubsub::subscribes;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
-use crate::server::connection::review::{Review, end_script};
+use crate::server::connection::review::ScriptReview;
 use crate::server::monitor::has_secrets;
-use crate::server::session::tracking::{ScriptKeys, written_keys};
+use crate::server::session::tracking::written_keys;
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
 
@@ -120,19 +119,6 @@ impl<B: Backend> RequestContext<'_, B> {
         target: ReplyTarget,
     ) -> (Route, AfterCommand) {
         let ReplyTarget { offset, limit, .. } = target;
-        let limited = self.session.limited_script(row);
-        let annotation = self.annotation(row).filter(|_| limited.is_none());
-        let is_traced = matches!(annotation, Some(Annotation::Trace(_)));
-        let script_keys = self.track(row, args, is_traced);
-        let renamed = limited.or_else(|| Some((row, annotation?.attach(args.first()?))));
-        let with_name: Vec<&[u8]>;
-        let (row, args) = match &renamed {
-            Some((row, name)) => {
-                with_name = [&[name.as_slice()], &args[1..]].concat();
-                (*row, with_name.as_slice())
-            }
-            None => (row, args),
-        };
         self.order.set_watching(self.session.watched_bytes > 0);
         let may_redirect = self.may_redirect(row);
         let call = CommandCall {
@@ -148,48 +134,64 @@ impl<B: Backend> RequestContext<'_, B> {
             bundles: Some(self.bundles),
             may_redirect,
         };
-        let started = self.backend.start(&call, &mut self.replies.ready);
-        if matches!(started, StartResult::Done | StartResult::Written(_)) {
-            if is_traced {
-                self.take_trace(offset, script_keys.as_deref());
-            } else if let Some(tracking) = &self.session.tracking
-                && row.flags.has(BLOCKING_WRITE)
-                && !self.replies.ready.get(offset..).is_some_and(is_null)
-            {
-                tracking.record(row, args);
-            }
+        if row.runs == Runs::Script {
+            return (self.run_script(&call, target), AfterCommand::Continue);
+        }
+        // Keys are tracked and invalidated before the command runs, so that no later change is
+        // missed. A blocking write, such as `BLPOP`, invalidates its keys once it has a result.
+        if let Some(tracking) = &self.session.tracking
+            && !row.flags.has(BLOCKING_WRITE)
+        {
+            tracking.record(row, args);
+        }
+        let started = match self.writer_context(row) {
+            Some(context) => self.backend.start_with(&call, &context, &mut self.replies.ready),
+            None => self.backend.start(&call, &mut self.replies.ready),
+        };
+        if let Some(tracking) = &self.session.tracking
+            && row.flags.has(BLOCKING_WRITE)
+            && matches!(started, StartResult::Done | StartResult::Written(_))
+            && !self.replies.ready.get(offset..).is_some_and(is_null)
+        {
+            tracking.record(row, args);
         }
         let route = self.add_reply(started, row, args, target);
-        if is_traced && route == Route::Proxied {
-            self.replies.review_last(Review::Script(script_keys));
-        }
         self.record_route(row, route, may_redirect.then_some(offset));
         (route, AfterCommand::Continue)
     }
 
-    /// If the client uses `CLIENT TRACKING`, tracks the keys that the command reads, and
-    /// invalidates those that it writes. This happens before the command runs, so that no later
-    /// change is missed. If the command is a script that reports the commands it runs
-    /// (`is_traced`), returns its declared keys.
-    #[inline]
-    fn track(&self, row: &CommandSpec, args: &[&[u8]], is_traced: bool) -> Option<Box<ScriptKeys>> {
-        let tracking = self.session.tracking.as_ref()?;
-        if is_traced {
-            return Some(Box::new(tracking.begin_script(row, args)));
+    /// Starts a script, and arranges for the review of its trace.
+    #[inline(never)]
+    fn run_script(&mut self, call: &CommandCall<'_>, target: ReplyTarget) -> Route {
+        let CommandCall { row, args, .. } = *call;
+        let context = self.script_context();
+        let mut review = ScriptReview::default();
+        match &self.session.tracking {
+            Some(tracking) if context.trace.is_some() => {
+                review.keys = Some(tracking.begin_script(row, args));
+            }
+            Some(tracking) => tracking.record(row, args),
+            None => {}
         }
-        // A blocking write, such as `BLPOP`, invalidates its keys later, once it has a result.
-        if !row.flags.has(BLOCKING_WRITE) {
-            tracking.record(row, args);
+        match self.backend.start_script(
+            call,
+            &context,
+            &mut self.replies.ready,
+            &mut review.details,
+        ) {
+            StartResult::Done => {}
+            StartResult::Written(awaited) => self.replies.require_acks(awaited, target.offset),
+            StartResult::Waiting(reply) => {
+                self.replies.push_script(reply, review, target.wanted);
+                return Route::Proxied;
+            }
+            StartResult::Bundled(place) => {
+                self.replies.push_bundled(place, target.wanted);
+                return Route::Proxied;
+            }
         }
-        None
-    }
-
-    /// Removes the trace (the list of commands that a script ran) from the script's reply at
-    /// `offset`, and passes it to the statistics, the monitors and client tracking.
-    fn take_trace(&mut self, offset: usize, keys: Option<&ScriptKeys>) {
-        let reply = self.replies.ready.get(offset..).unwrap_or_default();
-        let length = end_script(reply, keys, self.server, self.session);
-        self.replies.ready.drain(offset..offset + length);
+        review.apply(self.server, self.session);
+        Route::Local
     }
 
     /// Adds the reply of a started command to `replies`, or makes the connection block on it.
@@ -259,9 +261,6 @@ impl Server {
     pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
         for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
             let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
-            if let Some(name) = args.first_mut() {
-                *name = plain_name(name);
-            }
             args.push(b"(waited for a lock)");
             self.log_slow(&args, wait.waited, client);
         }

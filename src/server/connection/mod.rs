@@ -45,6 +45,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::cluster::{OperationOutcome, outcome_of};
 use crate::command::{CommandSpec, Flags, Runs};
 use crate::limits;
 use crate::metrics::GaugeGuard;
@@ -290,7 +291,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let ended = ended.filter(|_| is_null(&reply));
         if let Some(tracking) = self.session.tracking.as_mut().filter(|_| !is_null(&reply)) {
             tracking.invalidate(&written.iter().map(|name| &**name).collect::<Vec<_>>());
-            if errors::is_outcome_unknown(&reply) {
+            if outcome_of(&reply) == OperationOutcome::Unknown {
                 tracking.renew_tag();
             }
         }
@@ -396,7 +397,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.server.stats.count_error(failure);
             self.server.stats.command_failed(row, false);
             if let Some(tracking) = &mut self.session.tracking
-                && errors::is_outcome_unknown(failure)
+                && outcome_of(failure) == OperationOutcome::Unknown
             {
                 tracking.renew_tag();
             }

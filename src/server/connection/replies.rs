@@ -15,8 +15,9 @@ use crate::command::CommandSpec;
 use crate::command::script_trace::Lookups;
 use crate::limits;
 use crate::runtime::tasks::BoxFuture;
+use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
-use crate::server::connection::review::Review;
+use crate::server::connection::review::{Review, ScriptReview};
 use crate::server::lookups::Read;
 use crate::server::stats::Route;
 use crate::server::{BundlePosition, BundleReply, PendingWrite, SentBundle, acknowledgements};
@@ -62,6 +63,8 @@ struct PendingBundle {
 
 enum ReplyState {
     Pending(BoxFuture<'static, Bytes>, Arc<ReplyWaker>),
+    /// The reply of a script, whose details go to its review.
+    Script(BoxFuture<'static, OperationReply>, Arc<ReplyWaker>),
     /// The reply arrives as part of a bundle.
     InBundle(BundlePosition),
     Done(Bytes),
@@ -113,6 +116,17 @@ impl Replies {
         self.defer(ReplyState::Pending(reply, ReplyWaker::new(&self.parent)), wanted);
     }
 
+    /// Appends the reply of a script that is in flight.
+    pub(super) fn push_script(
+        &mut self,
+        reply: BoxFuture<'static, OperationReply>,
+        review: ScriptReview,
+        wanted: bool,
+    ) {
+        self.defer(ReplyState::Script(reply, ReplyWaker::new(&self.parent)), wanted);
+        self.review_last(Review::Script(Box::new(review)));
+    }
+
     /// Appends a reply that arrives as part of a bundle.
     pub(super) fn push_bundled(&mut self, position: BundlePosition, wanted: bool) {
         self.defer(ReplyState::InBundle(position), wanted);
@@ -160,10 +174,10 @@ impl Replies {
 
     /// Returns the replies that were marked for review and have arrived. Each is returned only
     /// once.
-    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
-        self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
+    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &Bytes)> {
+        self.waiting.iter_mut().filter_map(|waiting| match &waiting.state {
             ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
-            ReplyState::Pending(..) | ReplyState::InBundle(_) => None,
+            ReplyState::Pending(..) | ReplyState::Script(..) | ReplyState::InBundle(_) => None,
         })
     }
 
@@ -258,8 +272,17 @@ impl Replies {
         });
         let mut pending = !together.is_empty();
         for waiting in waiting {
-            let ReplyState::Pending(future, alarm) = &mut waiting.state else { continue };
-            match alarm.poll(future) {
+            let polled = match &mut waiting.state {
+                ReplyState::Pending(future, alarm) => alarm.poll(future),
+                ReplyState::Script(future, alarm) => alarm.poll(future).map(|reply| {
+                    if let Some(Review::Script(review)) = &mut waiting.review {
+                        review.details = reply.details;
+                    }
+                    reply.bytes
+                }),
+                ReplyState::InBundle(_) | ReplyState::Done(_) => continue,
+            };
+            match polled {
                 Poll::Ready(reply) if waiting.wanted => waiting.state = ReplyState::Done(reply),
                 Poll::Ready(_) => waiting.state = ReplyState::Done(Bytes::new()),
                 Poll::Pending => pending = true,
@@ -280,7 +303,7 @@ impl Replies {
     pub(super) fn arrived(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             ReplyState::Done(reply) => Some(reply),
-            ReplyState::Pending(..) | ReplyState::InBundle(_) => None,
+            ReplyState::Pending(..) | ReplyState::Script(..) | ReplyState::InBundle(_) => None,
         })
     }
 

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::command::script_trace::{Lookups, ScriptTrace};
+use crate::command::script_trace::Lookups;
 use crate::resp::elements;
 use crate::server::Server;
+use crate::server::backend::ReplyDetails;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::session::tracking::ScriptKeys;
@@ -14,16 +15,14 @@ pub(super) enum Review {
     Read(Read),
     /// The reply to `EXEC`, with each read command of the transaction and its index in the reply.
     Transaction(Box<[(usize, Read)]>),
-    /// The reply to a script that was asked for a trace of its commands. If the client uses
-    /// tracking, this holds the script's declared keys.
-    Script(Option<Box<ScriptKeys>>),
+    Script(Box<ScriptReview>),
 }
 
 impl Review {
-    /// Examines a reply that has arrived, and removes the trace of a script from it.
+    /// Examines a reply that has arrived.
     pub(super) fn apply(
         self,
-        reply: &mut Bytes,
+        reply: &Bytes,
         server: &Server,
         session: &Session,
         lookups: &mut Lookups,
@@ -36,32 +35,33 @@ impl Review {
                     read.count(replies.get(position).map_or(&[], |reply| reply), lookups);
                 }
             }
-            Self::Script(keys) => {
-                let length = end_script(reply, keys.as_deref(), server, session);
-                *reply = reply.slice(length..);
-            }
+            Self::Script(script) => script.apply(server, session),
         }
     }
 }
 
-/// Passes the trace of a script's commands to the statistics, the clients that run `MONITOR`, and
-/// this client's `CLIENT TRACKING` state. Returns the size of the trace that precedes the reply.
-pub(super) fn end_script(
-    reply: &[u8],
-    keys: Option<&ScriptKeys>,
-    server: &Server,
-    session: &Session,
-) -> usize {
-    let (trace, length) = ScriptTrace::decode(reply).unzip();
-    if let Some((tracking, keys)) = session.tracking.as_ref().zip(keys) {
-        tracking.end_script(keys, trace.as_ref());
-    }
-    if let Some(trace) = trace {
-        server.stats.count_script(&trace);
-        if server.monitors.any() {
-            let now = server.clock.wall();
-            trace.visit(|row, db, args| server.monitors.show(row, args, now, db, "lua"));
+/// The data about a script that the connection examines.
+#[derive(Default)]
+pub(super) struct ScriptReview {
+    /// The declared keys, if the client uses tracking and the script was asked for a trace.
+    pub(super) keys: Option<ScriptKeys>,
+    pub(super) details: ReplyDetails,
+}
+
+impl ScriptReview {
+    /// Passes the trace of the script's commands to the statistics, the clients that run `MONITOR`,
+    /// and this client's `CLIENT TRACKING` state.
+    pub(super) fn apply(&self, server: &Server, session: &Session) {
+        let trace = self.details.trace.as_deref();
+        if let Some((tracking, keys)) = session.tracking.as_ref().zip(self.keys.as_ref()) {
+            tracking.end_script(keys, trace);
+        }
+        if let Some(trace) = trace {
+            server.stats.count_script(trace, self.details.lookups);
+            if server.monitors.any() {
+                let now = server.clock.wall();
+                trace.visit(|row, db, args| server.monitors.show(row, args, now, db, "lua"));
+            }
         }
     }
-    length.unwrap_or(0)
 }

@@ -3,6 +3,7 @@
 //! At `EXEC`, queued commands about the connection or the node run here, and those on keys go to
 //! the cluster together. Error texts and edge cases follow Redis 7.0.15.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +11,6 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use tokio::sync::oneshot;
 
-use crate::command::annotation::Annotation;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
 use crate::runtime::tasks::{BoxFuture, lock};
@@ -100,7 +100,8 @@ impl<B: Backend> RequestContext<'_, B> {
         let reply_limit = self.server.reply_limit(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
         let mut reads = Vec::new();
-        for (row, mut args) in queue.commands {
+        let mut contexts = BTreeMap::new();
+        for (row, args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
             let refused = self.session.check_rights(row, &borrowed, || self.backend.level()).err();
@@ -123,14 +124,11 @@ impl<B: Backend> RequestContext<'_, B> {
                 }
                 // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
-                None if let Some((row, rights)) = self.session.limited_script(row) => {
-                    args[0] = rights.into();
-                    Queued::Command { row, db: self.session.db, args }
-                }
                 None => {
-                    if let Some(writer @ Annotation::Writer(_)) = self.annotation(row) {
-                        args[0] = writer.attach(&args[0]).into();
-                    }
+                    let is_script = row.runs == Runs::Script;
+                    let context =
+                        if is_script { self.rights_context() } else { self.writer_context(row) };
+                    contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
             });
@@ -139,7 +137,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let port = self.port;
         let turns = Arc::clone(self.order);
         let transaction = Transaction { commands, watched, proto, port, reply_limit, order: turns };
-        let mut reply = self.backend.transact(transaction);
+        let mut reply = self.backend.transact_with(transaction, contexts);
         if after == AfterCommand::CloseSlowly {
             let delay = self.server.delay_reply(self.client, Vec::new());
             reply = Box::pin(join(reply, delay).map(|(reply, _)| reply));

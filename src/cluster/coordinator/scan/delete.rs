@@ -18,6 +18,7 @@ use crate::command::key::delete_match::{DeleteMatch, DeletionStep};
 use crate::command::key::scan::Scan;
 use crate::command::{Id, Merge};
 use crate::peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
+use crate::peer::wire::operation::NO_CONTEXT;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::{Answer, ServerAnswer};
 use crate::resp::{Encoder, Proto, Reply, errors};
@@ -162,7 +163,7 @@ impl ClusterHandle {
         let options =
             ReplyOptions { proto: Proto::Resp2, port: Port::Client, reply_limit: usize::MAX };
         let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
-            cache.start_fan_out(call, Merge::Sum, out)
+            cache.start_fan_out(call, &NO_CONTEXT, Merge::Sum, out)
         };
         let unlink = self.run_standalone(Id::Unlink.row(), request.db, &args, options, start);
         let reply = within(timeout, unlink).await;

@@ -23,10 +23,9 @@ use crate::cluster::transaction::snapshot_read::ledger_age;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
-use crate::command::annotation::Annotation;
 use crate::command::{
     self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
-    blocking, transaction,
+    blocking,
 };
 use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
 use crate::peer::wire::message::SlotOperation;
@@ -164,14 +163,8 @@ impl<'a> SlotKeyspace<'a> {
     /// Tags the operation's key events with the `WriterTag` of its client, if the operation carries
     /// such a tag.
     #[inline]
-    pub(in crate::cluster) fn tag_events(&mut self, row: &CommandSpec, run: &SlotOperation<'_>) {
-        if self.shared.events.are_wanted() {
-            let mut steps = transaction::steps(row, run.db, &run.args);
-            self.writer = steps.find_map(|step| match Annotation::of(step.row, step.args)? {
-                Annotation::Writer(tag) => Some(tag),
-                Annotation::Trace(_) => None,
-            });
-        }
+    pub(in crate::cluster) const fn tag_events(&mut self, writer: Option<WriterTag>) {
+        self.writer = writer;
     }
 
     /// Runs the operation and appends its reply, within the operation's reply limit.
@@ -180,7 +173,7 @@ impl<'a> SlotKeyspace<'a> {
         &mut self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,
-        ReplyTo { out, grows }: ReplyTo<'_>,
+        ReplyTo { out, grows, .. }: ReplyTo<'_>,
     ) {
         let max_value = self.shared.options.max_value();
         let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);

@@ -17,6 +17,7 @@ use crate::peer::wire::usage::{
 use crate::types::channel::ChannelKind;
 use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 
+use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
 
@@ -71,6 +72,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::ChannelNames { kind: ChannelKind::Shard, pattern: None },
         Request::Listeners { kind: ChannelKind::Pattern, names: Args::Borrowed(&[b"a", b"bc"]) },
         Request::RunLong(run(true)),
+        Request::Execute { context: full_context(), is_long: true, run: run(true) },
         Request::KeepScript { text: Raw(b"return 1") },
         Request::FindScript { sha: *b"twenty bytes of hash" },
         Request::FlushScripts,
@@ -227,6 +229,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
     vec![
         Response::Reply(Raw(b"+OK\r\n")),
         Response::ReplyUnder(363, Raw(b":1\r\n")),
+        Response::Executed { term: 363, details: full_details(), reply: Raw(b":1\r\n") },
         Response::All(Raw(b"bundle")),
         Response::NotPrimary(Some(hint(Some("[2001:db8::7]:7401")))),
         Response::NotPrimary(Some(hint(None))),

@@ -7,6 +7,7 @@
 mod items;
 mod members;
 mod messages;
+mod operations;
 mod transactions;
 
 use crate::types::{Db, NodeId, Slot, SlotSet, Term, Version};

@@ -1,0 +1,256 @@
+//! An operation together with its context, in the encoding that the cluster level allows.
+//!
+//! An operation without a context or a script is a `Run` at every level, because that is the
+//! cheapest. Any other is an `Execute` from level 3, and is translated by `legacy` below that. A
+//! reply has the encoding of its request, so nodes need not learn of a new level at the same time.
+
+use bytes::Bytes;
+use serde::Serialize;
+use smallvec::SmallVec;
+
+use crate::command::transaction::has_script;
+use crate::command::{CommandSpec, table};
+use crate::types::level::Feature;
+
+use super::legacy;
+use super::message::{EXECUTED, HEAD_MAX, Request, Response, SlotOperation};
+use super::operation::{OperationContext, OperationReply, ReplyDetails, ReplyForm};
+use super::raw::{Args, Raw};
+
+/// The first byte of a part of a bundle's answer, if a reply for the client follows.
+pub(crate) const REPLY: u8 = 0;
+/// The same, if a `Response` follows.
+pub(crate) const RESPONSE: u8 = 1;
+/// The same, if `ReplyDetails` and then a reply follow.
+const DETAILED_REPLY: u8 = 2;
+/// The start of a bundle's part in which a context precedes the operation. It stands in the place
+/// of a command number, and no command has it.
+const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
+/// The most bytes that a context adds to a bundle's part. A bundle has no scripts, so no rights.
+pub(crate) const PART_CONTEXT_MAX: usize = legacy::SUFFIX_LEN;
+
+/// An operation on its way between two nodes.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Envelope<'a> {
+    pub(crate) row: &'static CommandSpec,
+    pub(crate) run: SlotOperation<'a>,
+    pub(crate) context: OperationContext,
+    /// Whether it is a script that takes longer than the timeout of a normal call.
+    pub(crate) is_long: bool,
+    /// Whether the context and the reply's details travel as fields.
+    is_typed: bool,
+}
+
+impl<'a> Envelope<'a> {
+    /// Prepares an operation for sending. `level` returns the cluster level.
+    #[inline]
+    pub(crate) fn new(
+        row: &'static CommandSpec,
+        run: SlotOperation<'a>,
+        context: &OperationContext,
+        level: impl FnOnce() -> u16,
+    ) -> Self {
+        let needs_fields = !context.is_empty() || has_script(row, &run.args);
+        let is_typed = needs_fields && Feature::TypedOperations.is_at(level());
+        Self { row, run, context: context.clone(), is_long: false, is_typed }
+    }
+
+    /// Returns the operation of a request; `None` if it has none, or its command is unknown.
+    #[inline]
+    pub(crate) fn of(request: Request<'a>) -> Option<Self> {
+        match request {
+            Request::Run(run) => Self::untyped(run, false),
+            Request::RunLong(run) => Self::untyped(run, true),
+            Request::Execute { context, is_long, run } => Self::typed(run, context, is_long),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::of`], for an encoded request.
+    pub(crate) fn decode(request: &'a [u8]) -> Option<Self> {
+        Self::of(Request::decode(request)?)
+    }
+
+    /// Decodes a part of a bundle; `None` if it is malformed, or its command is unknown.
+    #[inline]
+    pub(crate) fn of_part(part: &'a [u8]) -> Option<Self> {
+        let Some(rest) = part.strip_prefix(&CONTEXT_MARKER) else {
+            return Self::untyped(SlotOperation::read(part)?, false);
+        };
+        let (context, rest) = postcard::take_from_bytes(rest).ok()?;
+        Self::typed(SlotOperation::read(rest)?, context, false)
+    }
+
+    fn typed(run: SlotOperation<'a>, context: OperationContext, is_long: bool) -> Option<Self> {
+        let row = table::by_wire(run.command).filter(|row| row.id.wire() == run.command)?;
+        Some(Self { row, run, context, is_long, is_typed: true })
+    }
+
+    #[inline]
+    fn untyped(mut run: SlotOperation<'a>, is_long: bool) -> Option<Self> {
+        let row = table::by_wire(run.command)?;
+        let context = if legacy::may_have_context(row, &run) {
+            legacy::take_context(row, &mut run)
+        } else {
+            OperationContext::default()
+        };
+        Some(Self { row, run, context, is_long, is_typed: false })
+    }
+
+    /// Encodes the operation as a request of its own.
+    pub(crate) fn encode(&self) -> Bytes {
+        let is_long = self.is_long;
+        let run = SlotOperation { args: Args::Borrowed(&self.run.args), ..self.run };
+        let untyped = |run: SlotOperation<'_>| {
+            if is_long { Request::RunLong(run).encode() } else { Request::Run(run).encode() }
+        };
+        if self.is_typed {
+            Request::Execute { context: self.context.clone(), is_long, run }.encode()
+        } else if self.context.is_empty() {
+            untyped(run)
+        } else {
+            legacy::with_context(self.row, &run, &self.context, untyped)
+        }
+    }
+
+    /// Returns whether the reply travels with its details.
+    #[inline]
+    pub(crate) const fn wants_details(&self) -> bool {
+        self.is_typed || self.context.trace.is_some() || self.context.wants_ledger_age
+    }
+
+    /// Turns the reply after `HEAD_MAX` reserved bytes into the response to this operation. Returns
+    /// the offset of the message. `term` is 0 unless the coordinator has to learn it.
+    pub(crate) fn response_in_place(
+        &self,
+        term: u16,
+        details: &ReplyDetails,
+        out: &mut Vec<u8>,
+    ) -> usize {
+        if self.is_typed {
+            let length = out.len().saturating_sub(HEAD_MAX);
+            insert(out, HEAD_MAX, &encoded(&(EXECUTED, term, details, length)));
+            return HEAD_MAX;
+        }
+        if self.wants_details() {
+            self.insert_legacy_prefix(details, out, HEAD_MAX);
+        }
+        Response::reply_in_place(term, out)
+    }
+
+    /// Encodes the response to this operation.
+    pub(crate) fn response(&self, reply: &OperationReply) -> Bytes {
+        let mut out = [&[0; HEAD_MAX], &*reply.bytes].concat();
+        let start = self.response_in_place(0, &reply.details, &mut out);
+        Bytes::from(out).slice(start..)
+    }
+
+    /// Returns a function that encodes an error as the response, and outlives the request.
+    pub(crate) fn error_encoder(&self) -> impl FnOnce(OperationReply) -> Bytes + use<> {
+        let is_typed = self.is_typed;
+        move |OperationReply { bytes, details }| {
+            let reply = Raw(&bytes);
+            if is_typed {
+                Response::Executed { term: 0, details, reply }.encode()
+            } else {
+                Response::Reply(reply).encode()
+            }
+        }
+    }
+
+    /// Adds details to the last part of a bundle's answer, which has [`REPLY`] at offset `start`.
+    pub(crate) fn add_details(&self, details: &ReplyDetails, out: &mut Vec<u8>, start: usize) {
+        let reply = start.saturating_add(1);
+        if !self.is_typed {
+            self.insert_legacy_prefix(details, out, reply);
+        } else if *details != ReplyDetails::default()
+            && let Some(kind) = out.get_mut(start)
+        {
+            *kind = DETAILED_REPLY;
+            insert(out, reply, &encoded(details));
+        }
+    }
+
+    fn insert_legacy_prefix(&self, details: &ReplyDetails, out: &mut Vec<u8>, at: usize) {
+        let prefix =
+            legacy::reply_prefix(&self.context, details, out.get(at..).unwrap_or_default());
+        insert(out, at, &prefix);
+    }
+
+    /// Returns the decoder for the reply to this operation.
+    pub(crate) const fn reply_decoder(&self) -> ReplyDecoder {
+        ReplyDecoder { has_legacy_age: self.context.wants_ledger_age && !self.is_typed }
+    }
+}
+
+/// Appends an operation as the content of a bundle's part, and returns the decoder for its reply.
+/// `level` returns the cluster level.
+#[inline]
+pub(crate) fn put_part(
+    out: &mut Vec<u8>,
+    row: &CommandSpec,
+    run: &SlotOperation<'_>,
+    context: &OperationContext,
+    level: impl FnOnce() -> u16,
+) -> ReplyDecoder {
+    if !context.is_empty() {
+        if !Feature::TypedOperations.is_at(level()) {
+            legacy::with_context(row, run, context, |run| run.put(out));
+            return ReplyDecoder { has_legacy_age: context.wants_ledger_age };
+        }
+        out.extend_from_slice(&CONTEXT_MARKER);
+        out.extend_from_slice(&encoded(context));
+    }
+    run.put(out);
+    ReplyDecoder { has_legacy_age: false }
+}
+
+/// The knowledge about a sent operation that is needed to decode its reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyDecoder {
+    has_legacy_age: bool,
+}
+
+impl ReplyDecoder {
+    /// Returns the reply in an encoded response, and the primary's term or 0. Returns `None` for a
+    /// response that has no reply.
+    pub(crate) fn reply(self, response: &Bytes) -> Option<(OperationReply, u16)> {
+        let untyped = |reply| legacy::split_reply(response.slice_ref(reply), self.has_legacy_age);
+        match Response::decode(response)? {
+            Response::Reply(Raw(reply)) => Some((untyped(reply), 0)),
+            Response::ReplyUnder(term, Raw(reply)) => Some((untyped(reply), term)),
+            Response::Executed { term, details, reply: Raw(reply) } => {
+                Some((OperationReply { bytes: response.slice_ref(reply), details }, term))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the reply in `part`, a slice of a bundle's `answer`, if it has one.
+    #[inline]
+    pub(crate) fn part_reply<R: ReplyForm>(self, answer: &Bytes, part: &[u8]) -> Option<R> {
+        match part.split_first()? {
+            (&REPLY, reply) if !self.has_legacy_age => Some(answer.slice_ref(reply).into()),
+            (&REPLY, reply) => Some(legacy::split_reply(answer.slice_ref(reply), true).into()),
+            (&DETAILED_REPLY, rest) => {
+                let (details, reply) = postcard::take_from_bytes(rest).ok()?;
+                Some(OperationReply { bytes: answer.slice_ref(reply), details }.into())
+            }
+            _ => None,
+        }
+    }
+}
+
+fn encoded(value: &impl Serialize) -> SmallVec<[u8; 32]> {
+    // Serialising plain data into memory cannot fail.
+    postcard::to_extend(value, SmallVec::new()).unwrap_or_default()
+}
+
+fn insert(out: &mut Vec<u8>, at: usize, bytes: &[u8]) {
+    // The buffer of a large reply must not double for a few bytes.
+    out.reserve_exact(bytes.len());
+    out.extend_from_slice(bytes);
+    if let Some(tail) = out.get_mut(at..) {
+        tail.rotate_right(bytes.len());
+    }
+}

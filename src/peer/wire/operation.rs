@@ -1,0 +1,170 @@
+//! The data that accompanies an operation to its primary, and its reply on the way back.
+//!
+//! A context travels as a list of tagged fields, so a later level adds a field as a new variant of
+//! `ContextField`. A node cannot skip a field that it does not know: it refuses the request.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::de::{SeqAccess, Visitor};
+use serde::ser::SerializeSeq;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::command::script_trace::{Lookups, ScriptTrace};
+use crate::types::WriterTag;
+
+use super::raw::Raw;
+
+/// The data about a client and its request that the executing node needs besides the command.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OperationContext {
+    /// The tag for the key events of the writes, if the client uses client-side caching.
+    pub(crate) writer: Option<WriterTag>,
+    /// The encoded rights for each script of the operation, in order; `None` for a script that is
+    /// unrestricted. The list may be empty if all are. The scripts of one `MULTI` can differ,
+    /// because it can select another database or user.
+    pub(crate) rights: Vec<Option<Bytes>>,
+    /// Asks for the trace of a script, with up to this many bytes of its commands.
+    pub(crate) trace: Option<u32>,
+    /// Asks for the age of the slot's ledger.
+    pub(crate) wants_ledger_age: bool,
+}
+
+/// The context of most operations.
+pub(crate) static NO_CONTEXT: OperationContext =
+    OperationContext { writer: None, rights: Vec::new(), trace: None, wants_ledger_age: false };
+
+impl OperationContext {
+    /// Returns whether no field is set.
+    #[inline]
+    pub(crate) const fn is_empty(&self) -> bool {
+        let Self { writer, rights, trace, wants_ledger_age } = self;
+        writer.is_none() && rights.is_empty() && trace.is_none() && !*wants_ledger_age
+    }
+
+    /// Returns whether any script has limited rights.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.rights.iter().any(Option::is_some)
+    }
+
+    /// Returns the rights of the script with this index, or `None` if it is unrestricted. A script
+    /// that a non-empty list omits has no rights at all.
+    pub(crate) fn rights_of(&self, script: usize) -> Option<&[u8]> {
+        if self.rights.is_empty() {
+            return None;
+        }
+        self.rights.get(script).map_or(Some(&[]), Option::as_deref)
+    }
+}
+
+/// A field of a context on the wire.
+#[derive(Serialize, Deserialize)]
+enum ContextField<'a> {
+    Writer(u64),
+    /// Occurs once for each script.
+    #[serde(borrow)]
+    Rights(Option<Raw<'a>>),
+    Trace(u32),
+    LedgerAge,
+}
+
+impl Serialize for OperationContext {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { writer, rights, trace, wants_ledger_age } = self;
+        let fields = || {
+            let writer = writer.iter().map(|tag| ContextField::Writer(tag.0));
+            writer
+                .chain(rights.iter().map(|rights| ContextField::Rights(rights.as_deref().map(Raw))))
+                .chain(trace.map(ContextField::Trace))
+                .chain(wants_ledger_age.then_some(ContextField::LedgerAge))
+        };
+        let mut list = serializer.serialize_seq(Some(fields().count()))?;
+        fields().try_for_each(|field| list.serialize_element(&field))?;
+        list.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for OperationContext {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Fields;
+        impl<'de> Visitor<'de> for Fields {
+            type Value = OperationContext;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a list of context fields")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+                let mut context = OperationContext::default();
+                while let Some(field) = list.next_element()? {
+                    match field {
+                        ContextField::Writer(tag) => context.writer = Some(WriterTag(tag)),
+                        ContextField::Rights(rights) => {
+                            context.rights.push(rights.map(|it| Bytes::copy_from_slice(it.0)));
+                        }
+                        ContextField::Trace(limit) => context.trace = Some(limit),
+                        ContextField::LedgerAge => context.wants_ledger_age = true,
+                    }
+                }
+                Ok(context)
+            }
+        }
+        deserializer.deserialize_seq(Fields)
+    }
+}
+
+/// The way in which an operation has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OperationOutcome {
+    /// The reply is the command's result, which may be an error.
+    #[default]
+    Answered,
+    /// Certainly not executed, for a reason that may pass. A retry is safe.
+    NotExecuted,
+    /// A write that may or may not have been executed.
+    Unknown,
+    /// Not executed: a script needs keys outside the operation's slot.
+    NeedsManySlots,
+}
+
+/// The data about an operation that its coordinator needs besides the client's reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplyDetails {
+    pub(crate) outcome: OperationOutcome,
+    /// The hits and misses of a traced script, which its reply does not show.
+    pub(crate) lookups: Lookups,
+    /// The commands of a script that ran to its end, if the context asked for them.
+    pub(crate) trace: Option<Box<ScriptTrace>>,
+    /// The milliseconds since a transaction over several slots last changed the slot, if the
+    /// context asked for them and one did so recently.
+    pub(crate) ledger_age: Option<u64>,
+}
+
+/// The result of an operation.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OperationReply {
+    /// The encoded reply for the client.
+    pub(crate) bytes: Bytes,
+    pub(crate) details: ReplyDetails,
+}
+
+impl OperationReply {
+    /// Creates a reply whose only detail is its outcome.
+    #[inline]
+    pub(crate) fn new(outcome: OperationOutcome, bytes: Bytes) -> Self {
+        Self { bytes, details: ReplyDetails { outcome, ..ReplyDetails::default() } }
+    }
+}
+
+impl From<OperationReply> for Bytes {
+    #[inline]
+    fn from(reply: OperationReply) -> Self {
+        reply.bytes
+    }
+}
+
+/// The form in which a caller takes a reply: an [`OperationReply`], or only its `Bytes`.
+pub(crate) trait ReplyForm: From<OperationReply> + From<Bytes> + Send + 'static {}
+
+impl ReplyForm for Bytes {}
+impl ReplyForm for OperationReply {}
