@@ -1,11 +1,11 @@
-//! Deprecated names of the items in the module `cluster::facts`. Programs reach them through
+//! Deprecated names of the items in the module `status::facts`. Programs reach them through
 //! `Node::cluster`.
 
 #![expect(deprecated, reason = "the aliases are defined here")]
 
+use crate::cluster::state::ClusterState;
+use crate::cluster::status::facts::SlotFacts;
 use crate::types::{Slot, SlotSet, Term};
-
-use super::{ClusterState, SlotFacts};
 
 /// Deprecated form of [`SlotFacts`].
 #[deprecated(note = "use `SlotFacts`")]

@@ -1,40 +1,49 @@
-//! Builds the state that all threads of a node share.
+//! Builds the subsystems, lowest layer first, and gives each the lower ones that it needs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
+use crate::cluster::context::{ClusterOptions, NodeContext};
+use crate::cluster::coordinator::Coordinator;
+use crate::cluster::dispatch::Dispatcher;
+use crate::cluster::executor::SlotExecutor;
+use crate::cluster::key_events::EventReader;
+use crate::cluster::keyspace::KeyspaceCommands;
+use crate::cluster::level_one::LevelOne;
+use crate::cluster::links::Links;
+use crate::cluster::locks::KeyLocks;
+use crate::cluster::maintenance::Maintenance;
+use crate::cluster::observers::Observers;
+use crate::cluster::ownership::{Ownership, Reconciler};
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::primary::{Evictor, Primary};
+use crate::cluster::program::Programs;
+use crate::cluster::program::scripts::Scripts;
+use crate::cluster::publisher::Publisher;
+use crate::cluster::publisher::summaries::Summaries;
+use crate::cluster::recovery::{CopyTransfer, Recovery};
+use crate::cluster::registry::Registry;
+use crate::cluster::registry::exchange::RegistryExchange;
+use crate::cluster::replication::{Replication, Replicator};
+use crate::cluster::roles::Roles;
+use crate::cluster::script::ScriptCatalog;
+use crate::cluster::snapshot_requests::{SnapshotRequester, SnapshotRequests};
+use crate::cluster::state::{ClusterHandle, ClusterState, ThreadServices};
+use crate::cluster::status::StatusReporter;
+use crate::cluster::transaction::{Transactions, Transactor};
+use crate::cluster::transient_memory::TransientMemory;
+use crate::cluster::usage::{Usage, UsageCollector};
+use crate::cluster::view::View;
 use crate::limits::REPLICATION_QUEUE_MAX;
 use crate::membership::service::MemberTable;
 use crate::metrics::{Metrics, level};
-use crate::pubsub::Channels;
+use crate::peer::Peers;
 use crate::runtime::clock::{SharedClock, SteadyClock};
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::Executor;
 use crate::store::Store;
-
-use super::blocking::queues::WaitQueues;
-use super::clocks::Clocks;
-use super::compression::CompressionPolicy;
-use super::field_expiry::index::FieldExpiryIndex;
-use super::key_events::log::EventLog;
-use super::overview_input::MemberFigures;
-use super::ownership::Ownership;
-use super::primary::missed_deletions::MissedDeletions;
-use super::primary::peer_operations::PeerOperations;
-use super::primary::removals::RemovalCounts;
-use super::recovery::Recovery;
-use super::registry::Registry;
-use super::replication::Replication;
-use super::script::Scripts;
-use super::snapshot_requests::SnapshotRequests;
-use super::state::{ClusterOptions, ClusterState};
-use super::summaries::Summaries;
-use super::transaction::Transactions;
-use super::transient_memory::TransientMemory;
-use super::usage::UsageRecorder;
-use super::view::View;
 
 /// The services that the cluster layer depends on.
 pub struct ClusterParts {
@@ -57,44 +66,230 @@ pub struct ClusterParts {
 impl ClusterState {
     /// Creates the shared state of a node. Its first view is built from `parts.table`.
     pub fn new(options: ClusterOptions, parts: ClusterParts) -> Arc<Self> {
-        let view = View::build(parts.table, &BTreeMap::new(), None);
-        let placed = Arc::clone(&view.placement);
-        let clock = Arc::clone(&parts.clock) as SharedClock;
-        let ownership = Ownership::new(options.me, options.generation, placed, clock.now());
-        let events = EventLog::new(options.generation, clock.now());
-        let channels = Arc::new(Channels::default());
-        channels.set_notices(options.notices);
-        let recovery = Recovery::new(options.sync_rate, options.former.clone(), clock.now());
         let queue = parts.store.shards().saturating_mul(REPLICATION_QUEUE_MAX);
         parts.metrics.cluster.queue_limit.set(level(queue));
+        // Keeps transaction ids and ticket numbers distinct from those of the node's previous runs,
+        // and transaction ids also from those of other nodes.
         let origin = parts.rng.next_u64() ^ u64::from(options.me.tag());
-        Arc::new(Self {
+        let scripts = Scripts::new(parts.scripts, parts.spare_scripts, options.script_time, origin);
+        let context = Arc::new(NodeContext {
             transient_memory: TransientMemory::new(parts.store.limit(), &parts.metrics.cluster),
-            scripts: Scripts::new(parts.scripts, parts.spare_scripts, options.script_time, origin),
-            transactions: Transactions::new(origin, parts.store.shards()),
-            registry: Registry::default(),
-            summaries: Summaries::new(clock.now()),
-            compression: CompressionPolicy::default(),
-            snapshot_requests: SnapshotRequests::default(),
-            ownership,
-            replication: Replication::new(),
-            recovery,
             options,
             store: parts.store,
-            channels,
-            events,
-            waits: WaitQueues::new(Arc::clone(&clock)),
-            ends: FieldExpiryIndex::default(),
-            removals: RemovalCounts::default(),
-            peer_operations: PeerOperations::default(),
-            usage: UsageRecorder::default(),
-            missed_deletions: MissedDeletions::default(),
-            clock,
+            clock: Arc::clone(&parts.clock) as SharedClock,
             rng: parts.rng,
             metrics: parts.metrics,
-            view: ArcSwap::from_pointee(view),
-            figures: MemberFigures::default(),
-            clocks: Clocks::new(parts.clock),
+            view: ArcSwap::from_pointee(View::build(parts.table, &BTreeMap::new(), None)),
+        });
+        let links = Links::new();
+        let observers = Observers::new(&context);
+        observers.channels.set_notices(context.options.notices);
+        let roles = Roles::new(&context, &links, &observers);
+        let replication = Replication::new(&context, &links, &observers, &roles);
+        let usage = Usage::new(&context);
+        let summaries = Arc::new(Summaries::new(context.clock.now()));
+        let snapshot_requests = Arc::new(SnapshotRequests::default());
+        let key_locks = KeyLocks::new(&context, &roles, origin);
+        let primary = Primary::new(&context, &observers, &roles, &replication, &usage, &key_locks);
+        let recovery = Recovery::new(&context, &roles, &replication);
+        let ownership = Ownership::new(
+            &context,
+            &links,
+            &observers,
+            &roles,
+            &replication,
+            &summaries,
+            parts.clock,
+        );
+        let registry = Arc::new(Registry::default());
+        let programs = Programs::new(&context, &observers, &replication, scripts);
+        let transactions = Transactions::new(&context, &key_locks, &programs, origin);
+        let status = StatusReporter::new(&context, &links, &observers, &roles, &ownership);
+        Arc::new(Self {
+            context,
+            links,
+            observers,
+            roles,
+            replication,
+            usage,
+            summaries,
+            snapshot_requests,
+            key_locks,
+            primary,
+            recovery,
+            ownership,
+            registry,
+            programs,
+            transactions,
+            status,
         })
+    }
+}
+
+impl ClusterHandle {
+    /// Creates the handle of a thread that reaches other nodes through `peers`.
+    #[expect(clippy::too_many_lines, reason = "one table of what each subsystem receives")]
+    pub fn new(shared: Arc<ClusterState>, peers: Arc<dyn Peers>) -> Self {
+        let calls = PeerCalls::new(&shared.context, &shared.links, &shared.roles, peers);
+        let replicator =
+            Replicator::new(&shared.context, &shared.roles, &calls, &shared.replication);
+        let usage_collector = Arc::new(UsageCollector {
+            context: Arc::clone(&shared.context),
+            calls: Arc::clone(&calls),
+            usage: Arc::clone(&shared.usage),
+        });
+        let publisher = Arc::new(Publisher {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            observers: Arc::clone(&shared.observers),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            summaries: Arc::clone(&shared.summaries),
+        });
+        let snapshot_requester = Arc::new(SnapshotRequester {
+            context: Arc::clone(&shared.context),
+            calls: Arc::clone(&calls),
+            snapshot_requests: Arc::clone(&shared.snapshot_requests),
+        });
+        let event_reader = Arc::new(EventReader {
+            context: Arc::clone(&shared.context),
+            observers: Arc::clone(&shared.observers),
+            calls: Arc::clone(&calls),
+        });
+        let evictor = Arc::new(Evictor {
+            context: Arc::clone(&shared.context),
+            replication: Arc::clone(&shared.replication),
+            replicator: Arc::clone(&replicator),
+            primary: Arc::clone(&shared.primary),
+        });
+        let transfer = Arc::new(CopyTransfer {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            observers: Arc::clone(&shared.observers),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            replication: Arc::clone(&shared.replication),
+            replicator: Arc::clone(&replicator),
+            evictor: Arc::clone(&evictor),
+            recovery: Arc::clone(&shared.recovery),
+        });
+        let reconciler = Arc::new(Reconciler {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            replication: Arc::clone(&shared.replication),
+            replicator: Arc::clone(&replicator),
+            transfer: Arc::clone(&transfer),
+            ownership: Arc::clone(&shared.ownership),
+        });
+        let registry_exchange = Arc::new(RegistryExchange {
+            context: Arc::clone(&shared.context),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            ownership: Arc::clone(&shared.ownership),
+            registry: Arc::clone(&shared.registry),
+        });
+        let executor = Arc::new(SlotExecutor {
+            context: Arc::clone(&shared.context),
+            observers: Arc::clone(&shared.observers),
+            roles: Arc::clone(&shared.roles),
+            replication: Arc::clone(&shared.replication),
+            replicator: Arc::clone(&replicator),
+            usage: Arc::clone(&shared.usage),
+            publisher: Arc::clone(&publisher),
+            key_locks: Arc::clone(&shared.key_locks),
+            primary: Arc::clone(&shared.primary),
+            programs: Arc::clone(&shared.programs),
+        });
+        let keyspace = Arc::new(KeyspaceCommands {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            observers: Arc::clone(&shared.observers),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            replication: Arc::clone(&shared.replication),
+            replicator: Arc::clone(&replicator),
+            key_locks: Arc::clone(&shared.key_locks),
+        });
+        let transactor = Arc::new(Transactor {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            key_locks: Arc::clone(&shared.key_locks),
+            programs: Arc::clone(&shared.programs),
+            executor: Arc::clone(&executor),
+            keyspace: Arc::clone(&keyspace),
+            transactions: Arc::clone(&shared.transactions),
+        });
+        let coordinator = Arc::new(Coordinator {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            executor: Arc::clone(&executor),
+            keyspace: Arc::clone(&keyspace),
+            transactions: Arc::clone(&shared.transactions),
+            transactor: Arc::clone(&transactor),
+        });
+        let catalog = Arc::new(ScriptCatalog {
+            context: Arc::clone(&shared.context),
+            calls: Arc::clone(&calls),
+            registry: Arc::clone(&shared.registry),
+            registry_exchange: Arc::clone(&registry_exchange),
+            programs: Arc::clone(&shared.programs),
+            executor: Arc::clone(&executor),
+            transactor: Arc::clone(&transactor),
+        });
+        let level_one = Arc::new(LevelOne {
+            context: Arc::clone(&shared.context),
+            programs: Arc::clone(&shared.programs),
+            coordinator: Arc::clone(&coordinator),
+            catalog: Arc::clone(&catalog),
+        });
+        let dispatcher = Arc::new(Dispatcher {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            observers: Arc::clone(&shared.observers),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            publisher: Arc::clone(&publisher),
+            keyspace: Arc::clone(&keyspace),
+            coordinator: Arc::clone(&coordinator),
+            catalog: Arc::clone(&catalog),
+            level_one: Arc::clone(&level_one),
+        });
+        let maintenance = Arc::new(Maintenance {
+            context: Arc::clone(&shared.context),
+            observers: Arc::clone(&shared.observers),
+            roles: Arc::clone(&shared.roles),
+            replication: Arc::clone(&shared.replication),
+            evictor: Arc::clone(&evictor),
+            ownership: Arc::clone(&shared.ownership),
+            executor: Arc::clone(&executor),
+            transactor: Arc::clone(&transactor),
+            status: Arc::clone(&shared.status),
+        });
+        let services = Arc::new(ThreadServices {
+            replicator,
+            usage_collector,
+            publisher,
+            snapshot_requester,
+            event_reader,
+            evictor,
+            transfer,
+            reconciler,
+            registry_exchange,
+            executor,
+            keyspace,
+            transactor,
+            coordinator,
+            catalog,
+            level_one,
+            dispatcher,
+            maintenance,
+        });
+        Self { shared, services }
     }
 }

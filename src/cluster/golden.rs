@@ -8,7 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::cluster::call::operation::Operation;
+use crate::cluster::link::ToDrive;
 use crate::cluster::recovery::repair::answer_list;
+use crate::cluster::serve::PeerService;
+use crate::cluster::state::{ClusterHandle, ClusterState};
+use crate::cluster::tests::{FixedMembers, cache_beside, node, table_of};
 use crate::command::table::parse;
 use crate::command::{Id, WatchedState, blocking, transaction};
 use crate::golden::Golden;
@@ -21,12 +26,6 @@ use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::store::SlotCopy;
 use crate::types::{Db, Event, Generation, Kind, NodeId, Phase, Slot, Term, Version, Zone};
-
-use super::primary::execute::Operation;
-use super::replication::link::ToDrive;
-use super::serve::PeerService;
-use super::tests::{FixedMembers, cache_beside, node, table_of};
-use super::{ClusterHandle, ClusterState};
 
 const PRIMARY: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(1);
@@ -111,7 +110,7 @@ fn member(me: NodeId) -> Arc<ClusterState> {
 
 fn with_copy(shared: Arc<ClusterState>, copy: SlotCopy) -> Arc<ClusterState> {
     let term = Term { counter: 3, node: PRIMARY.tag() };
-    shared.store.lock(slot()).header_mut(slot()).copy = copy.under(term);
+    shared.context.store.lock(slot()).header_mut(slot()).copy = copy.under(term);
     shared
 }
 
@@ -137,9 +136,14 @@ fn execute(shared: &ClusterState, args: &[&[u8]], to_drive: &mut ToDrive) -> Vec
     let row = parse::resolve(args).unwrap();
     let run = operation_on_slot(row.id.wire(), args);
     let mut reply = Vec::new();
-    let operation =
-        Operation { row, run: &run, context: &NO_CONTEXT, now: shared.clock.wall(), place: None };
-    drop(shared.read_or_write(operation, (&mut reply).into(), to_drive));
+    let operation = Operation {
+        row,
+        run: &run,
+        context: &NO_CONTEXT,
+        now: shared.context.clock.wall(),
+        place: None,
+    };
+    drop(shared.primary.read_or_write(operation, (&mut reply).into(), to_drive));
     assert!(reply.first().is_some_and(|it| *it != b'-'), "{}: {}", row.name, reply.escape_ascii());
     reply
 }
@@ -166,7 +170,7 @@ impl Sample {
 }
 
 fn digest(shared: &ClusterState) -> u64 {
-    shared.store.lock(slot()).header(slot()).digest()
+    shared.context.store.lock(slot()).header(slot()).digest()
 }
 
 fn snapshot_piece(shared: &ClusterState) -> Vec<u8> {
@@ -197,13 +201,16 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
     let flushed = primary();
     let loaded = member(PRIMARY);
     let floor = |clock| Version { term: 2, clock, origin: 0x0708_090a };
-    flushed.store.lock(slot()).set_floor(slot(), None, floor(0x0102));
-    flushed.store.lock(slot()).set_floor(slot(), Db::new(5), floor(0x0304));
+    flushed.context.store.lock(slot()).set_floor(slot(), None, floor(0x0102));
+    flushed.context.store.lock(slot()).set_floor(slot(), Db::new(5), floor(0x0304));
     for command in ["set k value", "del k"] {
         run(&flushed, command, &mut ToDrive::new());
     }
     loaded.load_piece(&golden.check("floors-and-tombstone", &snapshot_piece(&flushed))).unwrap();
-    assert_eq!(answer_list(&loaded.store, slot(), 0), answer_list(&flushed.store, slot(), 0));
+    assert_eq!(
+        answer_list(&loaded.context.store, slot(), 0),
+        answer_list(&flushed.context.store, slot(), 0)
+    );
     golden.finish();
 }
 
@@ -253,12 +260,12 @@ async fn the_changes_of_every_type_keep_their_bytes() {
         for command in &sample.writes {
             let mut to_drive = ToDrive::new();
             run(&cache.shared, command, &mut to_drive);
-            cache.drive(to_drive);
+            cache.services.replicator.drive(to_drive);
             let batch = crate::runtime::clock::within(Duration::from_secs(1), batches.recv()).await;
             sent.extend(batch.flatten().expect("each write is replicated"));
         }
         let replica = with_copy(member(REPLICA), SlotCopy::IN_SYNC);
-        let outcomes = replica.apply_batch(PRIMARY, &golden.check(sample.name, &sent));
+        let outcomes = replica.replication.apply_batch(PRIMARY, &golden.check(sample.name, &sent));
         assert_eq!(outcomes, Response::Replicated(Vec::new()), "{}", sample.name);
         assert_eq!(digest(&replica), digest(&cache.shared), "{}", sample.name);
         assert_eq!(sample.read(replica), sample.read(Arc::clone(&cache.shared)), "{}", sample.name);
@@ -273,7 +280,7 @@ async fn the_numbers_that_nodes_agree_on_stay() {
     let shared = member(PRIMARY);
     for key in ["key", "{user}.name", "{}x", "a-name-of-more-than-sixteen-bytes"] {
         golden.check(&format!("slot.{key}"), &slot_of(key.as_bytes()).get().to_be_bytes());
-        let hash = shared.store.key_hash(&[&[3], key.as_bytes()].concat());
+        let hash = shared.context.store.key_hash(&[&[3], key.as_bytes()].concat());
         golden.check(&format!("hash.{key}"), &hash.to_be_bytes());
     }
     golden.check("tag.node", &NodeId(0x0102_0304 << 70 | 5).tag().to_be_bytes());

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::compression::decompress_from;
-use crate::cluster::coordinator::publish::serve_channels;
-use crate::cluster::facts::explain_local;
-use crate::cluster::recovery::repair::answer_list;
-use crate::cluster::recovery::repair::digests;
-use crate::cluster::recovery::repair::fetch_records;
+use crate::cluster::call::operation::ExecutionResult;
+use crate::cluster::context::MemberPort;
+use crate::cluster::keyspace::explain::explain_local;
+use crate::cluster::publisher::commands::serve_channels;
+use crate::cluster::recovery::repair::{answer_list, digests, fetch_records};
+use crate::cluster::replication::compression::decompress_from;
+use crate::cluster::state::ClusterHandle;
+use crate::cluster::state::ClusterState;
 use crate::peer::wire::bundle;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
@@ -18,9 +20,6 @@ use crate::peer::wire::raw::Raw;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::store::Access;
 use crate::types::{Db, Instant, NodeId, Slot, SlotSet};
-
-use super::primary::execute::ExecutionResult;
-use super::{ClusterHandle, MemberPort};
 
 /// Serves peers on one thread.
 pub struct PeerService {
@@ -36,19 +35,19 @@ impl PeerService {
 
     /// Executes an operation. `request` is its encoded form.
     fn run(&self, decoded: Request<'_>, request: &[u8], budget: Duration) -> ServerAnswer {
-        self.cache.shared.peer_operations.add(1);
+        self.cache.shared.primary.peer_operations.add(1);
         let Some(envelope) = &Envelope::of(decoded) else {
             return respond_now(&Response::Unsupported);
         };
         if envelope.is_long {
             return self.run_long(Bytes::copy_from_slice(request));
         }
-        let (executed, reply) = self.cache.execute_for_peer(envelope);
+        let (executed, reply) = self.cache.services.executor.execute_for_peer(envelope);
         match executed {
             ExecutionResult::NotPrimary(_) if envelope.run.failover && envelope.row.is_write() => {
                 self.run_in_failover(envelope.run.slot, Bytes::copy_from_slice(request), budget)
             }
-            executed => self.cache.respond(executed, reply, envelope),
+            executed => self.cache.services.executor.respond(executed, reply, envelope),
         }
     }
 
@@ -59,8 +58,13 @@ impl PeerService {
             let Some(envelope) = Envelope::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            let (executed, reply) = cache.run_long_script(&envelope).await;
-            cache.respond(executed, envelope.response(&reply), &envelope).ready().await
+            let (executed, reply) = cache.services.transactor.run_long_script(&envelope).await;
+            cache
+                .services
+                .executor
+                .respond(executed, envelope.response(&reply), &envelope)
+                .ready()
+                .await
         }))
     }
 
@@ -69,7 +73,7 @@ impl PeerService {
     fn fail_over(&self, slot: Slot, budget: Duration) -> ServerAnswer {
         let cache = self.cache.clone();
         ServerAnswer::Later(Box::pin(async move {
-            cache.failover(slot, budget).await;
+            cache.shared.roles.failover(slot, budget).await;
             Response::Present(true).encode()
         }))
     }
@@ -78,26 +82,26 @@ impl PeerService {
     /// primary.
     fn run_in_failover(&self, slot: Slot, request: Bytes, budget: Duration) -> ServerAnswer {
         let cache = self.cache.clone();
-        let deadline = cache.shared.clock.now() + budget;
+        let deadline = cache.shared.context.clock.now() + budget;
         ServerAnswer::Later(Box::pin(async move {
-            cache.failover(slot, budget).await;
+            cache.shared.roles.failover(slot, budget).await;
             let Some(envelope) = Envelope::decode(&request) else {
                 return Response::Unsupported.encode();
             };
             // The coordinator's call has timed out, and its client has received *outcome unknown*,
             // so the write must not run now.
-            if cache.shared.clock.now() >= deadline {
+            if cache.shared.context.clock.now() >= deadline {
                 return Response::NotPrimary(None).encode();
             }
-            let (executed, reply) = cache.execute_for_peer(&envelope);
-            cache.respond(executed, reply, &envelope).ready().await
+            let (executed, reply) = cache.services.executor.execute_for_peer(&envelope);
+            cache.services.executor.respond(executed, reply, &envelope).ready().await
         }))
     }
 
     /// Applies a batch of a primary's writes.
     fn replicate(&self, primary: NodeId, batch: &[u8]) -> ServerAnswer {
-        let response = self.cache.shared.apply_batch(primary, batch);
-        self.cache.evict_after_replication();
+        let response = self.cache.shared.replication.apply_batch(primary, batch);
+        self.cache.services.evictor.evict_after_replication();
         respond_now(&response)
     }
 
@@ -110,16 +114,25 @@ impl PeerService {
 
     fn explain(&self, slot: Slot, key: &[u8]) -> ServerAnswer {
         let shared = &self.cache.shared;
-        respond_now(&Response::Explained(explain_local(&shared.store, &shared.clock, slot, key)))
+        respond_now(&Response::Explained(explain_local(
+            &shared.context.store,
+            &shared.context.clock,
+            slot,
+            key,
+        )))
     }
 
     fn digests(&self, slots: &SlotSet) -> ServerAnswer {
-        respond_now(&Response::Digests(digests(&self.cache.shared.store, slots)))
+        respond_now(&Response::Digests(digests(&self.cache.shared.context.store, slots)))
     }
 
     fn fetch(&self, peer: NodeId, slot: Slot, hashes: &[u64]) -> ServerAnswer {
         let shared = &self.cache.shared;
-        ServerAnswer::Now(shared.fetch_answer(peer, &fetch_records(&shared.store, slot, hashes)))
+        ServerAnswer::Now(
+            shared
+                .replication
+                .fetch_answer(peer, &fetch_records(&shared.context.store, slot, hashes)),
+        )
     }
 
     /// Flushes slots, and answers before the caller times out.
@@ -127,7 +140,8 @@ impl PeerService {
         let cache = self.cache.clone();
         let timeout = budget / 4 * 3;
         ServerAnswer::Later(Box::pin(async move {
-            Response::Flushed(cache.flush_locally(db, &slots, timeout).await).encode()
+            Response::Flushed(cache.services.keyspace.flush_locally(db, &slots, timeout).await)
+                .encode()
         }))
     }
 }
@@ -137,59 +151,66 @@ fn respond_now(response: &Response<'_>) -> ServerAnswer {
 }
 
 impl Serve for PeerService {
+    #[expect(clippy::too_many_lines, reason = "one arm for each request")]
     fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
         let Some(decoded) = Request::decode(request) else {
             return respond_now(&Response::Unsupported);
         };
-        let shared = &self.cache.shared;
+        let ClusterHandle { shared, services } = &self.cache;
+        let ClusterState { context, ownership, observers, .. } = &**shared;
+        let executor = &services.executor;
         match decoded {
             Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
                 self.run(decoded, request, budget)
             }
-            Request::RunAll(Raw(bundle)) => self.cache.execute_bundle(bundle),
+            Request::RunAll(Raw(bundle)) => executor.execute_bundle(bundle),
             Request::Round(round) => {
-                shared.peer_operations.add(1);
-                self.cache.serve_round(&round)
+                shared.primary.peer_operations.add(1);
+                executor.serve_round(&round)
             }
-            Request::WaitForLock { id, slot, request } => self.cache.serve_lock(id, slot, request),
-            Request::Collect(ticket) => self.cache.serve_ticket(ticket),
+            Request::WaitForLock { id, slot, request } => executor.serve_lock(id, slot, request),
+            Request::Collect(ticket) => executor.serve_ticket(ticket),
             Request::Failover(slot) => self.fail_over(slot, budget),
             Request::Registry { entries, digest } => {
-                self.cache.serve_registry(&entries, digest, budget)
+                services.registry_exchange.serve_registry(&entries, digest, budget)
             }
-            Request::Snapshot { ticket } => self.cache.serve_snapshot(ticket, budget),
-            Request::Usage(query) => self.cache.serve_usage(query),
+            Request::Snapshot { ticket } => {
+                services.snapshot_requester.serve_snapshot(ticket, budget)
+            }
+            Request::Usage(query) => services.usage_collector.serve_usage(query),
             Request::KeepScript { .. }
             | Request::FindScript { .. }
             | Request::FlushScripts
             | Request::RunningFunction { .. }
-            | Request::KillScripts => ServerAnswer::Now(shared.serve_scripts(&decoded)),
+            | Request::KillScripts => ServerAnswer::Now(services.catalog.serve_scripts(&decoded)),
             Request::Replicate(Raw(batch)) => self.replicate(from.node, batch),
             Request::ReplicateCompressed(Raw(batch)) => self.replicate_compressed(from.node, batch),
             Request::SlotReport { known, heard, notice } => {
-                shared.handle_notice(from.node, notice.0);
-                respond_now(&shared.answer_report(known, heard))
+                ownership.handle_notice(from.node, notice.0);
+                respond_now(&ownership.answer_report(known, heard))
             }
-            Request::Handover { slots } => self.cache.serve_handover(from.node, &slots),
-            Request::Keys(_) => shared.serve_keys(request),
-            Request::DeleteKeys(_) => self.cache.serve_delete_keys(request, budget),
+            Request::Handover { slots } => services.reconciler.serve_handover(from.node, &slots),
+            Request::Keys(_) => services.keyspace.serve_keys(request),
+            Request::DeleteKeys(_) => services.coordinator.serve_delete_keys(request, budget),
             Request::Flush { db, slots } => self.flush(db, slots, budget),
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
             Request::Digests { slots } => self.digests(&slots),
-            Request::List { slot, from } => respond_now(&answer_list(&shared.store, slot, from)),
+            Request::List { slot, from } => respond_now(&answer_list(&context.store, slot, from)),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
-            Request::Terms { slots, claims } => respond_now(&Response::Terms(
-                shared.ownership.describe_copies(&shared.store, &slots, claims.as_deref()),
-            )),
+            Request::Terms { slots, claims } => {
+                respond_now(&Response::Terms(ownership.describe_copies(&slots, claims.as_deref())))
+            }
             Request::Present => respond_now(&Response::Present(true)),
             Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
-                ServerAnswer::Now(serve_channels(&shared.metrics, &shared.channels, &decoded))
+                ServerAnswer::Now(serve_channels(&context.metrics, &observers.channels, &decoded))
             }
-            Request::Summary { known } => respond_now(&self.cache.serve_summary(from.node, known)),
+            Request::Summary { known } => {
+                respond_now(&services.publisher.serve_summary(from.node, known))
+            }
             Request::Subscribed(entries) => respond_now(&shared.summaries.add(from.node, &entries)),
-            Request::Events(place) => self.cache.serve_events(from.node, place),
-            Request::Await(_) | Request::Leave(..) => self.cache.serve_waiting(&decoded),
-            Request::Probe { node } => self.cache.probe(node),
+            Request::Events(place) => services.event_reader.serve_events(from.node, place),
+            Request::Await(_) | Request::Leave(..) => services.dispatcher.serve_waiting(&decoded),
+            Request::Probe { node } => services.reconciler.probe(node),
             Request::Member(request) => {
                 let answer = self.members.serve(from, request);
                 ServerAnswer::Later(Box::pin(
@@ -200,7 +221,7 @@ impl Serve for PeerService {
     }
 
     fn prepare(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
-        let store = &self.cache.shared.store;
+        let store = &self.cache.shared.context.store;
         let keys =
             requests.filter_map(|it| SlotOperation::first_key(it).or_else(|| bundle::only_key(it)));
         let spots = keys.map(|(slot, db, key)| store.place_in(slot, db, key).spot());
@@ -212,6 +233,6 @@ impl Serve for PeerService {
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
-        self.cache.serve_sync(from, stream);
+        self.cache.services.transfer.serve_sync(from, stream);
     }
 }

@@ -4,14 +4,17 @@
 //! the snapshot began, and records the result with `SnapshotRequests::finish`. For `SAVE`, the
 //! coordinator polls each node with the ticket that it got from that node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
-use crate::cluster::{ClusterHandle, Port};
+use crate::cluster::call::plan::Port;
+use crate::cluster::context::NodeContext;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response, SnapshotProgress};
-use crate::peer::{Directory as _, ServerAnswer};
 use crate::resp::errors;
 use crate::runtime::clock::within;
 use crate::types::NodeId;
@@ -27,7 +30,7 @@ pub enum SaveMode {
 }
 
 #[derive(Debug, Default)]
-struct Tickets {
+pub(in crate::cluster) struct Tickets {
     issued: u64,
     finished: u64,
     /// The reason why the last snapshot was not written.
@@ -81,14 +84,25 @@ impl SnapshotRequests {
     }
 }
 
-impl ClusterHandle {
+/// Asks this node and the others for snapshots.
+pub(super) struct SnapshotRequester {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) snapshot_requests: Arc<SnapshotRequests>,
+}
+
+impl SnapshotRequester {
     /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
     /// only this node writes one. The error is the text of the reply.
-    pub(crate) async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
-        let view = self.view();
+    pub(super) async fn save_snapshots(
+        self: Arc<Self>,
+        port: Port,
+        mode: SaveMode,
+    ) -> Result<(), String> {
+        let view = self.context.view();
         let mut nodes = vec![view.me];
         nodes.extend(view.peers().filter(|_| port == Port::Client));
-        let level = self.shared.level();
+        let level = self.context.level();
         if nodes.len() > 1 && !Feature::SnapshotRequests.is_at(level) {
             let name = if mode == SaveMode::Foreground { "save" } else { "bgsave" };
             return Err(errors::needs_level(name, Feature::SnapshotRequests.level(), level));
@@ -96,20 +110,21 @@ impl ClusterHandle {
         let saves: Vec<_> = nodes.iter().map(|node| self.save_at(*node, mode)).collect();
         let results = nodes.iter().zip(join_all(saves).await);
         let failures = results.filter_map(|(node, result)| {
-            Some(format!("{} wrote no snapshot: {}", self.shared.name(*node), result.err()?))
+            Some(format!("{} wrote no snapshot: {}", self.context.name(*node), result.err()?))
         });
         let failures: Vec<String> = failures.collect();
         if failures.is_empty() { Ok(()) } else { Err(format!("ERR {}", failures.join("; "))) }
     }
 
     async fn save_at(&self, node: NodeId, mode: SaveMode) -> Result<(), String> {
-        let timeout = self.shared.options.op_timeout;
+        let timeout = self.context.options.op_timeout;
         let mut ticket = None;
         loop {
-            let progress = if node == self.shared.options.me {
-                self.shared.snapshot_requests.poll(ticket, timeout).await
+            let progress = if node == self.context.options.me {
+                self.snapshot_requests.poll(ticket, timeout).await
             } else {
-                let call = self.peers.call(node, Request::Snapshot { ticket }.encode(), timeout);
+                let call =
+                    self.calls.peers.call(node, Request::Snapshot { ticket }.encode(), timeout);
                 let answer = call.await.map_err(|error| error.to_string())?;
                 let Some(Response::Snapshot(progress)) = Response::decode(&answer) else {
                     return Err("its answer was not understood".to_owned());
@@ -128,10 +143,15 @@ impl ClusterHandle {
 
     /// Answers a peer's request for a snapshot. `budget` is the time for which the peer waits.
     /// After half of it, the answer is `Pending`, so that the call does not time out.
-    pub(super) fn serve_snapshot(&self, ticket: Option<u64>, budget: Duration) -> ServerAnswer {
-        let shared = std::sync::Arc::clone(&self.shared);
+    pub(super) fn serve_snapshot(
+        self: &Arc<Self>,
+        ticket: Option<u64>,
+        budget: Duration,
+    ) -> ServerAnswer {
+        let snapshot_requester = Arc::clone(self);
         ServerAnswer::Later(Box::pin(async move {
-            Response::Snapshot(shared.snapshot_requests.poll(ticket, budget / 2).await).encode()
+            Response::Snapshot(snapshot_requester.snapshot_requests.poll(ticket, budget / 2).await)
+                .encode()
         }))
     }
 }

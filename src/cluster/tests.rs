@@ -1,13 +1,15 @@
 //! Tests of one node's cluster layer among mock members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::coordinator::call::ReplyOptions;
+use crate::cluster::call::ReplyOptions;
+use crate::cluster::link::{self, Link, ToDrive, group, quorum};
 use crate::cluster::ownership::handover::is_handed_over;
-use crate::cluster::recovery::repair::answer_list;
-use crate::cluster::recovery::repair::fetch_records;
+use crate::cluster::recovery::repair::{answer_list, fetch_records};
 use crate::cluster::replication::followers::forget_follower;
+use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::collections::ListMut;
 use crate::command::Id;
 use crate::config::{Acks, AcksShortfall};
@@ -28,8 +30,6 @@ use crate::types::{
     NodeId, Notices, OwnBlocks, Phase, RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
 };
 
-use super::replication::link::{Link, ToDrive};
-use super::replication::{group, link, quorum};
 use super::*;
 
 const ME: NodeId = NodeId(0);
@@ -94,12 +94,15 @@ impl Serve for MockPeer {
     fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
         ServerAnswer::Now(match Request::decode(request) {
             Some(Request::List { slot, from }) if Some(slot) != self.damaged => {
-                answer_list(&self.shared.store, slot, from).encode()
+                answer_list(&self.shared.context.store, slot, from).encode()
             }
             Some(Request::Fetch { slot, hashes }) => {
-                Response::Fetched(Raw(&fetch_records(&self.shared.store, slot, &hashes))).encode()
+                Response::Fetched(Raw(&fetch_records(&self.shared.context.store, slot, &hashes)))
+                    .encode()
             }
-            Some(Request::Replicate(Raw(batch))) => self.shared.apply_batch(ME, batch).encode(),
+            Some(Request::Replicate(Raw(batch))) => {
+                self.shared.replication.apply_batch(ME, batch).encode()
+            }
             _ => Response::Unsupported.encode(),
         })
     }
@@ -116,7 +119,7 @@ pub(super) fn cache_beside(shared: Arc<ClusterState>, network: &MemoryNetwork) -
 pub(super) fn put(shared: &ClusterState, slot: Slot, key: &[u8], version: Version) {
     let body = BodyRef::String(b"value");
     let record = RecordRef { key, version, expires_at: None, body };
-    shared.store.lock(slot).merge(slot, record);
+    shared.context.store.lock(slot).merge(slot, record);
 }
 
 pub(super) fn table(members: &[(u128, Phase)]) -> Arc<MemberTable> {
@@ -132,6 +135,15 @@ pub(super) fn node(table: Arc<MemberTable>) -> Arc<ClusterState> {
 }
 
 pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Arc<ClusterState> {
+    node_with(clock, table, |_| {})
+}
+
+/// Returns a node whose settings `adjust` has changed.
+pub(super) fn node_with(
+    clock: Arc<SimulatedClock>,
+    table: Arc<MemberTable>,
+    adjust: impl FnOnce(&mut ClusterOptions),
+) -> Arc<ClusterState> {
     let store = Store::new(StoreOptions {
         shards: 2,
         limit: ByteSize(1 << 20),
@@ -149,7 +161,7 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
         scripts: Executor::Caller,
         spare_scripts: Executor::Caller,
     };
-    let options = ClusterOptions {
+    let mut options = ClusterOptions {
         me: parts.table.me,
         generation: Generation(1),
         former: BTreeSet::new(),
@@ -163,6 +175,7 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
         script_time: Duration::from_secs(1),
         notices: Notices::default(),
     };
+    adjust(&mut options);
     ClusterState::new(options, parts)
 }
 
@@ -182,19 +195,19 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
     let slot = slot.expect("the two nodes share a slot");
     let term = Term { counter: 3, node: 9 };
     {
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::IN_SYNC.under(term);
     }
     let followers = vec![(other, true), (joiner, false)];
     let given = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
-    assert_eq!(shared.accept(other, &[given], &mut shared.ownership.attempt()), 1);
+    assert_eq!(shared.ownership.accept(other, &[given], &mut shared.ownership.attempt()), 1);
 
     shared.publish(table(&[(0, Active), (1, Active), (2, Joining)]));
     shared.publish(grown);
-    let link = shared.replication.link(joiner).expect("it is known now");
+    let link = shared.links.link(joiner).expect("it is known now");
     assert!(link.dirty_slots().all().contains(slot), "it is repaired");
-    let link = shared.replication.link(other).expect("it was known before");
+    let link = shared.links.link(other).expect("it was known before");
     assert!(!link.dirty_slots().all().contains(slot), "a known follower needs no repair");
 }
 
@@ -244,35 +257,35 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
         let op = crate::peer::wire::replication::ReplicationOp::Primary;
         let item = crate::peer::wire::replication::Item { slot, term, op };
         let group = group::Group::of(&item);
-        let shard = shared.store.lock(slot);
-        shared.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
+        let shard = shared.context.store.lock(slot);
+        shared.replication.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
         [former, newcomer].map(|node| shared.queued_bytes(node))
     };
     {
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
     assert!(matches!(write(), [(1..), 0]), "the former replica is still in the set");
     shared.publish(grown);
     assert!(shared.queued_bytes(former) < write()[0], "it misses no write");
-    forget_follower(&shared.store, former, slot);
+    forget_follower(&shared.context.store, former, slot);
     let queued = shared.queued_bytes(former);
     assert_eq!(write()[0], queued, "it is not known to have a copy");
     let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };
-    shared.ownership.reports().record(former, Some(report), false);
-    shared.update_former_replicas(
+    shared.roles.reports().record(former, Some(report), false);
+    shared.replication.update_former_replicas(
         &shared.view(),
-        &shared.ownership.reports().peers(),
+        &shared.roles.reports().peers(),
         &mut ToDrive::new(),
     );
     assert!(
-        shared.replication.link(former).expect("it is known").dirty_slots().contains(slot),
+        shared.links.link(former).expect("it is known").dirty_slots().contains(slot),
         "it is repaired"
     );
     let [to_former, to_newcomer] = write();
     assert!(to_former > queued && to_newcomer > 0);
-    forget_follower(&shared.store, former, slot);
+    forget_follower(&shared.context.store, former, slot);
     assert_eq!(write()[0], to_former);
 }
 
@@ -289,20 +302,20 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let view = shared.view();
     let is_theirs = |slot: &Slot| !view.placement.holds(former, *slot);
     let slot = Slot::all().find(is_theirs).expect("two copies on three nodes leave some out");
-    shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+    shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
     let slots: SlotSet = [slot].into_iter().collect();
     let placement = view.placement.id().get();
     let hear = |node, in_sync: &SlotSet, placement| {
         let report = SlotReport { in_sync: in_sync.clone(), placement, ..SlotReport::default() };
-        shared.ownership.reports().record(node, Some(report), false);
+        shared.roles.reports().record(node, Some(report), false);
     };
-    let link = shared.replication.link(former).expect("it is known");
+    let link = shared.links.link(former).expect("it is known");
     // Whether the primary is waiting, and whether it dismisses the former replica, that is, tells
     // it to drop its copy.
     let round = || {
         let queued = link.queued_bytes();
-        let peers = shared.ownership.reports().peers();
-        let waits = shared.update_former_replicas(&view, &peers, &mut ToDrive::new());
+        let peers = shared.roles.reports().peers();
+        let waits = shared.replication.update_former_replicas(&view, &peers, &mut ToDrive::new());
         (waits, link.queued_bytes() > queued)
     };
     hear(former, &slots, placement);
@@ -320,19 +333,22 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     hear(former, &slots, placement + 1);
     assert_eq!(round(), (false, false), "it has another placement");
     hear(former, &slots, placement);
-    shared.replication.link(member).expect("it is known").set_dirty(slot);
+    shared.links.link(member).expect("it is known").set_dirty(slot);
     assert_eq!(round(), (true, false), "a member of the set has missed a write");
-    shared.replication.link(member).expect("it is known").dirty_slots().clear(slot);
+    shared.links.link(member).expect("it is known").dirty_slots().clear(slot);
     assert_eq!([round(), round()][1], (false, true));
 
     let dismissed = node(table_of(former, &members).into());
     dismissed.publish(table_of(former, &members).into());
-    dismissed.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+    dismissed.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     let op = crate::peer::wire::replication::ReplicationOp::Dismissed;
     let group =
         group::Group::of(&crate::peer::wire::replication::Item { slot, term: Term::default(), op });
-    assert_eq!(dismissed.apply_batch(ME, group.items()), Response::Replicated(Vec::new()));
-    assert!(!dismissed.store.lock(slot).header(slot).copy.is_in_sync());
+    assert_eq!(
+        dismissed.replication.apply_batch(ME, group.items()),
+        Response::Replicated(Vec::new())
+    );
+    assert!(!dismissed.context.store.lock(slot).header(slot).copy.is_in_sync());
 }
 
 /// Before it fenced itself, the replica may have been unreachable. Writes did not wait for it then,
@@ -345,11 +361,11 @@ fn a_replica_that_was_fenced_is_repaired() {
     shared.publish(table(&members));
     let slots: SlotSet = Slot::all().take(2).collect();
     let primary = slots.iter().next().expect("it has two");
-    shared.store.lock(primary).header_mut(primary).copy = SlotCopy::PRIMARY;
+    shared.context.store.lock(primary).header_mut(primary).copy = SlotCopy::PRIMARY;
     let report = SlotReport { in_sync: slots.clone(), doubtful: slots, ..SlotReport::default() };
-    shared.ownership.reports().record(NodeId(1), Some(report), false);
-    shared.mark_doubtful_dirty(&shared.ownership.reports().peers());
-    let missed = shared.replication.link(NodeId(1)).expect("it is known").dirty_slots().all();
+    shared.roles.reports().record(NodeId(1), Some(report), false);
+    shared.replication.mark_doubtful_dirty(&shared.roles.reports().peers());
+    let missed = shared.links.link(NodeId(1)).expect("it is known").dirty_slots().all();
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
 }
 
@@ -365,11 +381,11 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
     for key in [&b"\0one"[..], b"\0two", b"\0three"] {
         let version = Version { term: 1, clock: 5, origin: 1 };
         let record = RecordRef { key, version, expires_at: None, body: BodyRef::String(&value) };
-        shared.store.lock(slot).merge(slot, record);
-        hashes.push(shared.store.key_hash(key));
+        shared.context.store.lock(slot).merge(slot, record);
+        hashes.push(shared.context.store.key_hash(key));
     }
     let keys = |hashes: &[u64]| {
-        let records = fetch_records(&shared.store, slot, hashes);
+        let records = fetch_records(&shared.context.store, slot, hashes);
         let mut reader = crate::peer::wire::snapshot::Reader::new(&records);
         let mut keys = Vec::new();
         while !reader.is_empty() {
@@ -395,22 +411,17 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     shared.publish(table(&members));
     let slot = Slot::all().next().unwrap();
     let term = Term { counter: 3, node: 9 };
-    let queues = [shared.store.shard_index(slot)];
+    let queues = [shared.context.store.shard_index(slot)];
     let op = crate::peer::wire::replication::ReplicationOp::Primary;
     let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, op });
-    let link = |node| shared.replication.link(node).expect("it is known");
+    let link = |node| shared.links.link(node).expect("it is known");
     assert!(link(late).push(queues[0], link::OutgoingGroup::unawaited(slot, &group)));
 
     for is_repaired in [false, true] {
         let followers = vec![(ME, false), (repaired, false), (late, false)];
         let mut handed_over =
             [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers }];
-        let drain = shared.replication.drain_followers(
-            &shared.clock,
-            &shared.options,
-            &mut handed_over,
-            &queues,
-        );
+        let drain = shared.ownership.drain_followers(&mut handed_over, &queues);
         let repair = async {
             if is_repaired {
                 assert!(link(repaired).dirty_slots().begin_slot_repair(slot));
@@ -435,20 +446,20 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     let is_askers = |slot: &Slot| view.replica_set(*slot).next().unwrap().node == requester;
     let slot = Slot::all().find(is_askers).expect("the requester is a preferred primary");
     {
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
     let slots = [slot].into_iter().collect();
-    let [first, second] = [0, 1].map(|_| shared.hand_over(&view, requester, &slots));
+    let [first, second] = [0, 1].map(|_| shared.ownership.hand_over(&view, requester, &slots));
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
-    assert!(is_handed_over(&shared.store, &second[0], requester));
-    shared.take_back(&first, requester, &mut shared.ownership.attempt());
+    assert!(is_handed_over(&shared.context.store, &second[0], requester));
+    shared.ownership.take_back(&first, requester, &mut shared.ownership.attempt());
     assert!(
-        !is_handed_over(&shared.store, &second[0], requester),
+        !is_handed_over(&shared.context.store, &second[0], requester),
         "this node is the primary again"
     );
-    let link = shared.replication.link(requester).expect("it is known");
+    let link = shared.links.link(requester).expect("it is known");
     assert!(link.dirty_slots().contains(slot), "the requester is repaired");
 }
 
@@ -470,16 +481,16 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
     for follows in [true, false] {
         let slot = slots.next().expect("the two nodes share several slots");
         {
-            let mut shard = shared.store.lock(slot);
+            let mut shard = shared.context.store.lock(slot);
             let header = shard.header_mut(slot);
             header.copy = SlotCopy::IN_SYNC.under(term);
         }
         let mut followers = vec![(other, true)];
         followers.extend(follows.then_some((newcomer, true)));
         let handover = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
-        assert_eq!(shared.accept(other, &[handover], &mut shared.ownership.attempt()), 1);
+        assert_eq!(shared.ownership.accept(other, &[handover], &mut shared.ownership.attempt()), 1);
         let is_dirty =
-            |node| shared.replication.link(node).expect("it is known").dirty_slots().contains(slot);
+            |node| shared.links.link(node).expect("it is known").dirty_slots().contains(slot);
         assert_eq!((is_dirty(newcomer), is_dirty(other)), (!follows, false));
     }
 }
@@ -490,19 +501,19 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
     let slots: SlotSet = Slot::all().take(2).collect();
     let [mine, other] = slots.iter().collect::<Vec<_>>()[..] else { unreachable!() };
     for slot in slots.iter() {
-        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     }
-    let describe = || shared.ownership.describe_copies(&shared.store, &slots, None);
+    let describe = || shared.ownership.describe_copies(&slots, None);
     let stale = || describe().held.iter().flatten().filter(|copy| copy.is_stale).count();
     assert!(stale() == 0 && describe().held[0].is_some());
     for slot in slots.iter() {
-        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::STALE;
+        shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::STALE;
     }
     assert_eq!(stale(), 2);
-    shared.promote(&shared.view(), mine, &mut shared.ownership.attempt());
-    shared.ownership.drop_copy(&mut shared.store.lock(other), other);
+    shared.ownership.promote(&shared.view(), mine, &mut shared.ownership.attempt());
+    shared.roles.drop_copy(&mut shared.context.store.lock(other), other);
     assert!(stale() == 0 && describe().held[0].is_some() && describe().held[1].is_none());
-    let is_stale = |slot| shared.store.lock(slot).header(slot).copy.is_stale();
+    let is_stale = |slot| shared.context.store.lock(slot).header(slot).copy.is_stale();
     assert!(!is_stale(mine) && !is_stale(other));
 }
 
@@ -513,12 +524,12 @@ fn nothing_of_a_damaged_batch_is_acknowledged() {
     use crate::peer::wire::replication::{Item, ReplicationOp, put_item};
     let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
     let slot = Slot::all().next().expect("there are slots");
-    shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+    shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     let term = Term { counter: 2, node: 1 };
     let op = ReplicationOp::Primary;
     let mut batch = Vec::new();
     put_item(&mut batch, &Item { slot, term, op });
-    let applied = |batch: &[u8]| shared.apply_batch(NodeId(1), batch);
+    let applied = |batch: &[u8]| shared.replication.apply_batch(NodeId(1), batch);
     assert_eq!(applied(&batch), Response::Replicated(Vec::new()));
     let whole = batch.clone();
     batch.extend_from_slice(&whole[..whole.len() - 1]);
@@ -535,7 +546,7 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     shared.publish(table(&[(0, Active), (1, Active)]));
     let slot = Slot::FIRST;
     {
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
@@ -545,12 +556,12 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     let acks = quorum::AckCounter::new(1, 1);
     let awaited = PendingWrite::new(Arc::clone(&acks), Duration::ZERO);
     let outgoing = link::OutgoingGroup { slot, group: &group, acks: Some(&acks) };
-    let link = shared.replication.link(NodeId(1)).expect("it is known");
-    assert!(link.push(shared.store.shard_index(slot), outgoing));
+    let link = shared.links.link(NodeId(1)).expect("it is known");
+    assert!(link.push(shared.context.store.shard_index(slot), outgoing));
     assert_eq!(awaited.verdict(), None, "the write waits for the replica");
-    shared.fence_off(FenceReason::Late);
+    shared.roles.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
-    assert!(shared.store.lock(slot).header(slot).copy.is_doubtful());
+    assert!(shared.context.store.lock(slot).header(slot).copy.is_doubtful());
     acks.record_answer(crate::peer::wire::message::ApplyOutcome::InSync);
     assert!(link.queued_bytes() > 0, "the write is still sent");
 }
@@ -564,34 +575,35 @@ async fn a_flush_is_done_once_every_slot_had_a_primary_that_did_it() {
     let cache = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
     let late = Slot::all().next().expect("there are slots");
     let make_primary = |slot| {
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     };
     Slot::all().filter(|slot| *slot != late).for_each(make_primary);
     // This record was merged after a network partition, so it has a higher term than this node's.
     put(&shared, late, b"\0key", Version { term: 7, clock: 5, origin: 1 });
-    let keys = || shared.store.lock(late).header(late).keys();
-    let refused = cache.flush(None, Port::Client).await;
+    let keys = || shared.context.store.lock(late).header(late).keys();
+    let refused = cache.services.keyspace.flush(None, Port::Client).await;
     assert!(refused.is_err_and(|why| why.contains("outcome unknown: 1 slots")));
     assert_eq!(keys(), 1);
     let takes_over = async {
         tokio::time::sleep(Duration::from_millis(200)).await;
         make_primary(late);
     };
-    let (flushed, ()) = tokio::join!(cache.flush(None, Port::Client), takes_over);
+    let (flushed, ()) = tokio::join!(cache.services.keyspace.flush(None, Port::Client), takes_over);
     assert_eq!((flushed, keys()), (Ok(()), 0));
 
     // After a stall the flush must fail instead of retrying, because a retry would also flush the
     // writes made during the stall.
     put(&shared, late, b"\0new", Version { term: 8, clock: u64::MAX >> 16, origin: 1 });
-    shared.store.lock(late).header_mut(late).copy = SlotCopy::IN_SYNC;
+    shared.context.store.lock(late).header_mut(late).copy = SlotCopy::IN_SYNC;
     let stands_still = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         clock.skip(Duration::from_secs(30));
         make_primary(late);
     };
-    let (flushed, ()) = tokio::join!(cache.flush(None, Port::Client), stands_still);
+    let (flushed, ()) =
+        tokio::join!(cache.services.keyspace.flush(None, Port::Client), stands_still);
     assert!(flushed.is_err() && keys() == 1);
 }
 
@@ -608,18 +620,18 @@ async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     let cache = cache_beside(Arc::clone(&shared), &network);
     let damaged = slots.get(3).copied();
     network.join(source, Arc::new(MockPeer { shared: theirs, damaged }));
-    let (done, ended) = cache.pull_slots(source, &slots, &SlotSet::new()).await;
+    let (done, ended) = cache.services.transfer.pull_slots(source, &slots, &SlotSet::new()).await;
     assert!(ended.is_err());
-    let is_there = |slot: &Slot| shared.store.lock(*slot).header(*slot).keys() == 1;
+    let is_there = |slot: &Slot| shared.context.store.lock(*slot).header(*slot).keys() == 1;
     let there: SlotSet = slots.iter().copied().filter(is_there).collect();
     assert!(there == done && done.len() == 99 && !damaged.is_some_and(|slot| done.contains(slot)));
 
     // The records have a higher term than this node's copy had, so this node chooses a term above
     // that of the records.
     let slot = slots[0];
-    shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    shared.take_free(slot, &mut shared.ownership.attempt());
-    assert_eq!(shared.store.lock(slot).header(slot).copy.term().counter, 8);
+    shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+    shared.ownership.take_free(slot, &mut shared.ownership.attempt());
+    assert_eq!(shared.context.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
 /// Without the repair, a node that was synced under the hollow term would keep that term for its
@@ -634,22 +646,22 @@ fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
     shared.publish(table(&members));
     let slot = Slot::all().next().expect("there are slots");
     {
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         let term = Term { counter: Term::HOLLOW, node: ME.tag() };
         header.copy = SlotCopy::PRIMARY.under(term);
         header.followers.push(joiner);
     }
     let higher = Term { counter: 6, node: 9 };
-    shared.deposed(slot, higher, None);
-    let shard = shared.store.lock(slot);
+    shared.roles.deposed(slot, higher, None);
+    let shard = shared.context.store.lock(slot);
     assert_eq!(
         (shard.header(slot).copy.is_primary(), shard.header(slot).copy.term().counter),
         (true, 7)
     );
     drop(shard);
     for node in [other, joiner] {
-        assert!(shared.replication.link(node).expect("it is known").dirty_slots().contains(slot));
+        assert!(shared.links.link(node).expect("it is known").dirty_slots().contains(slot));
     }
 }
 
@@ -664,16 +676,16 @@ async fn a_node_that_takes_a_slot_over_learns_of_a_missed_flush() {
     let at = |clock| Version { term: 1, clock, origin: 1 };
     put(&shared, slot, b"\0flushed", at(5));
     put(&shared, slot, b"\0later", at(9));
-    theirs.store.lock(slot).set_floor(slot, None, at(7));
+    theirs.context.store.lock(slot).set_floor(slot, None, at(7));
     put(&theirs, slot, b"\0later", at(9));
     let network = MemoryNetwork::new();
     let cache = cache_beside(Arc::clone(&shared), &network);
     network.join(source, Arc::new(MockPeer { shared: Arc::clone(&theirs), damaged: None }));
-    let (done, ended) = cache.pull_slots(source, &[slot], &SlotSet::new()).await;
+    let (done, ended) = cache.services.transfer.pull_slots(source, &[slot], &SlotSet::new()).await;
     assert!(ended.is_ok() && done.contains(slot));
-    let digest = |shared: &ClusterState| shared.store.lock(slot).header(slot).digest();
+    let digest = |shared: &ClusterState| shared.context.store.lock(slot).header(slot).digest();
     assert_eq!(digest(&shared), digest(&theirs));
-    assert_eq!(shared.store.lock(slot).header(slot).keys(), 1);
+    assert_eq!(shared.context.store.lock(slot).header(slot).keys(), 1);
 }
 
 /// A node is cut off for longer than tombstones are kept, and takes the slot when it returns.
@@ -690,13 +702,13 @@ async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
         put(&shared, slot, b"\0both", at(last_write));
         put(&theirs, slot, b"\0both", at(last_write));
         put(&theirs, slot, b"\0only there", at(7));
-        theirs.store.lock(slot).header_mut(slot).forget(8);
+        theirs.context.store.lock(slot).header_mut(slot).forget(8);
         let network = MemoryNetwork::new();
         let cache = cache_beside(Arc::clone(&shared), &network);
         network.join(source, Arc::new(MockPeer { shared: theirs, damaged: None }));
         let lone = is_lone.then_some(slot).into_iter().collect();
-        assert!(cache.pull_slots(source, &[slot], &lone).await.1.is_ok());
-        let shard = shared.store.lock(slot);
+        assert!(cache.services.transfer.pull_slots(source, &[slot], &lone).await.1.is_ok());
+        let shard = shared.context.store.lock(slot);
         let has = |key: &[u8]| shard.find(slot, key).is_some();
         assert!(has(b"\0both") && has(b"\0only there"));
         assert_eq!(has(b"\0only here"), stays);
@@ -715,26 +727,37 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let replica = node(table_of(other, &members).into());
     shared.publish(table(&members));
     let term = Term { counter: 1, node: 1 };
-    shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY.under(term);
-    replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
-    shared.ownership.hints().set(slot, ME, 1);
+    shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY.under(term);
+    replica.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
+    shared.roles.hints().set(slot, ME, 1);
     let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-    shared.ownership.reports().record(other, Some(report), false);
+    shared.roles.reports().record(other, Some(report), false);
     let mut list = OwnBlocks::default();
     (0..300).for_each(|_| ListMut::new(&mut list).push_back(&[7; 1_000]));
     let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));
     let version = Version { term: 1, clock: 1, origin: 1 };
-    shared.store.lock(slot).merge(slot, RecordRef { key: b"\0q", version, expires_at: None, body });
+    shared
+        .context
+        .store
+        .lock(slot)
+        .merge(slot, RecordRef { key: b"\0q", version, expires_at: None, body });
     network.join(other, Arc::new(MockPeer { shared: Arc::clone(&replica), damaged: None }));
 
     let cache = cache_beside(Arc::clone(&shared), &network);
     let beside = cache.clone();
-    crate::runtime::tasks::spawn("repair", async move { beside.finish_writes().await });
+    crate::runtime::tasks::spawn("repair", async move {
+        beside.services.transfer.finish_writes().await
+    });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
     let options = ReplyOptions { proto: Proto::Resp2, port: Port::Client, reply_limit: 64 };
 
-    assert_eq!(cache.run_at(Id::RPush, slot, Db::default(), &args, options).await, ":301\r\n");
-    let has = |node: &ClusterState| node.store.lock(slot).find(slot, b"\0q")?.record().to_record();
+    assert_eq!(
+        cache.services.coordinator.run_at(Id::RPush, slot, Db::default(), &args, options).await,
+        ":301\r\n"
+    );
+    let has = |node: &ClusterState| {
+        node.context.store.lock(slot).find(slot, b"\0q")?.record().to_record()
+    };
     assert!(has(&replica) == has(&shared), "the copies differ");
 }
 

@@ -10,20 +10,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use metrics::Gauge;
 
 use crate::limits::{LANE_PAYLOAD_MAX, TRANSIENT_MEMORY_DIVISOR, TRANSIENT_MEMORY_MIN};
 use crate::metrics::{ClusterMetrics, level};
-use crate::runtime::tasks::BoxFuture;
-
-use super::ClusterHandle;
-use super::primary::eviction::args_len;
-
-/// The interval at which a waiting command checks for free memory.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The factor by which a command's timeout grows while a node has no memory for it.
 pub(super) const MEMORY_WAIT_FACTOR: u32 = 4;
@@ -175,29 +167,6 @@ impl MemoryPermit {
     }
 }
 
-impl ClusterHandle {
-    /// Returns whether any command holds transient memory.
-    pub fn is_busy(&self) -> bool {
-        !self.shared.transient_memory.is_empty()
-    }
-
-    /// Returns a future that waits until there is memory for a command, or until the command's
-    /// timeout. Returns `None` if the memory is available now.
-    pub fn wait_for_memory(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
-        let bytes = args_len(args);
-        if self.shared.transient_memory.has_capacity(bytes) {
-            return None;
-        }
-        let shared = Arc::clone(&self.shared);
-        let deadline = shared.clock.now() + shared.op_timeout_for(bytes);
-        Some(Box::pin(async move {
-            while !shared.transient_memory.has_capacity(bytes) && shared.clock.now() < deadline {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }))
-    }
-}
-
 impl AsRef<[u8]> for PermittedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
@@ -213,10 +182,10 @@ impl Drop for MemoryPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::primary::execute::{ExecutionResult, Operation};
-    use crate::cluster::replication::link::ToDrive;
+    use crate::cluster::call::operation::{ExecutionResult, Operation};
+    use crate::cluster::link::ToDrive;
+    use crate::cluster::link::peer_health::Liveness;
     use crate::cluster::tests::{cache_beside, node, table};
-    use crate::cluster::view::Liveness;
     use crate::command::CommandSpec;
     use crate::command::table::parse;
     use crate::peer::memory::MemoryNetwork;
@@ -249,7 +218,7 @@ mod tests {
         let shared = node(table(&members));
         shared.publish(table(&members));
         let slot = slot_of(b"k");
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
         drop(shard);
@@ -266,15 +235,16 @@ mod tests {
                 row,
                 run: &run,
                 context: &NO_CONTEXT,
-                now: shared.clock.wall(),
+                now: shared.context.clock.wall(),
                 place: None,
             };
-            shared.read_or_write(operation, reply, &mut ToDrive::new())
+            shared.primary.read_or_write(operation, reply, &mut ToDrive::new())
         };
         assert!(matches!(execute(&[b"SET", b"k", &[b'v'; 100]]), ExecutionResult::Waiting(_)));
-        assert!(shared.transient_memory.is_empty(), "small writes are not counted");
+        assert!(shared.context.transient_memory.is_empty(), "small writes are not counted");
 
         let others = shared
+            .context
             .transient_memory
             .try_reserve(TRANSIENT_MEMORY_MIN)
             .expect("no permit exists yet");
@@ -283,20 +253,24 @@ mod tests {
             ExecutionResult::MemoryBusy
         ));
         assert!(matches!(execute(&[b"STRLEN", b"k"]), ExecutionResult::Done));
-        assert_eq!(shared.store.totals(shared.clock.wall()).memory.entries / 1_000, 0, "not run");
+        assert_eq!(
+            shared.context.store.totals(shared.context.clock.wall()).memory.entries / 1_000,
+            0,
+            "not run"
+        );
         drop(others);
 
         assert!(matches!(
             execute(&[b"SETRANGE", b"k", b"100000", b"x"]),
             ExecutionResult::Waiting(_)
         ));
-        let taken = shared.transient_memory.reserved.load(Ordering::Relaxed);
+        let taken = shared.context.transient_memory.reserved.load(Ordering::Relaxed);
         assert!(
             (100_000..101_000).contains(&taken),
             "only the record for the replicas is still reserved, not the built value: {taken}"
         );
-        shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
-        assert!(shared.transient_memory.is_empty());
+        shared.links.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
+        assert!(shared.context.transient_memory.is_empty());
     }
 
     /// Without this accounting, a pipeline of reads of one large value would make its primary hold
@@ -305,11 +279,15 @@ mod tests {
     fn replies_to_a_peer_hold_memory_until_they_are_sent() {
         let shared = primary();
         let cache = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
-        shared.replication.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
+        shared.links.link(NodeId(1)).expect("it is known").set_liveness(Liveness::Gone);
         let value = vec![b'v'; 200_000];
         let (row, set) = run(&[b"SET", b"k", &value]);
         assert!(matches!(
-            cache.execute_for_peer(&Envelope::new(row, set.clone(), &NO_CONTEXT, || 1)).0,
+            cache
+                .services
+                .executor
+                .execute_for_peer(&Envelope::new(row, set.clone(), &NO_CONTEXT, || 1))
+                .0,
             ExecutionResult::Waiting(_)
         ));
 
@@ -317,8 +295,12 @@ mod tests {
         let mut sending = Vec::new();
         let mut refused = false;
         while !refused {
-            let (executed, reply) =
-                cache.execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT, || 1));
+            let (executed, reply) = cache.services.executor.execute_for_peer(&Envelope::new(
+                row,
+                get.clone(),
+                &NO_CONTEXT,
+                || 1,
+            ));
             refused = matches!(executed, ExecutionResult::MemoryBusy);
             sending.push(reply);
         }
@@ -331,9 +313,13 @@ mod tests {
         };
         assert!(reply.starts_with(b"$200000\r\nvvv") && reply.len() == 200_011);
         drop(sending);
-        assert!(shared.transient_memory.is_empty());
+        assert!(shared.context.transient_memory.is_empty());
         assert!(matches!(
-            cache.execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT, || 1)).0,
+            cache
+                .services
+                .executor
+                .execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT, || 1))
+                .0,
             ExecutionResult::Done
         ));
     }

@@ -10,15 +10,14 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::link::Link;
+use crate::cluster::link::peer_health::Liveness;
 use crate::limits::SMALL_CLUSTER;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
 use crate::types::level::Feature;
 use crate::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
-
-use super::fault_injection::Rule;
-use super::replication::link::Link;
-pub use super::replication::peer_health::Liveness;
 
 /// A ring member with its liveness and its replication link.
 #[derive(Clone, Debug)]

@@ -6,112 +6,43 @@
 //!
 //! A command that was not executed is retried outside any bundle, as if it had been sent alone.
 
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use crate::cluster::{ClusterHandle, CommandCall};
-use crate::command::{CommandSpec, Runs};
+use crate::cluster::call::CommandCall;
+use crate::cluster::call::bundle::{
+    Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
+    INITIAL_CAPACITY, SentBundle, may_be_bundled,
+};
+use crate::cluster::call::ordering::{CommandOutcome, Route};
+use crate::cluster::call::outcome::not_sent;
+use crate::cluster::roles::route::Target;
+use crate::command::Runs;
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use crate::peer::Answer;
 use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, ReplyDecoder, put_part};
+use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, put_part};
 use crate::peer::wire::message::{HEAD_MAX, Request, Response, SlotOperation};
 use crate::peer::wire::operation::{OperationContext, ReplyForm};
 use crate::peer::wire::raw::Raw;
-use crate::peer::{Answer, Call, Directory};
 use crate::resp::Proto;
-use crate::runtime::tasks::{BoxFuture, lock};
+use crate::runtime::tasks::lock;
 use crate::types::NodeId;
 use crate::types::level::Feature;
 
-use super::ordering::{CommandOutcome, OrderGuard, Route};
-use super::outcome::not_sent;
+use super::Coordinator;
 use super::retry::AttemptResult;
-use super::route::Target;
 
 // A bundle can exceed `BUNDLE_MAX` by one operation, and must still fit the ordered lane. Otherwise
 // it would be sent separately, and later commands could overtake it.
 const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX + PART_CONTEXT_MAX <= LANE_PAYLOAD_MAX);
 
-/// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
-pub(in crate::cluster) const INITIAL_CAPACITY: usize = 2048;
-
-/// Returns whether a command may be part of a bundle.
-pub(in crate::cluster) const fn may_be_bundled(row: &CommandSpec) -> bool {
-    matches!(row.runs, Runs::Slot | Runs::FanOut(_)) && !row.lengthens()
-}
-
-/// The bundles of one connection, or of one command that is split by slot.
-#[derive(Default)]
-pub struct Bundles(Mutex<BundleList>);
-
-#[derive(Default)]
-struct BundleList {
-    /// The unsent bundles: at most one for each node.
-    open: Vec<Bundle>,
-    sent: Vec<BundleCall>,
-    /// The number of the next bundle.
-    next: u32,
-}
-
-struct Bundle {
-    number: u32,
-    to: NodeId,
-    /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
-    /// header.
-    request: Vec<u8>,
-    members: Vec<BundledCommand>,
-}
-
-/// A command of a bundle.
-struct BundledCommand {
-    row: &'static CommandSpec,
-    turn: OrderGuard,
-    decoder: ReplyDecoder,
-}
-
-/// The call that carries a bundle.
-struct BundleCall {
-    number: u32,
-    to: NodeId,
-    request: Bytes,
-    members: Vec<BundledCommand>,
-    /// The number of calls that the node had answered when this one was made.
-    answers: u64,
-    call: Call,
-}
-
-/// A bundle in flight.
-pub struct SentBundle<R = Bytes> {
-    /// The number by which its commands refer to it.
-    pub number: u32,
-    /// The results of its commands.
-    pub replies: BoxFuture<'static, Vec<BundleReply<R>>>,
-}
-
-/// The result of one command of a bundle.
-pub enum BundleReply<R = Bytes> {
-    /// The encoded reply.
-    Reply(R),
-    /// The command got no reply. The future retries it outside any bundle if a retry is safe, and
-    /// otherwise returns an error reply.
-    Retry(BoxFuture<'static, R>),
-}
-
-/// The position of a command's reply among the bundles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BundlePosition {
-    /// The number of the bundle.
-    pub bundle: u32,
-    /// The command's index in the bundle.
-    pub index: usize,
-}
-
-impl ClusterHandle {
+impl Coordinator {
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
-    pub(in crate::cluster) fn add_to_bundle(
+    pub(super) fn add_to_bundle(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -121,7 +52,7 @@ impl ClusterHandle {
         let bundles = call.bundles?;
         let route = route?;
         let is_understood =
-            call.row.runs == Runs::Slot || Feature::BundledFanOut.is_at(self.shared.level());
+            call.row.runs == Runs::Slot || Feature::BundledFanOut.is_at(self.context.level());
         if !may_be_bundled(call.row) || !is_understood || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }
@@ -138,7 +69,7 @@ impl ClusterHandle {
             open.len() - 1
         });
         let bundle = open.get_mut(index)?;
-        let level = || self.shared.level();
+        let level = || self.context.level();
         let decoder = put(&mut bundle.request, |out| put_part(out, call.row, run, context, level));
         bundle.members.push(BundledCommand { row: call.row, turn, decoder });
         let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
@@ -156,13 +87,13 @@ impl ClusterHandle {
 
     /// Sends the connection's open bundles, and returns all bundles that were sent since the last
     /// call.
-    pub fn send_bundles(&self, bundles: &Bundles) -> Vec<SentBundle> {
+    pub(in crate::cluster) fn send_bundles(self: &Arc<Self>, bundles: &Bundles) -> Vec<SentBundle> {
         self.send_bundles_as(bundles)
     }
 
     /// Like [`Self::send_bundles`], for replies of any form.
-    pub(in crate::cluster) fn send_bundles_as<R: ReplyForm>(
-        &self,
+    pub(super) fn send_bundles_as<R: ReplyForm>(
+        self: &Arc<Self>,
         bundles: &Bundles,
     ) -> Vec<SentBundle<R>> {
         let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
@@ -177,25 +108,25 @@ impl ClusterHandle {
         let Bundle { number, to, mut request, members } = bundle;
         let start = Request::run_all_in_place(&mut request);
         let request = Bytes::from(request).slice(start..);
-        let answers = self.shared.replication.answers_of(to);
-        let call = self.call(to, &request, false, Duration::ZERO);
+        let answers = self.links.answers_of(to);
+        let call = self.calls.call(to, &request, false, Duration::ZERO);
         BundleCall { number, to, request, members, answers, call }
     }
 
-    fn await_bundle<R: ReplyForm>(&self, bundle: BundleCall) -> SentBundle<R> {
+    fn await_bundle<R: ReplyForm>(self: &Arc<Self>, bundle: BundleCall) -> SentBundle<R> {
         let BundleCall { number, to, request, members, answers, call } = bundle;
-        let cache = self.clone();
+        let coordinator = Arc::clone(self);
         let replies = Box::pin(async move {
             let answer = call.await;
-            cache.note_call(to, answers, &answer);
-            cache.split_answer(to, &request, members, &answer)
+            coordinator.calls.note_call(to, answers, &answer);
+            coordinator.split_answer(to, &request, members, &answer)
         });
         SentBundle { number, replies }
     }
 
     /// Splits a bundle's answer into one result per command: its reply, or a retry if it got none.
     fn split_answer<R: ReplyForm>(
-        &self,
+        self: &Arc<Self>,
         to: NodeId,
         request: &[u8],
         members: Vec<BundledCommand>,
@@ -242,7 +173,7 @@ impl ClusterHandle {
             let retry = command.retry(Some((target, tried))).map(R::from);
             replies.push(BundleReply::Retry(Box::pin(retry)));
         }
-        self.shared.metrics.cluster.proxied_ok.increment(served);
+        self.context.metrics.cluster.proxied_ok.increment(served);
         replies
     }
 }

@@ -3,21 +3,22 @@
 
 use std::sync::Arc;
 
-use crate::cluster::primary::eviction::args_len;
-use crate::cluster::primary::execute::ReplyTo;
-use crate::cluster::replication::quorum::{PendingWrite, acknowledgements};
-use crate::cluster::transaction::Program;
-use crate::cluster::transaction::snapshot_read::may_be_torn;
-use crate::cluster::{ClusterHandle, CommandCall, StartResult};
+use crate::cluster::call::bundle::Bundles;
+use crate::cluster::call::operation::ReplyTo;
+use crate::cluster::call::ordering::OrderGuard;
+use crate::cluster::call::outcome::unknown_outcome;
+use crate::cluster::call::{CommandCall, StartResult, args_len};
+use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
+use crate::cluster::locks::snapshot_read::may_be_torn;
+use crate::cluster::program::steps::Program;
 use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Id, Merge, OwnedCommand};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
 use crate::types::Instant;
 
-use super::bundle::Bundles;
+use super::Coordinator;
 use super::merge::ReplyMerger;
-use super::ordering::OrderGuard;
 use super::pending_parts::PendingParts;
 use super::split::{CommandSplitter, OwnedArgs};
 
@@ -38,14 +39,14 @@ struct FanOut {
     began: Option<Instant>,
 }
 
-impl ClusterHandle {
+impl Coordinator {
     /// Splits a command by slot and starts its parts. Those for one node travel in one bundle.
     ///
     /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
     /// [`FAN_OUT_STEP`] keys. Every part has its position in the connection's command order before
     /// this returns.
     pub(in crate::cluster) fn start_fan_out(
-        &self,
+        self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         merge: Merge,
@@ -66,9 +67,9 @@ impl ClusterHandle {
         let mut written = Vec::new();
         let wants_ledger_age = matches!(call.row.id, Id::MGet | Id::Exists)
             && total > 1
-            && self.shared.has_transactions();
+            && self.context.has_transactions();
         let context = OperationContext { wants_ledger_age, ..context.clone() };
-        let began = wants_ledger_age.then(|| self.shared.clock.now());
+        let began = wants_ledger_age.then(|| self.context.clock.now());
         let arg = |at| call.args.get(at).copied().unwrap_or_default();
         while in_flight.len() < FAN_OUT_MAX
             && parts.consumed() < FAN_OUT_STEP
@@ -77,7 +78,7 @@ impl ClusterHandle {
         {
             // Compute the store location of the part's first key once, because both the command and
             // the sampling of usage need it.
-            let store = &self.shared.store;
+            let store = &self.context.store;
             let place = part.args.get(1).map(|name| store.place_in(part.slot, call.db, name));
             let call = CommandCall {
                 args: &part.args,
@@ -120,21 +121,21 @@ impl ClusterHandle {
     fn is_torn(&self, began: Option<Instant>, merged: &ReplyMerger) -> bool {
         began
             .zip(merged.ledger_age())
-            .is_some_and(|(began, age)| may_be_torn(&self.shared.clock, began, age))
+            .is_some_and(|(began, age)| may_be_torn(&self.context.clock, began, age))
     }
 
     /// Starts the remaining parts as earlier ones finish, and waits for all. If the command is a
     /// read that may have seen only some of a transaction's writes, runs it again as a transaction.
-    fn end_fan_out(&self, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
+    fn end_fan_out(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
         let FanOut { mut parts, guards, mut merged, mut in_flight, written, context, began } =
             fan_out;
-        let (cache, CommandCall { row, db, proto, port, reply_limit: room, .. }) =
-            (self.clone(), *call);
+        let (coordinator, CommandCall { row, db, proto, port, reply_limit: room, .. }) =
+            (Arc::clone(self), *call);
         let later = (!guards.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
         let connection = Arc::clone(call.order);
         // Each part's arguments stay charged to the transient memory until the part starts.
         let mut permit =
-            later.as_ref().and_then(|_| self.shared.transient_memory.charge(args_len(call.args)));
+            later.as_ref().and_then(|_| self.context.transient_memory.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {
             let mut guards = guards.into_iter();
             let mut looked_at = 0;
@@ -148,11 +149,11 @@ impl ClusterHandle {
                     }
                     let args = &*part.args;
                     let room = merged.reply_limit();
-                    let now = cache.shared.clock.wall();
+                    let now = coordinator.context.clock.wall();
                     let guards = &Arc::default();
                     let alone = CommandCall::standalone(row, args, guards, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
-                    let reply = cache.run_in_turn(&call, &context, part.slot, guard);
+                    let reply = coordinator.run_in_turn(&call, &context, part.slot, guard);
                     in_flight.push(part.positions, reply);
                 } else if let Some(keys) = in_flight.merge_next(&mut merged).await {
                     looked_at += keys;
@@ -164,15 +165,17 @@ impl ClusterHandle {
                     break;
                 }
             }
-            if let Some(args) = later.filter(|_| cache.is_torn(began, &merged)) {
+            if let Some(args) = later.filter(|_| coordinator.is_torn(began, &merged)) {
                 drop((merged, permit));
                 let command = OwnedCommand { row, db, args: args.into_args() };
                 let program =
                     Program { command, context: NO_CONTEXT.clone(), proto, reply_limit: room };
-                return cache.run_transaction(program, &connection).await.bytes;
+                return coordinator.transactor.run_transaction(program, &connection).await.bytes;
             }
             acknowledgements(&written).await;
-            let unknown = written.iter().filter_map(|write| cache.unknown_outcome(write, proto));
+            let unknown = written
+                .iter()
+                .filter_map(|write| unknown_outcome(&coordinator.context, write, proto));
             unknown.for_each(|text| merged.add(&[], text));
             let mut out = Vec::new();
             merged.encode(&mut out);

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::call::error_reply;
 use crate::command::Merge;
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::peer::wire::operation::OperationReply;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
-
-use super::call::error_reply;
 
 /// The error for a part's reply that has the wrong shape for its command.
 const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
@@ -64,7 +63,7 @@ impl ReplyMerger {
 
     /// Returns whether a part has failed, so that the merged reply is an error whatever the
     /// remaining parts return.
-    pub(in crate::cluster) const fn has_failed(&self) -> bool {
+    pub(super) const fn has_failed(&self) -> bool {
         matches!(self.answer, MergeState::Failed(_))
     }
 
@@ -81,7 +80,7 @@ impl ReplyMerger {
     }
 
     /// Like [`Self::add`], for a reply that may report the age of its slot's ledger.
-    pub(in crate::cluster) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
+    pub(super) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
         self.ledger_age = self.ledger_age.into_iter().chain(reply.details.ledger_age).min();
         self.add(positions, reply.bytes);
     }

@@ -6,37 +6,47 @@
 //! |---|---|---|
 //! | `start` | `dispatch` | chooses the kind of execution by the command table |
 //! | `resolve_slot` | `dispatch` | hashes the key to its slot |
-//! | `route_operation` | `send` | finds the slot's primary, using `ordering` and `route` |
-//! | `execute_locally` | `primary::local` | runs it, if this node is the primary |
+//! | `route_operation` | `send` | finds the slot's primary, using `call::ordering` and `roles::route` |
+//! | `execute_locally` | `executor::local` | runs it, if this node is the primary |
 //! | `send_to_primary` | `send` | otherwise sends it, in a `bundle` or alone through `retry` |
 //!
 //! The module `primary` continues the path. For a command with several keys, and for a script,
-//! `dispatch` first asks the module `plan` whether it runs at one slot.
+//! `dispatch` first asks the module `call::plan` whether it runs at one slot.
 //!
 //! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which the
 //! client may retry); or `outcome unknown`, for a write that was sent, was not answered, and is not
 //! safe to repeat.
 
-// A command, its start and its result.
-pub(super) mod call;
-pub(super) mod dispatch;
-pub(super) mod outcome;
-pub(super) mod owned_call;
-mod standalone;
-
-// One operation on one slot.
 pub(super) mod bundle;
-pub(super) mod ordering;
-pub(super) mod peer_call;
-pub(super) mod retry;
-pub(super) mod route;
-pub(super) mod send;
-
-// Commands over many slots, or all nodes.
-pub(super) mod fanout;
-pub(super) mod flush;
+mod delete_match;
+mod fanout;
 pub(super) mod merge;
+pub(super) mod multi;
 mod pending_parts;
-pub(super) mod publish;
-pub(super) mod scan;
+mod retry;
+mod send;
 pub(super) mod split;
+mod transaction;
+pub(super) mod watch;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::executor::SlotExecutor;
+use crate::cluster::keyspace::KeyspaceCommands;
+use crate::cluster::links::Links;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::roles::Roles;
+use crate::cluster::transaction::{Transactions, Transactor};
+
+/// Takes operations to the primaries of their slots, in the order of their connection.
+pub(super) struct Coordinator {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) executor: Arc<SlotExecutor>,
+    pub(super) keyspace: Arc<KeyspaceCommands>,
+    pub(super) transactions: Arc<Transactions>,
+    pub(super) transactor: Arc<Transactor>,
+}

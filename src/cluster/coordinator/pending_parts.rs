@@ -6,10 +6,10 @@ use std::mem;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
+use crate::cluster::call::bundle::{BundlePosition, BundleReply, SentBundle};
 use crate::peer::wire::operation::OperationReply;
 use crate::runtime::tasks::BoxFuture;
 
-use super::bundle::{BundlePosition, BundleReply, SentBundle};
 use super::merge::ReplyMerger;
 use super::split::Positions;
 

@@ -3,18 +3,22 @@
 
 use std::mem;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::ClusterHandle;
+use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::call::ordering::{CommandOutcome, Effect, OrderGuard, SendDecision};
+use crate::cluster::call::outcome::acknowledged;
+use crate::cluster::call::{args_len, error_reply, proto_of};
+use crate::cluster::context::transfer_time;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::primary::eviction::args_len;
+use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::primary::eviction::edited_len;
-use crate::cluster::primary::execute::{Disposition, ExecutionResult, Operation, ReplyTo};
-use crate::cluster::state::transfer_time;
+use crate::cluster::primary::execute::Disposition;
+use crate::cluster::roles::route::Target;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
-use crate::cluster::view::Liveness;
 use crate::command::CommandSpec;
 use crate::command::table::parse::{is_repeatable, may_write};
 use crate::config::Acks;
@@ -26,9 +30,7 @@ use crate::peer::{Answer, Call, CallError};
 use crate::resp::{Proto, errors};
 use crate::types::{Instant, NodeId, Slot};
 
-use super::call::{error_reply, proto_of};
-use super::ordering::{CommandOutcome, Effect, OrderGuard, SendDecision};
-use super::route::Target;
+use super::Coordinator;
 
 /// The pause before the first retry. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -41,7 +43,7 @@ const OVERTAKEN: &str =
 
 /// A command that is in flight to another node, or is waiting for its slot to have a primary.
 pub(in crate::cluster) struct ProxiedCommand {
-    cache: ClusterHandle,
+    coordinator: Arc<Coordinator>,
     row: &'static CommandSpec,
     /// An unanswered write is not sent again if this is [`Effect::Changes`].
     effect: Effect,
@@ -85,9 +87,7 @@ pub(in crate::cluster) enum AttemptResult {
 
 impl AttemptResult {
     /// Classifies an attempt that brought no reply: another response, an unknown one, or an error.
-    pub(in crate::cluster) fn without_reply(
-        answer: Result<Option<Response<'_>>, CallError>,
-    ) -> Self {
+    pub(super) fn without_reply(answer: Result<Option<Response<'_>>, CallError>) -> Self {
         match answer {
             Ok(Some(Response::NotPrimary(hint))) => Self::NotPrimary(hint),
             Ok(Some(Response::MemoryBusy)) | Err(CallError::Busy) => Self::MemoryBusy,
@@ -101,11 +101,11 @@ impl AttemptResult {
     }
 }
 
-impl ClusterHandle {
+impl Coordinator {
     /// Prepares an operation for sending and retrying. `take_turn` receives the size of the encoded
     /// request, and returns the command's position in the connection's command order.
-    pub(in crate::cluster) fn proxied_command(
-        &self,
+    pub(super) fn proxied_command(
+        self: &Arc<Self>,
         envelope: &Envelope<'_>,
         take_turn: impl FnOnce(usize) -> OrderGuard,
     ) -> ProxiedCommand {
@@ -121,14 +121,14 @@ impl ClusterHandle {
         let stored = if repeatable {
             0
         } else {
-            edited_len(&self.shared.store, &self.shared.options, row, run)
+            edited_len(&self.context.store, &self.context.options, row, run)
         };
-        let permit = self.shared.transient_memory.charge(args_len(&run.args));
+        let permit = self.context.transient_memory.charge(args_len(&run.args));
         let request = envelope.encode();
         let bytes = request.len() + stored;
-        let timeout = self.shared.op_timeout_for(bytes);
+        let timeout = self.context.op_timeout_for(bytes);
         ProxiedCommand {
-            cache: self.clone(),
+            coordinator: Arc::clone(self),
             row,
             effect,
             perhaps_executed: false,
@@ -142,7 +142,7 @@ impl ClusterHandle {
             permit,
             transfer: transfer_time(bytes),
             timeout,
-            deadline: self.shared.clock.now() + timeout,
+            deadline: self.context.clock.now() + timeout,
             pause: BACKOFF_MIN,
         }
     }
@@ -189,7 +189,7 @@ impl ProxiedCommand {
             if !has_turn {
                 match self.turn.wait_for_turn(self.effect, self.perhaps_executed).await {
                     SendDecision::Go { served_before: true } if !was_sent => {
-                        self.deadline = self.cache.shared.clock.now() + self.timeout;
+                        self.deadline = self.coordinator.context.clock.now() + self.timeout;
                     }
                     SendDecision::Go { .. } => {}
                     SendDecision::Overtaken => return self.fail(OVERTAKEN),
@@ -204,7 +204,7 @@ impl ProxiedCommand {
                 return self.served(reply);
             }
             if was_sent {
-                self.cache.shared.metrics.cluster.proxied_retried.increment(1);
+                self.coordinator.context.metrics.cluster.proxied_retried.increment(1);
                 if next.is_none() {
                     self.back_off().await;
                 }
@@ -212,9 +212,9 @@ impl ProxiedCommand {
             if self.has_timed_out() {
                 return self.give_up();
             }
-            let mut addressee = next.unwrap_or_else(|| self.cache.route(self.slot));
+            let mut addressee = next.unwrap_or_else(|| self.coordinator.roles.route(self.slot));
             addressee.failover &= !needs_primary;
-            if addressee.node == Some(self.cache.shared.options.me) {
+            if addressee.node == Some(self.coordinator.context.options.me) {
                 // Release the permit, or the command would compete with itself for memory.
                 self.permit = None;
             }
@@ -225,16 +225,16 @@ impl ProxiedCommand {
     /// Waits for the response of a command that waits for a lock at another node.
     async fn collect(&mut self, addressee: Target, ticket: u64) -> AttemptResult {
         let Some(node) = addressee.node else { return AttemptResult::NotPrimary(None) };
-        let since = self.cache.shared.clock.now();
-        let answers = self.cache.shared.replication.answers_of(node);
-        let answer = self.cache.collect(node, ticket).await;
+        let since = self.coordinator.context.clock.now();
+        let answers = self.coordinator.links.answers_of(node);
+        let answer = self.coordinator.calls.collect(node, ticket).await;
         self.note_lock_wait(since);
         self.read_answer(addressee, answers, answer)
     }
 
     /// Records a wait for a lock, which does not count against the command's timeout.
     fn note_lock_wait(&mut self, since: Instant) {
-        let waited = self.cache.shared.clock.now().saturating_since(since);
+        let waited = self.coordinator.context.clock.now().saturating_since(since);
         self.deadline += waited;
         if let Some(Envelope { run, .. }) = Envelope::decode(&self.request) {
             self.turn.order().note_lock_wait(waited, self.row, &run.args);
@@ -260,7 +260,7 @@ impl ProxiedCommand {
             AttemptResult::MemoryBusy => {
                 if !mem::replace(&mut self.was_busy, true) {
                     self.deadline =
-                        self.cache.shared.clock.now() + self.timeout * MEMORY_WAIT_FACTOR;
+                        self.coordinator.context.clock.now() + self.timeout * MEMORY_WAIT_FACTOR;
                 }
             }
             AttemptResult::Failed(error) if self.row.is_write() => {
@@ -281,14 +281,14 @@ impl ProxiedCommand {
     /// read follows an answered write on its slot and `acks` is `quorum`, a replica may lack that
     /// write.
     fn needs_primary(&self) -> bool {
-        let is_quorum = self.cache.shared.options.acks == Acks::Quorum;
+        let is_quorum = self.coordinator.context.options.acks == Acks::Quorum;
         !self.row.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
     }
 
     /// Updates the routing hints after a refusal. Returns the hinted primary to try immediately,
     /// unless the hint repeats the node and the term of `addressee`.
     fn follow(&self, addressee: Target, hint: Option<PrimaryHint>) -> Option<Target> {
-        let hints = self.cache.shared.ownership.hints();
+        let hints = self.coordinator.roles.hints();
         if let Some(PrimaryHint { node, term, .. }) = hint
             && (Some(node), term) != (addressee.node, addressee.term)
         {
@@ -310,13 +310,13 @@ impl ProxiedCommand {
         } else {
             CommandOutcome::Read
         });
-        self.cache.shared.metrics.cluster.proxied_ok.increment(1);
+        self.coordinator.context.metrics.cluster.proxied_ok.increment(1);
         reply
     }
 
     /// Ends the command without its reply. The error says whether it may have been executed.
     fn fail(&mut self, why: &str) -> OperationReply {
-        let metrics = &self.cache.shared.metrics.cluster;
+        let metrics = &self.coordinator.context.metrics.cluster;
         let reply =
             |outcome, text: &str| OperationReply::new(outcome, error_reply(self.proto, text));
         if !self.perhaps_executed {
@@ -334,7 +334,7 @@ impl ProxiedCommand {
 
     /// Tries a read on the members of the replica set, except `addressee` and those that are gone.
     async fn try_replicas(&mut self, addressee: NodeId) -> Option<OperationReply> {
-        let view = self.cache.view();
+        let view = self.coordinator.context.view();
         let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);
         let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != addressee).collect();
         for node in others {
@@ -349,23 +349,28 @@ impl ProxiedCommand {
     async fn try_at(&mut self, target: Target) -> AttemptResult {
         let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
         let fails_over = target.failover && self.row.is_write();
-        if node == self.cache.shared.options.me {
+        if node == self.coordinator.context.options.me {
             if fails_over {
-                self.cache.failover(self.slot, FAILOVER_TIMEOUT).await;
+                self.coordinator.roles.failover(self.slot, FAILOVER_TIMEOUT).await;
                 if self.has_timed_out() {
                     return AttemptResult::NotPrimary(None);
                 }
             }
             return self.try_locally(target.failover).await;
         }
-        if fails_over && (!self.cache.answers_ping(node).await || self.has_timed_out()) {
+        if fails_over && (!self.coordinator.calls.answers_ping(node).await || self.has_timed_out())
+        {
             return AttemptResult::NotPrimary(None);
         }
         let request = self.request_for(target);
-        let answers = self.cache.shared.replication.answers_of(node);
-        let longer =
-            if self.is_long { self.cache.shared.transaction_timeout() } else { Duration::ZERO };
-        let answer = self.cache.call(node, &request, fails_over, self.transfer + longer).await;
+        let answers = self.coordinator.links.answers_of(node);
+        let longer = if self.is_long {
+            self.coordinator.transactions.transaction_timeout()
+        } else {
+            Duration::ZERO
+        };
+        let answer =
+            self.coordinator.calls.call(node, &request, fails_over, self.transfer + longer).await;
         self.read_answer(target, answers, answer)
     }
 
@@ -389,7 +394,7 @@ impl ProxiedCommand {
     /// this call was made. If the number has grown, the node is alive even if this call failed.
     fn read_answer(&self, target: Target, answers: u64, answer: Answer) -> AttemptResult {
         let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
-        self.cache.note_call(node, answers, &answer);
+        self.coordinator.calls.note_call(node, answers, &answer);
         let bytes = match answer {
             Ok(bytes) => bytes,
             Err(error) => return AttemptResult::without_reply(Err(error)),
@@ -398,13 +403,13 @@ impl ProxiedCommand {
             return AttemptResult::without_reply(Ok(Response::decode(&bytes)));
         };
         if term != 0 {
-            self.cache.shared.ownership.hints().set(self.slot, node, term);
+            self.coordinator.roles.hints().set(self.slot, node, term);
         }
         AttemptResult::Reply(reply)
     }
 
     async fn try_locally(&mut self, failover: bool) -> AttemptResult {
-        let cache = self.cache.clone();
+        let coordinator = Arc::clone(&self.coordinator);
         let request = self.request.clone();
         let Some(mut envelope) = Envelope::decode(&request) else {
             return AttemptResult::NotPrimary(None);
@@ -416,22 +421,25 @@ impl ProxiedCommand {
         let mut executed = ExecutionResult::Long;
         if !self.is_long {
             let Envelope { row, run, context, .. } = &envelope;
-            let operation = Operation { row, run, context, now: cache.shared.wall(), place: None };
-            executed = cache.execute_locally(operation, ReplyTo::detailed(&mut out, &mut details));
+            let operation =
+                Operation { row, run, context, now: coordinator.context.wall(), place: None };
+            executed = coordinator
+                .executor
+                .execute_locally(operation, ReplyTo::detailed(&mut out, &mut details));
         }
         let mut reply = OperationReply { bytes: out.into(), details };
         if matches!(executed, ExecutionResult::Long) {
-            (executed, reply) = Box::pin(cache.run_long_script(&envelope)).await;
+            (executed, reply) = Box::pin(coordinator.transactor.run_long_script(&envelope)).await;
         }
         let tried = match executed.into() {
             Disposition::Reply(None) => AttemptResult::Reply(reply),
-            Disposition::Reply(Some(awaited)) => {
-                AttemptResult::Reply(cache.acknowledged(awaited, reply, self.proto).await)
-            }
+            Disposition::Reply(Some(awaited)) => AttemptResult::Reply(
+                acknowledged(&coordinator.context, awaited, reply, self.proto).await,
+            ),
             Disposition::Refuse(response) => AttemptResult::without_reply(Ok(Some(*response))),
             Disposition::Park => {
-                let since = cache.shared.clock.now();
-                let response = cache.park_command(&envelope).await;
+                let since = coordinator.context.clock.now();
+                let response = coordinator.executor.park_command(&envelope).await;
                 self.note_lock_wait(since);
                 match self.decoder.reply(&response) {
                     Some((reply, _)) => AttemptResult::Reply(reply),
@@ -440,7 +448,9 @@ impl ProxiedCommand {
             }
         };
         match tried {
-            AttemptResult::NotPrimary(Some(hint)) if hint.node == cache.shared.options.me => {
+            AttemptResult::NotPrimary(Some(hint))
+                if hint.node == coordinator.context.options.me =>
+            {
                 AttemptResult::NotPrimary(None)
             }
             other => other,
@@ -458,7 +468,7 @@ impl ProxiedCommand {
     /// Returns whether the deadline has passed. Checked just before each attempt, so that a node
     /// that has stalled does not send a command long after its timeout.
     fn has_timed_out(&self) -> bool {
-        self.cache.shared.clock.now() >= self.deadline
+        self.coordinator.context.clock.now() >= self.deadline
     }
 
     fn give_up(&mut self) -> OperationReply {
@@ -474,7 +484,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::CommandCall;
+    use crate::cluster::call::CommandCall;
     use crate::cluster::tests::{cache_beside, node, table};
     use crate::command::table::parse::resolve;
     use crate::peer::memory::MemoryNetwork;
@@ -520,11 +530,11 @@ mod tests {
         let members = table(&[0, 1].map(|node| (node, Phase::Active)));
         let cache = cache_beside(node(Arc::clone(&members)), &network);
         cache.shared.publish(members);
-        cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        cache.shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         network.join(primary, Arc::new(FixedReplyPeer(None)));
         // From the second iteration on, the primary is known to be unresponsive.
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
-            cache.shared.ownership.hints().set(slot, primary, 1);
+            cache.shared.roles.hints().set(slot, primary, 1);
             let args = [&b"get"[..], b"k"];
             let order = Arc::default();
             let mut out = Vec::new();
@@ -565,7 +575,7 @@ mod tests {
             let is_theirs =
                 |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([dead, replica]);
             let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
-            cache.shared.ownership.hints().set(slot_of(&key), dead, 1);
+            cache.shared.roles.hints().set(slot_of(&key), dead, 1);
 
             let words = line.split(' ');
             let args: Vec<&[u8]> =
@@ -589,7 +599,7 @@ mod tests {
         cache.shared.publish(members);
         network.join(primary, Arc::new(FixedReplyPeer(Some(b":1\r\n"))));
         network.join(dead, Arc::new(FixedReplyPeer(None)));
-        cache.shared.replication.link(primary).unwrap().health.set_unresponsive();
+        cache.shared.links.link(primary).unwrap().health.set_unresponsive();
         let view = cache.view();
         let is_theirs =
             |key: &[u8; 1]| view.placement.replica_set(slot_of(key)).eq([primary, dead]);
@@ -597,11 +607,11 @@ mod tests {
 
         let args = [&b"incr"[..], &key];
         let order = Arc::default();
-        let began = cache.shared.clock.now();
+        let began = cache.shared.context.clock.now();
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, cache.shared.wall());
         let started = cache.start(&call, &mut Vec::new());
         assert_eq!(cache.finish(started, Vec::new(), Proto::Resp2).await, ":1\r\n");
-        assert!(cache.shared.clock.now() < began + FAILOVER_TIMEOUT / 2);
+        assert!(cache.shared.context.clock.now() < began + FAILOVER_TIMEOUT / 2);
     }
 }

@@ -1,17 +1,20 @@
 //! Starts an operation on one slot: locally, at the slot's primary, or after earlier commands of
 //! the connection have finished.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 
+use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::call::ordering::{OrderGuard, Predecessors, Route};
+use crate::cluster::call::standalone::run_standalone;
+use crate::cluster::call::{CommandCall, ReplyOptions, StartResult, args_len, operation_of};
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::primary::eviction::args_len;
-use crate::cluster::primary::execute::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::roles::route::Target;
 use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
-use crate::peer::Directory as _;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
@@ -19,24 +22,22 @@ use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
-use super::call::{ReplyOptions, operation_of};
-use super::ordering::{OrderGuard, Predecessors, Route};
-use super::route::Target;
+use super::Coordinator;
 
-impl ClusterHandle {
+impl Coordinator {
     /// Starts an operation in one of three ways. It runs locally if it is routed to this node, and
     /// running it now would not overtake an in-flight command of the connection. Otherwise it is
     /// sent to the primary at once, if it can follow those commands there in order. Failing that,
     /// it waits until they have finished.
     #[inline]
     pub(in crate::cluster) fn route_operation<R: ReplyForm>(
-        &self,
+        self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot: Slot,
         reply: ReplyTo<'_>,
     ) -> StartResult<R> {
-        let me = self.shared.options.me;
+        let me = self.context.options.me;
         let mut run = operation_of(call, slot);
         let row = call.row;
         let before = if Rule::CommandOrder.is_broken() {
@@ -45,10 +46,10 @@ impl ClusterHandle {
             call.order.predecessors(slot)
         };
         let mut target = match before {
-            Predecessors::Nothing if self.shared.ownership.hints().is_own(slot) => {
+            Predecessors::Nothing if self.roles.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
-            Predecessors::Nothing => self.route(slot),
+            Predecessors::Nothing => self.roles.route(slot),
             Predecessors::Sent(Route { node, term }) => {
                 Target { node: Some(node), term, failover: false }
             }
@@ -62,7 +63,8 @@ impl ClusterHandle {
             let run = &run;
             let now = call.now;
             let place = call.place;
-            match self.execute_locally(Operation { row, run, context, now, place }, reply) {
+            match self.executor.execute_locally(Operation { row, run, context, now, place }, reply)
+            {
                 ExecutionResult::Done => return StartResult::Done,
                 ExecutionResult::Waiting(awaited) => return StartResult::Written(awaited),
                 ExecutionResult::NotPrimary(_)
@@ -80,7 +82,7 @@ impl ClusterHandle {
     /// commands that are still in flight.
     #[inline(never)]
     fn send_to_primary<R: ReplyForm>(
-        &self,
+        self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         mut run: SlotOperation<'_>,
@@ -97,7 +99,7 @@ impl ClusterHandle {
             self.send_open(bundles);
         }
         let mut goes_now = before == Predecessors::Nothing;
-        let envelope = Envelope::new(row, run, context, || self.shared.level());
+        let envelope = Envelope::new(row, run, context, || self.context.level());
         let command = self.proxied_command(&envelope, |largest| {
             // A large request travels on a stream of its own instead of the ordered lane, and may
             // be refused for lack of capacity. Either could reorder commands. So it is not
@@ -112,40 +114,40 @@ impl ClusterHandle {
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
             return StartResult::Waiting(Box::pin(command.retry(None).map(R::from)));
         };
-        let answers = self.shared.replication.answers_of(node);
-        let sent = self.call(node, &command.request, false, command.transfer);
+        let answers = self.links.answers_of(node);
+        let sent = self.calls.call(node, &command.request, false, command.transfer);
         StartResult::Waiting(Box::pin(command.run(target, answers, sent)))
     }
 
     /// Runs a command whose position in the command order was reserved earlier.
-    pub(in crate::cluster) fn run_in_turn(
-        &self,
+    pub(super) fn run_in_turn(
+        self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot: Slot,
         turn: OrderGuard,
     ) -> BoxFuture<'static, OperationReply> {
         let envelope =
-            Envelope::new(call.row, operation_of(call, slot), context, || self.shared.level());
+            Envelope::new(call.row, operation_of(call, slot), context, || self.context.level());
         Box::pin(self.proxied_command(&envelope, |_| turn).retry(None))
     }
 
     /// Runs an operation at the primary of `slot`. `db` does not apply to the commands inside an
     /// `EXEC`, each of which names its own database.
     pub(in crate::cluster) async fn run_at(
-        &self,
+        self: &Arc<Self>,
         id: Id,
         slot: Slot,
         db: Db,
         args: &[Bytes],
         options: ReplyOptions,
     ) -> Bytes {
-        let start = |cache: &Self, call: &CommandCall<'_>, out: &mut Vec<u8>| {
-            if !cache.shared.transient_memory.has_capacity(args_len(call.args)) {
+        let start = |call: &CommandCall<'_>, out: &mut Vec<u8>| {
+            if !self.context.transient_memory.has_capacity(args_len(call.args)) {
                 return call.refuse(&errors::try_again(MEMORY_BUSY), out);
             }
-            cache.route_operation(call, &NO_CONTEXT, slot, out.into())
+            self.route_operation(call, &NO_CONTEXT, slot, out.into())
         };
-        self.run_standalone(id.row(), db, args, options, start).await
+        run_standalone(&self.context, id.row(), db, args, options, start).await
     }
 }

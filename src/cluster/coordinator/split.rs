@@ -45,13 +45,13 @@ impl CommandSplitter {
     }
 
     /// Returns the slot of a command that makes only one part.
-    pub(in crate::cluster) fn only_slot(&self) -> Option<Slot> {
+    pub(super) fn only_slot(&self) -> Option<Slot> {
         let slot = self.keys.first()?.0;
         (self.keys.last()?.0 == slot && self.keys.len() <= FAN_OUT_STEP).then_some(slot)
     }
 
     /// Returns the number of keys in the parts yielded so far.
-    pub(in crate::cluster) const fn consumed(&self) -> usize {
+    pub(super) const fn consumed(&self) -> usize {
         self.consumed
     }
 
@@ -96,7 +96,7 @@ impl OwnedArgs {
     }
 
     /// Returns all arguments.
-    pub(in crate::cluster) fn into_args(self) -> Vec<Bytes> {
+    pub(super) fn into_args(self) -> Vec<Bytes> {
         let bytes = Bytes::from(self.bytes);
         let mut start = 0;
         self.ends.iter().map(|end| bytes.slice(std::mem::replace(&mut start, *end)..*end)).collect()

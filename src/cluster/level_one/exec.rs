@@ -12,16 +12,18 @@
 //! changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::cluster::coordinator::call::{ReplyOptions, StartFn, error_reply, null_reply};
+use crate::cluster::call::plan::Port;
+use crate::cluster::call::standalone::run_standalone;
+use crate::cluster::call::{ReplyOptions, error_reply, null_reply};
 use crate::cluster::coordinator::merge::ReplyMerger;
+use crate::cluster::coordinator::multi::{Queued, Transaction, is_message, splits};
 use crate::cluster::coordinator::split::CommandSplitter;
-use crate::cluster::transaction::multi::{Queued, Transaction, is_message, splits};
-use crate::cluster::transaction::watch::{WatchedKey, are_equal, watches};
-use crate::cluster::{ClusterHandle, Port};
+use crate::cluster::coordinator::watch::{WatchedKey, are_equal, watches};
 use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Id, OwnedCommand, Runs, WatchedState, transaction};
 use crate::limits::{CONSISTENT_READ_ATTEMPTS_MAX, CONSISTENT_READ_KEYS_MAX, READ_AHEAD_MAX};
@@ -31,6 +33,8 @@ use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
+
+use super::{LevelOne, StartFn};
 
 /// The state of a command's reply.
 enum CommandReply {
@@ -64,7 +68,7 @@ type KeysBySlot = BTreeMap<Slot, Vec<(Db, Bytes)>>;
 
 /// A transaction in progress.
 struct Execution {
-    cache: ClusterHandle,
+    level_one: Arc<LevelOne>,
     /// Starts a command outside any part.
     start: StartFn,
     proto: Proto,
@@ -85,10 +89,10 @@ struct Execution {
     has_begun: bool,
 }
 
-impl ClusterHandle {
+impl LevelOne {
     /// Runs a transaction slot by slot, and returns the whole reply.
     pub(in crate::cluster) fn transact_by_slot(
-        &self,
+        self: &Arc<Self>,
         transaction: Transaction,
         start: StartFn,
     ) -> BoxFuture<'static, Bytes> {
@@ -98,7 +102,7 @@ impl ClusterHandle {
             of_slots.entry(slot_of(&key.key)).or_default().push(key);
         }
         let execution = Execution {
-            cache: self.clone(),
+            level_one: Arc::clone(self),
             start,
             proto,
             port,
@@ -173,7 +177,7 @@ impl Execution {
             match command {
                 Queued::Command { row, db, mut args } if row.runs == Runs::Script => {
                     self.answers.push(CommandReply::Missing);
-                    match self.cache.expand_script(row, &mut args, &mut spelled).await {
+                    match self.level_one.catalog.expand_script(row, &mut args, &mut spelled).await {
                         Ok(row) => self.part(slot).put(row, db, place, Vec::new(), args),
                         Err(error) => self.answer(place, &[], error_reply(self.proto, error)),
                     }
@@ -375,7 +379,8 @@ impl Execution {
 
     async fn run_part(&self, slot: Slot, args: &[Bytes], room: usize) -> PartOutcome {
         let options = ReplyOptions { proto: self.proto, port: self.port, reply_limit: room };
-        let reply = self.cache.run_at(Id::Exec, slot, Db::default(), args, options).await;
+        let reply =
+            self.level_one.coordinator.run_at(Id::Exec, slot, Db::default(), args, options).await;
         if is_null(&reply) {
             return PartOutcome::Changed;
         }
@@ -390,15 +395,15 @@ impl Execution {
         db: Db,
         args: &[Bytes],
     ) -> Bytes {
-        self.cache
-            .run_standalone(
-                row,
-                db,
-                args,
-                ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.room },
-                |cache, call, out| (self.start)(cache, call, &NO_CONTEXT, out),
-            )
-            .await
+        run_standalone(
+            &self.level_one.context,
+            row,
+            db,
+            args,
+            ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.room },
+            |call, out| (self.start)(call, &NO_CONTEXT, out),
+        )
+        .await
     }
 
     /// Records a command's reply, or one slot's share of it.
@@ -496,7 +501,7 @@ mod tests {
         let row = crate::command::table::lookup(b"incr").unwrap();
         let db = Db::default();
         let increment = |key: &'static str| {
-            cache.shared.ownership.hints().set(slot_of(key.as_bytes()), other, 1);
+            cache.shared.roles.hints().set(slot_of(key.as_bytes()), other, 1);
             Queued::Command { row, db, args: vec!["incr".into(), key.into()] }
         };
         let seen = WatchedState { version: Version::ZERO, is_live: false };
@@ -508,7 +513,11 @@ mod tests {
             reply_limit: usize::MAX,
             order: Arc::default(),
         };
-        cache.transact_by_slot(transaction, ClusterHandle::start_with).await
+        cache
+            .services
+            .level_one
+            .transact_by_slot(transaction, cache.services.dispatcher.start_fn())
+            .await
     }
 
     /// Clients repeat a transaction whose reply is null. If the first part had run, its counter

@@ -5,19 +5,22 @@
 //! itself, but the values may have been read at different times.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::error_reply;
-use crate::cluster::coordinator::owned_call::OwnedCall;
+use crate::cluster::call::outcome::finish;
+use crate::cluster::call::owned_call::OwnedCall;
+use crate::cluster::call::{CommandCall, StartResult, error_reply};
 use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::cluster::{ClusterHandle, CommandCall, StartResult};
 use crate::command::table::parse::keys;
 use crate::command::{self, Id, MemoryKeyspace, OwnedEntries, Runs, transaction};
 use crate::limits::FAN_OUT_STEP;
 use crate::peer::wire::operation::NO_CONTEXT;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
 use crate::ring::slot_of;
+
+use super::LevelOne;
 
 /// The most bytes of values to process on the shard thread that serves the client. Larger inputs
 /// are processed on the script thread.
@@ -30,21 +33,24 @@ struct PendingFetch {
     out: Vec<u8>,
 }
 
-impl ClusterHandle {
+impl LevelOne {
     /// Starts a read-only command whose keys are in several slots. Returns `None` if the command is
     /// a write, has more than `FAN_OUT_STEP` distinct keys, or is a whole transaction.
-    pub(in crate::cluster) fn start_gathered(&self, call: &CommandCall<'_>) -> Option<StartResult> {
+    pub(in crate::cluster) fn start_gathered(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+    ) -> Option<StartResult> {
         let names: BTreeSet<&[u8]> = keys(call.row, call.args).collect();
         if call.row.runs != Runs::Slot || call.row.is_write() || names.len() > FAN_OUT_STEP {
             return None;
         }
         if let Some(bundles) = call.bundles {
             // The reads must not overtake earlier commands that are still in a bundle.
-            self.send_open(bundles);
+            self.coordinator.send_open(bundles);
         }
         // All values may arrive before the first is processed, so each gets an equal share of the
         // limit of transient memory.
-        let room = self.shared.transient_memory.limit() / names.len().max(1);
+        let room = self.context.transient_memory.limit() / names.len().max(1);
         let ask = |name: &[u8]| {
             let key = Bytes::copy_from_slice(name);
             let mut args = transaction::begin();
@@ -55,26 +61,30 @@ impl ClusterHandle {
             let one = CommandCall::standalone(Id::Exec.row(), &args, call.order, call.now);
             let one = CommandCall { reply_limit: room, ..one };
             let mut out = Vec::new();
-            let started = self.route_operation(&one, &NO_CONTEXT, slot_of(name), (&mut out).into());
+            let started = self.coordinator.route_operation(
+                &one,
+                &NO_CONTEXT,
+                slot_of(name),
+                (&mut out).into(),
+            );
             PendingFetch { key, started, out }
         };
         let fetches: Vec<PendingFetch> = names.into_iter().map(ask).collect();
-        let cache = self.clone();
+        let level_one = Arc::clone(self);
         let owned = OwnedCall::of(call, &NO_CONTEXT);
         Some(StartResult::Waiting(Box::pin(
-            async move { cache.run_gathered(owned, fetches).await },
+            async move { level_one.run_gathered(owned, fetches).await },
         )))
     }
 
     /// Waits for the values, and runs the command on them.
     async fn run_gathered(&self, owned: OwnedCall, fetches: Vec<PendingFetch>) -> Bytes {
-        let shared = &self.shared;
         let proto = owned.proto;
         let mut dumps = Vec::new();
         let mut bytes = 0;
-        let mut room = shared.transient_memory.empty_permit();
+        let mut room = self.context.transient_memory.empty_permit();
         for PendingFetch { key, started, out } in fetches {
-            let reply = self.finish(started, out, Proto::Resp2).await;
+            let reply = finish(&self.context, started, out, Proto::Resp2).await;
             let Some(dump) = elements(&reply).and_then(|replies| replies.into_iter().next()) else {
                 return reply;
             };
@@ -88,9 +98,9 @@ impl ClusterHandle {
             }
             dumps.push((key, dump));
         }
-        let now = shared.clock.wall();
-        let max_value_size = shared.options.max_value();
-        let seed = shared.store.hash_seed();
+        let now = self.context.clock.wall();
+        let max_value_size = self.context.options.max_value();
+        let seed = self.context.store.hash_seed();
         let run = async move {
             let _is_held = room;
             let db = owned.command.db;
@@ -117,7 +127,7 @@ impl ClusterHandle {
         if bytes <= INLINE_BYTES_MAX {
             return run.await;
         }
-        let done = shared.scripts.offload(run).await;
+        let done = self.programs.scripts.offload(run).await;
         done.unwrap_or_else(|| error_reply(proto, &errors::try_again("this node is stopping")))
     }
 }

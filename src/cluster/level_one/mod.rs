@@ -7,3 +7,24 @@
 mod exec;
 mod gather;
 mod script;
+
+use std::sync::Arc;
+
+use crate::cluster::call::{CommandCall, StartResult};
+use crate::cluster::context::NodeContext;
+use crate::cluster::coordinator::Coordinator;
+use crate::cluster::program::Programs;
+use crate::cluster::script::ScriptCatalog;
+use crate::peer::wire::operation::OperationContext;
+
+/// The function with which this layer starts commands of its own. The dispatcher provides it.
+pub(super) type StartFn =
+    Arc<dyn Fn(&CommandCall<'_>, &OperationContext, &mut Vec<u8>) -> StartResult + Send + Sync>;
+
+/// Runs programs over several slots without key locks.
+pub(super) struct LevelOne {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) programs: Arc<Programs>,
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) catalog: Arc<ScriptCatalog>,
+}

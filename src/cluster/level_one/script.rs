@@ -20,16 +20,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::SemaphorePermit;
 
-use crate::cluster::coordinator::call::{ReplyOptions, StartFn, error_reply};
-use crate::cluster::coordinator::owned_call::OwnedCall;
-use crate::cluster::primary::eviction::args_len;
-use crate::cluster::script::{
-    self as scripts, CounterGuard, EvalArgs, NODE_STOPPING, SCRIPTS_BUSY, ScriptLimits, Scripts,
-    is_read_only,
+use crate::cluster::call::outcome::finish;
+use crate::cluster::call::owned_call::OwnedCall;
+use crate::cluster::call::{CommandCall, ReplyOptions, args_len, error_reply};
+use crate::cluster::coordinator::watch::{WatchedKey, watches};
+use crate::cluster::program::runner::{answer_plainly, selected};
+use crate::cluster::program::scripts::{
+    self, CounterGuard, EvalArgs, NODE_STOPPING, SCRIPTS_BUSY, ScriptLimits, Scripts, is_read_only,
 };
-use crate::cluster::transaction::watch::{WatchedKey, watches};
-use crate::cluster::transaction::{answer_plainly, selected};
-use crate::cluster::{ClusterHandle, ClusterState, CommandCall};
 use crate::command::table::parse::keys;
 use crate::command::{
     CommandSpec, Flags, Id, OwnedCommand, Runs, WatchedState, table, transaction,
@@ -41,6 +39,8 @@ use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::script::{self, Call, Commands, Stop};
 use crate::types::{Db, Instant, Slot};
+
+use super::{LevelOne, StartFn};
 
 /// The error for a script that had too many conflicts.
 const TOO_MANY_CONFLICTS: &str = "others kept changing what the script had read";
@@ -76,7 +76,7 @@ struct ScriptStep {
 
 /// The state of one replay of a script.
 struct Replayer<'s> {
-    shared: &'s ClusterState,
+    level_one: &'s LevelOne,
     steps: &'s [ScriptStep],
     next: usize,
     db: Db,
@@ -119,31 +119,30 @@ async fn wait_for_permit<'s>(
     within(scripts.time_limit(), permits.acquire()).await?.ok()
 }
 
-impl ClusterHandle {
+impl LevelOne {
     /// Runs a script command by command.
     pub(in crate::cluster) async fn run_by_command(
-        &self,
+        self: &Arc<Self>,
         owned: OwnedCall,
         start: StartFn,
     ) -> Bytes {
-        let shared = &self.shared;
         let owned = Arc::new(owned);
         let mut steps = Vec::new();
-        let Some(_permit) = wait_for_permit(&shared.scripts, &owned).await else {
+        let Some(_permit) = wait_for_permit(&self.programs.scripts, &owned).await else {
             return error_reply(owned.proto, SCRIPTS_BUSY);
         };
-        let _runs = CounterGuard::on(&shared.scripts.running);
-        let limits = shared.script_limits();
-        let seed = shared.scripts.next_seed();
-        let mut left = shared.transient_memory.limit();
+        let _runs = CounterGuard::on(&self.programs.scripts.running);
+        let limits = self.programs.script_limits();
+        let seed = self.programs.scripts.next_seed();
+        let mut left = self.context.transient_memory.limit();
         let mut looked = ReadSet::default();
         let mut tries = 0;
         loop {
             let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
             let (answers, replies) = mpsc::sync_channel(1);
-            let there = Arc::clone(shared);
+            let there = Arc::clone(self);
             let script = Arc::clone(&owned);
-            let run = shared.scripts.thread.run("script", async move {
+            let run = self.programs.scripts.thread.run("script", async move {
                 let line = StepChannel { steps: sender, replies };
                 (
                     there.replay_script(
@@ -160,7 +159,7 @@ impl ClusterHandle {
                 let answers = answers;
                 let mut new = Vec::new();
                 while let Some(mut step) = receiver.recv().await {
-                    step.reply = self.run_step(&owned, start, &step, &mut looked, left).await?;
+                    step.reply = self.run_step(&owned, &start, &step, &mut looked, left).await?;
                     let _it_may_have_stopped_waiting = answers.try_send(step.reply.clone());
                     left = left.saturating_sub(step.bytes());
                     new.push(step);
@@ -179,7 +178,7 @@ impl ClusterHandle {
                 }
                 (Some(_), None) => {
                     (tries, looked, left) =
-                        (tries + 1, ReadSet::default(), shared.transient_memory.limit());
+                        (tries + 1, ReadSet::default(), self.context.transient_memory.limit());
                     Vec::new()
                 }
             };
@@ -201,13 +200,13 @@ struct ReadSet {
     has_written: bool,
 }
 
-impl ClusterHandle {
+impl LevelOne {
     /// Runs a command of a script. Returns `None` if a key that the script read before its first
     /// write has changed. In that case nothing was written.
     async fn run_step(
         &self,
         script: &OwnedCall,
-        start: StartFn,
+        start: &StartFn,
         step: &ScriptStep,
         looked: &mut ReadSet,
         room: usize,
@@ -230,7 +229,9 @@ impl ClusterHandle {
                 } else {
                     // If the comparison cannot be made, the keys count as changed.
                     let args = watches(watched);
-                    elements(&self.run_at(Id::Exec, *other, Db::default(), &args, options).await)?;
+                    let coordinator = &self.coordinator;
+                    let check = coordinator.run_at(Id::Exec, *other, Db::default(), &args, options);
+                    elements(&check.await)?;
                 }
             }
         }
@@ -239,8 +240,8 @@ impl ClusterHandle {
             if is_at_slots && !looked.has_written {
                 // Watch the keys before reading them, so that a change in between restarts the
                 // script.
-                let seen = self.watch(script.port, db, step.proto, names);
-                for key in within(self.shared.scripts.time_limit(), seen).await?.ok()? {
+                let seen = self.coordinator.watch(script.port, db, step.proto, names);
+                for key in within(self.programs.scripts.time_limit(), seen).await?.ok()? {
                     looked.by_slot.entry(slot_of(&key.key)).or_default().push(key);
                 }
             }
@@ -250,7 +251,7 @@ impl ClusterHandle {
         for name in names.iter().filter(|_| !row.is_write()) {
             transaction::put_watch(&mut args, db, name.clone(), None);
         }
-        let reply = self.run_at(Id::Exec, slot, Db::default(), &args, options).await;
+        let reply = self.coordinator.run_at(Id::Exec, slot, Db::default(), &args, options).await;
         if is_null(&reply) {
             return None;
         }
@@ -278,7 +279,7 @@ impl ClusterHandle {
     async fn run_anywhere(
         &self,
         script: &OwnedCall,
-        start: StartFn,
+        start: &StartFn,
         step: &ScriptStep,
         room: usize,
     ) -> Bytes {
@@ -289,10 +290,10 @@ impl ClusterHandle {
             Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes
         ) {
             let mut reply = Encoder::new(&mut out, step.proto);
-            answer_plainly(&self.shared, step.command.row, &args, &mut reply);
+            answer_plainly(&self.programs, step.command.row, &args, &mut reply);
             return out.into();
         }
-        let now = self.shared.clock.wall();
+        let now = self.context.clock.wall();
         // The script's reads are watched, so only primaries may answer them.
         script.order.set_watching(true);
         let alone = CommandCall::standalone(step.command.row, &args, &script.order, now);
@@ -303,12 +304,12 @@ impl ClusterHandle {
             reply_limit: room,
             ..alone
         };
-        let started = start(self, &call, &NO_CONTEXT, &mut out);
+        let started = start(&call, &NO_CONTEXT, &mut out);
         if step.command.row.flags.has(Flags::BLOCKING) {
             // A script never waits for data: the command makes one attempt, and then times out.
             script.order.unblock();
         }
-        self.finish(started, out, step.proto).await
+        finish(&self.context, started, out, step.proto).await
     }
 }
 
@@ -320,7 +321,7 @@ struct Replay<'s> {
     channel: StepChannel,
 }
 
-impl ClusterState {
+impl LevelOne {
     /// Replays a script and returns its reply. Returns `None` if the script issued a new command
     /// and did not get the reply in this run, because it did not wait or the wait failed.
     fn replay_script(
@@ -338,7 +339,7 @@ impl ClusterState {
             return Some(error_reply(script.proto, errors::SYNTAX));
         };
         let is_read_only = is_read_only(script.command.row);
-        let memory = self.transient_memory.limit();
+        let memory = self.context.transient_memory.limit();
         let rights = script.context.rights_of(0);
         let call = Call {
             text,
@@ -351,7 +352,7 @@ impl ClusterState {
             random_seed,
         };
         let mut again = Replayer {
-            shared: self,
+            level_one: self,
             steps,
             next: 0,
             db: script.command.db,
@@ -380,21 +381,21 @@ impl Replayer<'_> {
     /// scripts have a thread of their own, which they lack in a simulation: blocking a shared
     /// thread would keep the reply from arriving.
     fn should_wait(&mut self) -> bool {
-        let now = self.shared.clock.now();
+        let now = self.level_one.context.clock.now();
         self.next > REPLAYED_COMMANDS_MAX
-            && self.shared.scripts.has_own_thread()
+            && self.level_one.programs.scripts.has_own_thread()
             && now.saturating_since(*self.since.get_or_insert(now)) < TIME_SLICE
     }
 }
 
 impl Commands for Replayer<'_> {
     fn clock(&self) -> Duration {
-        self.shared.clock.now().saturating_since(Instant::default())
+        self.level_one.context.clock.now().saturating_since(Instant::default())
     }
 
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
-        self.shared.check_script_limits(self.work, self.limits)
+        self.level_one.programs.check_script_limits(self.work, self.limits)
     }
 
     fn run(
@@ -449,16 +450,18 @@ mod tests {
     async fn reply_after_writes(command: &str) -> Option<Bytes> {
         let cache = cache_beside(node(table(&[(0, Phase::Active)])), &MemoryNetwork::new());
         for slot in Slot::all() {
-            cache.shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+            cache.shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         }
         let writes = "redis.call('set', 'a', 1) redis.call('rpush', 'full', 'x')";
         let text = format!("{writes} return redis.call({command})");
         let args = [b"eval", text.as_bytes(), b"0"];
         let order = Arc::default();
-        let now = cache.shared.clock.wall();
+        let now = cache.shared.context.clock.wall();
         let call = CommandCall::standalone(resolve(&args).unwrap(), &args, &order, now);
-        let script =
-            cache.run_by_command(OwnedCall::of(&call, &NO_CONTEXT), ClusterHandle::start_with);
+        let script = cache.services.level_one.run_by_command(
+            OwnedCall::of(&call, &NO_CONTEXT),
+            cache.services.dispatcher.start_fn(),
+        );
         within(Duration::from_mins(1), script).await
     }
 

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ownership::Ownership;
 use crate::cluster::view::View;
 use crate::peer::wire::message::{CopyDescription, Terms};
 use crate::store::Store;
 use crate::types::{NodeId, Slot, SlotSet, Term};
 
+use super::Ownership;
 use super::terms::overruling;
 
 impl Ownership {
@@ -25,7 +25,6 @@ impl Ownership {
     /// round, in which the slots without a primary are claimed.
     pub(super) fn lift_fence(
         &self,
-        store: &Store,
         view: &View,
         count: u64,
         slots: &SlotSet,
@@ -33,18 +32,18 @@ impl Ownership {
     ) {
         // If other members should be able to answer and none did, this node is the isolated one.
         let is_isolated = terms.is_empty() && view.expects_answers();
-        if is_isolated || self.fence.count() != count {
+        if is_isolated || self.roles.fence().count() != count {
             return;
         }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
             let others =
                 terms.values().filter_map(|answer| answer.held.get(index).copied().flatten());
-            lost += usize::from(end_fence_of(store, slot, others));
+            lost += usize::from(end_fence_of(&self.context.store, slot, others));
         }
-        if self.fence.lift(count) {
-            self.reports.changed();
-            self.request_round();
+        if self.roles.fence().lift(count) {
+            self.roles.reports().changed();
+            self.roles.request_round();
             tracing::info!(slots = slots.len(), lost, "fence lifted");
         }
     }
@@ -83,9 +82,9 @@ mod tests {
         let [old, term] = [3, 4].map(|counter| Term { counter, node: 9 });
         let mut copy = SlotCopy::IN_SYNC.under(old);
         copy.fence();
-        shared.store.lock(slot).header_mut(slot).copy = copy;
+        shared.context.store.lock(slot).header_mut(slot).copy = copy;
         let other = CopyDescription { term, digest: 0, writes: 0, is_stale: false };
-        assert!(!end_fence_of(&shared.store, slot, [other].into_iter()), "it is not stale");
-        assert_eq!(shared.store.lock(slot).header(slot).copy.highest_term(), term);
+        assert!(!end_fence_of(&shared.context.store, slot, [other].into_iter()), "it is not stale");
+        assert_eq!(shared.context.store.lock(slot).header(slot).copy.highest_term(), term);
     }
 }

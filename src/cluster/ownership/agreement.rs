@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ClusterHandle;
-use crate::cluster::view::{Liveness, View};
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::view::View;
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response, SlotReport};
 use crate::types::{NodeId, Phase, Slot, SlotSet, Trailer};
+
+use super::Reconciler;
 
 /// A health problem of a member. Members that are dead or have left are not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,18 +39,17 @@ pub struct Agreement {
     pub under_replicated: usize,
 }
 
-impl ClusterHandle {
+impl Reconciler {
     /// Asks every peer that is not gone for its slot report, and summarizes those reports together
     /// with this node's own.
-    pub async fn agreement(&self) -> Agreement {
-        let shared = &self.shared;
-        let view = self.view();
+    pub(in crate::cluster) async fn agreement(&self) -> Agreement {
+        let view = self.context.view();
         let heard = view.live_fingerprint();
         let request = Request::SlotReport { known: None, heard, notice: Trailer(None) };
-        let timeout = REPORT_TIMEOUT * shared.ownership.timeout_stretch();
-        let calls = self.call_each(view.peers(), &request.encode(), timeout);
-        let mut reports = BTreeMap::from([(view.me, Some(shared.own_report()))]);
-        let mut lagging = shared.lagging(&view);
+        let timeout = REPORT_TIMEOUT * self.ownership.timeout_stretch();
+        let calls = self.calls.call_each(view.peers(), &request.encode(), timeout);
+        let mut reports = BTreeMap::from([(view.me, Some(self.roles.own_report()))]);
+        let mut lagging = self.replication.lagging(&view);
         for (node, call) in calls {
             let report = call.await.ok().and_then(|answer| match Response::decode(&answer) {
                 Some(Response::SlotReport(report, aside)) => {

@@ -4,11 +4,12 @@
 //! request to all other members, and each of them abandons its own attempt (see `terms`). Either
 //! the node that claimed later takes the slot, or neither node does and both retry.
 
-use super::Ownership;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::cluster::replication::link::ToDrive;
+use crate::cluster::link::ToDrive;
 use crate::store::Moment;
+
+use super::Ownership;
 
 /// The state recorded at the start of an attempt. The attempt fails for any slot that another node
 /// claims afterwards, and for all slots if this node is fenced afterwards.
@@ -38,11 +39,11 @@ impl Ownership {
     /// Starts an attempt. Must be called before any node is asked.
     pub(in crate::cluster) fn attempt(&self) -> ClaimAttempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
-        ClaimAttempt { since, fences: self.fence.count(), to_drive: ToDrive::new() }
+        ClaimAttempt { since, fences: self.roles.fence().count(), to_drive: ToDrive::new() }
     }
 
     /// Returns whether this node is fenced, or has been since the attempt started.
     pub(super) fn is_fenced_since(&self, attempt: &ClaimAttempt) -> bool {
-        self.fence.reason().is_some() || self.fence.count() != attempt.fences
+        self.roles.fence().reason().is_some() || self.roles.fence().count() != attempt.fences
     }
 }

@@ -1,13 +1,14 @@
 //! The exchange of slot reports: in a full round a node requests those of all other members. (A
 //! settled cluster runs quiet rounds instead, which ask only two members.)
 
-use crate::cluster::ClusterState;
 use crate::cluster::view::View;
 use crate::peer::Answer;
 use crate::peer::wire::message::{ReportExtras, Response};
 use crate::types::{Generation, NodeId, SlotSet, WallMillis};
 
-impl ClusterState {
+use super::Ownership;
+
+impl Ownership {
     /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
     /// previous report is kept.
     pub(super) fn store_report(
@@ -17,7 +18,7 @@ impl ClusterState {
         answer: &Answer,
         asked_at: WallMillis,
     ) {
-        self.note_answer(node, answer);
+        self.roles.note_answer(node, answer);
         let Ok(answer) = answer else { return };
         let (report, extras) = match Response::decode(answer) {
             Some(Response::SlotReport(report, extras)) => (Some(report), extras),
@@ -27,9 +28,15 @@ impl ClusterState {
                 return;
             }
         };
-        self.clocks.record_sample(node, extras.wall, extras.lead, asked_at, self.clock.wall());
-        self.figures.record(node, extras.figures, self.clock.now());
-        self.ownership.reports.record(node, report, view.lacks_any_of(&extras.heard));
+        self.clocks.record_sample(
+            node,
+            extras.wall,
+            extras.lead,
+            asked_at,
+            self.context.clock.wall(),
+        );
+        self.roles.figures.record(node, extras.figures, self.context.clock.now());
+        self.roles.reports().record(node, report, view.lacks_any_of(&extras.heard));
     }
 
     /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this
@@ -41,23 +48,24 @@ impl ClusterState {
         known: Option<(Generation, u64)>,
         heard: u64,
     ) -> Response<'static> {
-        let view = self.view.load();
+        let view = self.context.view.load();
         let is_same = view.live_fingerprint() == heard;
         let heard = if is_same { Vec::new() } else { view.live_members() };
-        let wall = self.clock.wall();
+        let wall = self.context.clock.wall();
         let lead = self.clocks.lead();
-        let lagging = if known.is_none() { self.lagging(&view) } else { SlotSet::new() };
+        let lagging =
+            if known.is_none() { self.replication.lagging(&view) } else { SlotSet::new() };
         let extras = ReportExtras {
             wall,
             lead,
             heard,
             lagging,
-            figures: self.figures.own_figures(&self.ownership, &self.options),
+            figures: self.roles.figures.own_figures(&self.roles),
         };
-        if self.ownership.reports.is_current(known) {
+        if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);
         }
-        Response::SlotReport(self.own_report(), extras)
+        Response::SlotReport(self.roles.own_report(), extras)
     }
 }
 
@@ -72,11 +80,11 @@ mod tests {
     #[test]
     fn a_report_is_resent_when_only_the_placement_has_changed() {
         let shared = node(table(&[(0, Active), (1, Active)]));
-        let before = shared.own_report();
+        let before = shared.roles.own_report();
         let known = Some((before.generation, before.revision));
-        assert!(matches!(shared.answer_report(known, 0), Response::Unchanged(_)));
+        assert!(matches!(shared.ownership.answer_report(known, 0), Response::Unchanged(_)));
         shared.publish(table(&[(0, Active), (1, Active), (2, Active)]));
-        let Response::SlotReport(now, _) = shared.answer_report(known, 0) else {
+        let Response::SlotReport(now, _) = shared.ownership.answer_report(known, 0) else {
             panic!("the peer keeps the old placement")
         };
         assert_ne!(now.placement, before.placement);

@@ -4,19 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::ClusterOptions;
-use crate::cluster::recovery::watermarks;
-use crate::cluster::replication::Replication;
-use crate::cluster::view::{Liveness, View};
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::roles::watermarks;
+use crate::cluster::view::View;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response, SlotHandover};
-use crate::runtime::clock::SharedClock;
 use crate::runtime::clock::within;
 use crate::store::Store;
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 use super::attempt::ClaimAttempt;
+use super::{Ownership, Reconciler};
 
 /// The longest time that a handover waits for earlier writes to reach the requester.
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
@@ -24,62 +22,60 @@ const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
 /// primary repairs the copies that have not received them by then.
 const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
 
-impl ClusterHandle {
+impl Reconciler {
     /// Asks `primary` to hand over `slots`. First repairs the slots in `both`, for which both this
     /// node and `primary` currently act as the primary.
     pub(super) async fn ask_handover(&self, primary: NodeId, slots: &Arc<SlotSet>, both: &SlotSet) {
-        let shared = &self.shared;
-        if let Some(link) = shared.replication.link(primary) {
+        if let Some(link) = self.links.link(primary) {
             both.iter().for_each(|slot| link.set_dirty(slot));
         }
         if !both.is_empty()
-            && let Err(error) = self.repair_with(primary, both).await
+            && let Err(error) = self.transfer.repair_with(primary, both).await
         {
-            tracing::info!(node = %shared.name(primary), %error, "repair before a handover failed");
+            tracing::info!(node = %self.context.name(primary), %error, "repair before a handover failed");
             return;
         }
-        let mut attempt = shared.ownership.attempt();
+        let mut attempt = self.ownership.attempt();
         let request = Request::Handover { slots: SlotSet::clone(slots) }.encode();
-        let answer = self.peers.call(primary, request, shared.options.op_timeout).await;
+        let answer = self.calls.peers.call(primary, request, self.context.options.op_timeout).await;
         let Ok(answer) = answer else { return };
         if let Some(Response::HandedOver(handed_over)) = Response::decode(&answer)
-            && shared.ownership.pending_handovers.contains(slots)
+            && self.ownership.pending_handovers.contains(slots)
         {
-            let taken = shared.accept(primary, &handed_over, &mut attempt);
-            self.drive(attempt.to_drive);
+            let taken = self.ownership.accept(primary, &handed_over, &mut attempt);
+            self.replicator.drive(attempt.to_drive);
             if taken > 0 {
-                tracing::info!(node = %shared.name(primary), slots = taken, "slots taken over by handover");
-                shared.ownership.request_round();
+                tracing::info!(node = %self.context.name(primary), slots = taken, "slots taken over by handover");
+                self.roles.request_round();
             }
         }
     }
 
     /// Answers a node's request to hand over `slots`.
     pub(in crate::cluster) fn serve_handover(
-        &self,
+        self: &Arc<Self>,
         requester: NodeId,
         slots: &SlotSet,
     ) -> ServerAnswer {
-        let shared = Arc::clone(&self.shared);
-        let Some(link) = shared.replication.link(requester) else {
+        let reconciler = Arc::clone(self);
+        let Some(link) = reconciler.links.link(requester) else {
             return ServerAnswer::Now(Response::HandedOver(Vec::new()).encode());
         };
-        let cache = self.clone();
         let drops = link.drops();
-        let mut attempt = shared.ownership.attempt();
-        let mut handed_over = shared.hand_over(&shared.view(), requester, slots);
-        let mut queues: Vec<usize> =
-            handed_over.iter().map(|handover| shared.store.shard_index(handover.slot)).collect();
+        let mut attempt = reconciler.ownership.attempt();
+        let mut handed_over =
+            reconciler.ownership.hand_over(&reconciler.context.view(), requester, slots);
+        let mut queues: Vec<usize> = handed_over
+            .iter()
+            .map(|handover| reconciler.context.store.shard_index(handover.slot))
+            .collect();
         queues.sort_unstable();
         queues.dedup();
         let ends = link.ends(&queues);
         ServerAnswer::Later(Box::pin(async move {
             let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
             if drained {
-                shared
-                    .replication
-                    .drain_followers(&shared.clock, &shared.options, &mut handed_over, &queues)
-                    .await;
+                reconciler.ownership.drain_followers(&mut handed_over, &queues).await;
             }
             // A slot is handed over only if the requester has all its writes. Even after the queues
             // have drained, it may lack some if the slot has become dirty in the meantime, or is
@@ -87,15 +83,16 @@ impl ClusterHandle {
             let has_all =
                 |handover: &SlotHandover| drained && !link.dirty_slots().contains(handover.slot);
             let (mut handover, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
-            shared.take_back(&kept, requester, &mut attempt);
-            cache.drive(attempt.to_drive);
-            handover.retain(|handover| is_handed_over(&shared.store, handover, requester));
+            reconciler.ownership.take_back(&kept, requester, &mut attempt);
+            reconciler.replicator.drive(attempt.to_drive);
+            handover
+                .retain(|handover| is_handed_over(&reconciler.context.store, handover, requester));
             Response::HandedOver(handover).encode()
         }))
     }
 }
 
-impl ClusterState {
+impl Ownership {
     /// Gives up the primary role in favour of `requester`, for each of `slots` that meets all these
     /// conditions:
     ///
@@ -111,14 +108,14 @@ impl ClusterState {
         requester: NodeId,
         slots: &SlotSet,
     ) -> Vec<SlotHandover> {
-        let wall = self.clock.wall();
-        let link = self.replication.link(requester);
+        let wall = self.context.clock.wall();
+        let link = self.links.link(requester);
         let missed = link.map_or_else(SlotSet::new, |link| link.dirty_slots().all());
         let may_have =
             |slot: &Slot| comes_before(view, requester, *slot) && !missed.contains(*slot);
         let mut handed_over = Vec::new();
         for slot in slots.iter().filter(may_have) {
-            let mut shard = self.store.lock(slot);
+            let mut shard = self.context.store.lock(slot);
             let clock = shard.clock_mut().last(wall);
             let header = shard.header_mut(slot);
             if !header.copy.hand_over(requester) {
@@ -129,15 +126,15 @@ impl ClusterState {
             let watermarks = header.watermarks.to_vec();
             let followers = followers(view, slot, &header.followers, requester);
             drop(shard);
-            self.ownership.hints.set(slot, requester, 0);
+            self.roles.hints().set(slot, requester, 0);
             handed_over.push(SlotHandover { slot, term, clock, watermarks, followers });
         }
         if !handed_over.is_empty() {
             for handover in &handed_over {
-                self.waits.wake_for_lost_slots(handover.slot..=handover.slot);
+                self.observers.waits.wake_for_lost_slots(handover.slot..=handover.slot);
             }
-            self.ownership.reports.changed();
-            self.metrics.cluster.handovers_given.increment(handed_over.len() as u64);
+            self.roles.reports().changed();
+            self.context.metrics.cluster.handovers_given.increment(handed_over.len() as u64);
         }
         handed_over
     }
@@ -150,8 +147,9 @@ impl ClusterState {
         requester: NodeId,
         attempt: &mut ClaimAttempt,
     ) {
-        for handover in
-            handed_over.iter().filter(|handover| is_handed_over(&self.store, handover, requester))
+        for handover in handed_over
+            .iter()
+            .filter(|handover| is_handed_over(&self.context.store, handover, requester))
         {
             // New members of the replica set may lack writes. A view that was published during the
             // handover did not mark the slot as dirty for them, because only a primary does that.
@@ -175,12 +173,12 @@ impl ClusterState {
         handed_over: &[SlotHandover],
         attempt: &mut ClaimAttempt,
     ) -> usize {
-        let wall = self.clock.wall();
-        let link = self.replication.link(from);
+        let wall = self.context.clock.wall();
+        let link = self.links.link(from);
         let mut taken = 0;
         for handover in handed_over {
             let in_sync = {
-                let mut shard = self.store.lock(handover.slot);
+                let mut shard = self.context.store.lock(handover.slot);
                 shard.clock_mut().observe(wall, handover.clock);
                 let header = shard.header_mut(handover.slot);
                 let followed = header.copy.term() == handover.term;
@@ -196,14 +194,14 @@ impl ClusterState {
                 }
                 // Skip a follower that this node does not yet know as a member, because there is no
                 // link to it. That follower's copy is repaired later.
-                let can_follow = |node: &NodeId| self.replication.link(*node).is_some();
+                let can_follow = |node: &NodeId| self.links.link(*node).is_some();
                 for node in handover.followers.iter().map(|(node, _)| *node).filter(can_follow) {
                     header.add_follower(node);
                 }
                 header.copy.is_in_sync()
             };
             for (node, _) in handover.followers.iter().filter(|(_, arrived)| !arrived) {
-                if let Some(link) = self.replication.link(*node) {
+                if let Some(link) = self.links.link(*node) {
                     link.set_dirty(handover.slot);
                 }
             }
@@ -216,33 +214,29 @@ impl ClusterState {
                 taken += 1;
             }
         }
-        self.metrics.cluster.handovers.increment(taken as u64);
+        self.context.metrics.cluster.handovers.increment(taken as u64);
         taken
     }
-}
 
-impl Replication {
     /// Waits at most `FOLLOWERS_DRAIN` for the queued writes to reach the other replicas and
     /// followers of handed-over slots, and records in `handed_over` which nodes have them all. The
     /// wait is needed because these writes carry the old term, so those nodes refuse them once they
     /// know the next term.
     pub(in crate::cluster) async fn drain_followers(
         &self,
-        clock: &SharedClock,
-        options: &ClusterOptions,
         handed_over: &mut [SlotHandover],
         queues: &[usize],
     ) {
-        let me = options.me;
+        let me = self.context.options.me;
         let nodes: BTreeSet<NodeId> = handed_over
             .iter()
             .flat_map(|handover| handover.followers.iter().map(|(n, _)| *n))
             .collect();
-        let deadline = clock.now() + FOLLOWERS_DRAIN;
+        let deadline = self.context.clock.now() + FOLLOWERS_DRAIN;
         let mut arrived = vec![me];
         for node in nodes.into_iter().filter(|node| *node != me) {
-            let Some(link) = self.link(node) else { continue };
-            let left = deadline.saturating_since(clock.now());
+            let Some(link) = self.links.link(node) else { continue };
+            let left = deadline.saturating_since(self.context.clock.now());
             let drops = link.drops();
             if within(left, link.drain(&link.ends(queues), drops)).await == Some(true) {
                 arrived.push(node);
@@ -250,8 +244,10 @@ impl Replication {
         }
         for handover in handed_over {
             for (node, all) in &mut handover.followers {
-                let dirty =
-                    self.link(*node).is_some_and(|link| link.dirty_slots().contains(handover.slot));
+                let dirty = self
+                    .links
+                    .link(*node)
+                    .is_some_and(|link| link.dirty_slots().contains(handover.slot));
                 *all = arrived.contains(node) && !dirty;
             }
         }

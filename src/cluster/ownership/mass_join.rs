@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::ClusterState;
-use crate::cluster::view::{Liveness, View};
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::view::View;
 use crate::limits::SMALL_CLUSTER;
 use crate::types::{NodeId, WallMillis};
 
+use super::Ownership;
 use super::pacing::LATE_TOLERATED;
 use super::round::effect::SilentMember;
 
@@ -22,7 +23,7 @@ const WAIT_MAX: u64 = 30_000;
 /// together.
 const LITTLE_DATA: u64 = 16 << 20;
 
-impl ClusterState {
+impl Ownership {
     /// Makes this joining node sync all slots that it would hold if it were the only joining node.
     /// The slots to sync come from `View::target`, the placement that this node expects after its
     /// join. This method removes the other joining nodes from that placement, if it has any and the
@@ -32,14 +33,16 @@ impl ClusterState {
     /// than its final share. If it had synced only that share, it would lack most of its slots for
     /// a long time, and their writes would reach too few copies.
     pub(super) fn widen_target(&self, view: &View) -> bool {
-        let used = view.placement.members().iter().map(|it| self.figures.used_bytes(it.node));
+        let used = view.placement.members().iter().map(|it| self.roles.figures.used_bytes(it.node));
         if !view.counts_on_other_joiners() || used.fold(0, u64::saturating_add) <= LITTLE_DATA {
             return false;
         }
-        let _one_at_a_time = self.ownership.lock_view();
-        self.view.store(Arc::new(self.view().without_other_joiners(&self.replication.links())));
-        self.ownership.views.send_modify(|count| *count += 1);
-        self.ownership.request_round();
+        let _one_at_a_time = self.roles.lock_view();
+        self.context
+            .view
+            .store(Arc::new(self.context.view().without_other_joiners(&self.links.links())));
+        self.roles.count_view();
+        self.roles.request_round();
         true
     }
 }
@@ -48,11 +51,11 @@ impl ClusterState {
 /// this node is joining a large cluster (see `View::fellow_joiners`). A round that skips members
 /// claims no slot, so no member is skipped if a slot has no primary, or if this node has
 /// unconfirmed copies from before a restart.
-pub(super) fn spared_members(shared: &ClusterState, view: &View) -> BTreeSet<NodeId> {
+pub(super) fn spared_members(ownership: &Ownership, view: &View) -> BTreeSet<NodeId> {
     let joiners = view.fellow_joiners();
     let is_spared = !joiners.is_empty()
-        && shared.recovery.warm_restart().until() == 0
-        && !shared.ownership.reports.lack_a_primary();
+        && ownership.roles.warm_restart().until() == 0
+        && !ownership.roles.reports().lack_a_primary();
     if is_spared { joiners } else { BTreeSet::new() }
 }
 
@@ -99,7 +102,6 @@ mod tests {
     use super::*;
     use crate::cluster::tests::{node, table};
     use crate::membership::service::MemberTable;
-
     use crate::types::{Figures, MemberState, Phase};
 
     /// Returns the view of a joining node in a cluster with one active member.
@@ -137,8 +139,8 @@ mod tests {
         let shared = node(Arc::clone(&members));
         let widens_at = |used_bytes| {
             let figures = Figures { used_bytes, ..Figures::default() };
-            shared.figures.record(NodeId(1), figures, shared.clock.now());
-            shared.widen_target(&shared.view())
+            shared.roles.figures.record(NodeId(1), figures, shared.context.clock.now());
+            shared.ownership.widen_target(&shared.view())
         };
         assert!(!widens_at(LITTLE_DATA));
         assert!(widens_at(LITTLE_DATA + 1));

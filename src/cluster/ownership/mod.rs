@@ -16,83 +16,72 @@
 //!
 //! In reading order:
 //!
-//! - `table`, `reachability`: the members, and whether they answer.
-//! - `reports`, `exchange`, `hints`, `role`: slot reports, and the believed primary of each slot.
+//! - `table`, `witnesses`: the members, and whether they answer.
+//! - `exchange`, `clocks`: the exchange of slot reports, and the clock samples in them.
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
 //! - `pacing`: the rate of rounds, and their timeouts under overload.
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
 //! - `mass_join`: the work that is delayed or omitted when many nodes start at once.
-//! - `attempt`, `terms`, `take`, `failover`: taking a slot that has no primary.
+//! - `attempt`, `terms`, `take`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
-//! - `fence`, `after_fence`: dropping all roles, and validating the copies afterwards.
-//! - `custody`: holding a slot while its whole replica set is paused or dead.
-//! - `progress`, `agreement`, `access`: status and accessors.
+//! - `after_fence`: validating the copies after a fence.
+//! - `progress`, `agreement`: status.
+//!
+//! The lower layer `roles` holds the reports, the hints and the fence.
 
-mod access;
-
-// Membership and reachability.
-pub(super) mod reachability;
-pub(super) mod table;
-
-// Slot reports and hints.
+mod after_fence;
 pub(super) mod agreement;
-pub(super) mod custody;
-pub(super) mod exchange;
-pub(super) mod hints;
-pub(super) mod reports;
-
-// Moving the primary role.
-pub(super) mod attempt;
-pub(super) mod failover;
+mod attempt;
+mod clocks;
+mod exchange;
 pub(super) mod handover;
 mod mass_join;
 mod pacing;
-pub(super) mod pending_handovers;
-pub(super) mod plan;
+mod pending_handovers;
+mod plan;
 pub(super) mod progress;
 mod quiet;
 pub(super) mod reconcile;
-pub(super) mod role;
-pub(super) mod round;
+mod round;
 mod round_effects;
-pub(super) mod take;
-pub(super) mod terms;
+mod table;
+mod take;
+mod terms;
+mod witnesses;
 
-// Fencing.
-pub(super) mod after_fence;
-pub(super) mod fence;
-
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::{Notify, watch};
-
+use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
+use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::publisher::summaries::Summaries;
+use crate::cluster::recovery::CopyTransfer;
+use crate::cluster::replication::{Replication, Replicator};
+use crate::cluster::roles::Roles;
 use crate::ring::Placement;
-use crate::types::{Generation, Instant, NodeId};
+use crate::runtime::clock::SteadyClock;
+use crate::runtime::tasks::lock;
 
 use attempt::ClaimCounter;
-use custody::CustodyDeclined;
-use fence::Fence;
-use hints::Hints;
+use clocks::Clocks;
 use pacing::Pacing;
 use pending_handovers::PendingHandovers;
 use progress::Progress;
-use quiet::RoundSchedule;
-use reports::SlotReports;
+use quiet::schedule::RoundSchedule;
 
-/// This node's knowledge of the primary of each slot, and the state with which it acquires and
-/// gives up primary roles.
+/// The state with which this node acquires and hands over primary roles.
 pub(super) struct Ownership {
-    /// The node that this node believes to be the primary of each slot.
-    hints: Hints,
-    /// The slot reports of this node and of its peers.
-    reports: SlotReports,
-    fence: Fence,
+    context: Arc<NodeContext>,
+    links: Arc<Links>,
+    observers: Arc<Observers>,
+    roles: Arc<Roles>,
+    replication: Arc<Replication>,
+    summaries: Arc<Summaries>,
+
     /// Slots whose handover was requested and not answered yet.
     pending_handovers: PendingHandovers,
     claims: ClaimCounter,
-    /// Whether this node has declined the slots of stopping nodes for lack of memory.
-    custody_declined: CustodyDeclined,
     /// The placement at the last call of `renew_terms`, or at the start. That function compares it
     /// with the current placement, and starts a new term for each slot of which this node is the
     /// primary and whose replica set has lost a node.
@@ -101,48 +90,61 @@ pub(super) struct Ownership {
     progress: Mutex<Progress>,
     pacing: Mutex<Pacing>,
     schedule: Mutex<RoundSchedule>,
-    /// Wakes the reconciler, the task that runs the rounds, so that it starts a round.
-    round_request: Notify,
-    /// The number of rounds that have ended.
-    rounds: watch::Sender<u64>,
-    /// The number of views that were published.
-    views: watch::Sender<u64>,
-    /// Held while a view is built and published.
-    publishing: Mutex<()>,
-    /// The number of primary roles lost to higher terms. The next round logs and resets it.
-    roles_lost: AtomicUsize,
-    /// The number of slots that this node took over while they had no primary.
-    taken_over: AtomicUsize,
-    /// The number of slots that started empty on this node because no copy was left.
-    lost: AtomicUsize,
+    pub(super) clocks: Clocks,
 }
 
 impl Ownership {
-    /// Creates the state of a node that starts at `now`, without any role.
+    #[expect(clippy::too_many_arguments, reason = "one for each lower subsystem")]
     pub(super) fn new(
-        me: NodeId,
-        generation: Generation,
-        placement: Arc<Placement>,
-        now: Instant,
-    ) -> Self {
-        Self {
-            hints: Hints::new(me),
-            reports: SlotReports::new(generation),
-            fence: Fence::new(now),
+        context: &Arc<NodeContext>,
+        links: &Arc<Links>,
+        observers: &Arc<Observers>,
+        roles: &Arc<Roles>,
+        replication: &Arc<Replication>,
+        summaries: &Arc<Summaries>,
+        clock: Arc<SteadyClock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            links: Arc::clone(links),
+            observers: Arc::clone(observers),
+            roles: Arc::clone(roles),
+            replication: Arc::clone(replication),
+            summaries: Arc::clone(summaries),
             pending_handovers: PendingHandovers::default(),
             claims: ClaimCounter::default(),
-            custody_declined: CustodyDeclined::default(),
-            term_placement: Mutex::new(placement),
+            term_placement: Mutex::new(Arc::clone(&context.view().placement)),
             progress: Mutex::default(),
             pacing: Mutex::default(),
             schedule: Mutex::default(),
-            round_request: Notify::new(),
-            rounds: watch::Sender::new(0),
-            views: watch::Sender::new(0),
-            publishing: Mutex::default(),
-            roles_lost: AtomicUsize::new(0),
-            taken_over: AtomicUsize::new(0),
-            lost: AtomicUsize::new(0),
-        }
+            clocks: Clocks::new(clock),
+        })
     }
+
+    /// Returns the factor by which overload stretches the timeouts of rounds and pings.
+    pub(super) fn timeout_stretch(&self) -> u32 {
+        lock(&self.pacing).stretch()
+    }
+
+    /// Returns the slot counts of the last round, such as how many assigned slots are in sync.
+    pub(super) fn progress(&self) -> Progress {
+        *lock(&self.progress)
+    }
+
+    /// Returns whether a request for a handover is unanswered.
+    pub(super) fn has_pending_handovers(&self) -> bool {
+        !self.pending_handovers.is_empty()
+    }
+}
+
+/// Runs rounds and handovers with other nodes.
+pub(super) struct Reconciler {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) replicator: Arc<Replicator>,
+    pub(super) transfer: Arc<CopyTransfer>,
+    pub(super) ownership: Arc<Ownership>,
 }

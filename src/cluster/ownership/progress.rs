@@ -1,14 +1,12 @@
 //! The sync progress of this node's slots, which determines its status and its phase. A joining or
 //! returning node becomes active once all its slots are in sync.
 
-use crate::cluster::ClusterState;
-use crate::cluster::ownership::Ownership;
 use crate::cluster::view::View;
-use crate::metrics::Metrics;
 use crate::metrics::level;
 use crate::runtime::tasks::lock;
 use crate::types::Phase;
 
+use super::Ownership;
 use super::mass_join::awaits_other_joiners;
 
 /// The slot counts of the last round.
@@ -21,7 +19,7 @@ pub struct Progress {
     /// Slots of which this node is the primary, and that have fewer in-sync copies than configured
     /// or a copy that missed writes.
     pub under_replicated: usize,
-    /// Deprecated alias of `in_sync`. Only [`ClusterState::progress`] fills in this alias.
+    /// Deprecated alias of `in_sync`. Only [`Ownership::progress`] fills in this alias.
     #[deprecated(note = "use `in_sync`")]
     pub complete: usize,
 }
@@ -33,14 +31,14 @@ impl Progress {
     }
 }
 
-impl ClusterState {
+impl Ownership {
     /// Updates the metric for the fraction of this node's slots that is in sync. Rounds are too
     /// infrequent to keep the metric current.
     pub(in crate::cluster) fn publish_sync_progress(&self, view: &View) {
         let assigned = view.target.slots_of(view.me);
-        let in_sync = assigned.intersection(&self.own_report().in_sync).len();
+        let in_sync = assigned.intersection(&self.roles.own_report().in_sync).len();
         let ratio = if assigned.is_empty() { 1.0 } else { level(in_sync) / level(assigned.len()) };
-        self.metrics.cluster.sync_progress.set(ratio);
+        self.context.metrics.cluster.sync_progress.set(ratio);
     }
 
     /// Ends the warm restart once all copies are in sync. Returns whether this node should now
@@ -60,17 +58,15 @@ impl ClusterState {
         // A node that formed a new cluster was active from the start, so `done` is never true for
         // it. Its warm restart must end nevertheless.
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
-        if done || is_sure && !self.recovery.warm_restart().is_loading() {
-            self.recovery.confirm_kept_copies(&self.ownership);
+        if done || is_sure && !self.roles.warm_restart().is_loading() {
+            self.roles.confirm_kept_copies();
         }
-        done && !awaits_other_joiners(view, self.clock.wall())
+        done && !awaits_other_joiners(view, self.context.clock.wall())
     }
-}
 
-impl Ownership {
     /// Publishes the result of a round, for status and metrics.
-    pub(super) fn publish_progress(&self, metrics: &Metrics, progress: Progress) {
-        metrics.view.under_replicated.set(level(progress.under_replicated));
+    pub(super) fn publish_progress(&self, progress: Progress) {
+        self.context.metrics.view.under_replicated.set(level(progress.under_replicated));
         *lock(&self.progress) = progress;
     }
 }

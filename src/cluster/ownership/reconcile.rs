@@ -6,13 +6,12 @@
 //! rounds cheaper while nothing changes.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::cluster::{ClusterHandle, MemberPort};
+use crate::cluster::context::MemberPort;
 use crate::limits::RECONCILE_INTERVAL;
 use crate::peer::Answer;
 use crate::peer::wire::message::RoundNotice;
@@ -20,6 +19,7 @@ use crate::runtime::beat;
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
 use crate::types::{NodeId, Phase, Slot, SlotSet};
 
+use super::Reconciler;
 use super::quiet::RoundScope;
 use super::round::{Action, Subject};
 use super::round_effects::{begin_round, run_effects};
@@ -29,7 +29,7 @@ const SETTLE: Duration = Duration::from_millis(10);
 
 /// Runs rounds until the task group stops.
 pub(in crate::cluster) async fn run(
-    cache: ClusterHandle,
+    reconciler: Arc<Reconciler>,
     members: Arc<dyn MemberPort>,
     tasks: TaskGroup,
     mut stop: Stop,
@@ -39,37 +39,38 @@ pub(in crate::cluster) async fn run(
         let is_requested = tokio::select! {
             biased;
             () = stop.stopped() => return,
-            () = cache.shared.ownership.round_requested() => {
+            () = reconciler.roles.round_requested() => {
                 tokio::time::sleep(SETTLE).await;
                 true
             }
             () = tokio::time::sleep(pause) => false,
         };
-        if !cache.view().table.formed {
+        if !reconciler.context.view().table.formed {
             pause = RECONCILE_INTERVAL;
             continue;
         }
-        let delay = lock(&cache.shared.ownership.pacing).delay(cache.shared.clock.now());
+        let delay = lock(&reconciler.ownership.pacing).delay(reconciler.context.clock.now());
         if !delay.is_zero() && !stop.sleep(delay).await {
             return;
         }
-        let roles = cache.shared.ownership.roles_lost.swap(0, Ordering::Relaxed);
+        let roles = reconciler.roles.take_lost_roles();
         if roles > 0 {
             tracing::info!(slots = roles, "primary roles lost to higher terms");
         }
-        let RoundScope { sample, notice } = cache.shared.choose_scope(is_requested);
+        let RoundScope { sample, notice } = reconciler.ownership.choose_scope(is_requested);
         let RoundResult { is_idle, late } = if let Some(asked) = &sample {
-            RoundResult { is_idle: true, late: cache.quiet_round(asked, notice).await }
+            RoundResult { is_idle: true, late: reconciler.quiet_round(asked, notice).await }
         } else {
-            let result = cache.round(&*members, &tasks, notice).await;
-            cache.shared.end_full_round(result.is_idle);
+            let result = reconciler.round(&*members, &tasks, notice).await;
+            reconciler.ownership.end_full_round(result.is_idle);
             result
         };
         let is_quiet = sample.is_some();
-        let asked = sample.map_or_else(|| cache.view().peers().count(), |asked| asked.len());
-        cache.shared.ownership.rounds.send_modify(|count| *count += 1);
-        let mut pacing = lock(&cache.shared.ownership.pacing);
-        pacing.record(cache.shared.clock.now(), asked, late);
+        let asked =
+            sample.map_or_else(|| reconciler.context.view().peers().count(), |asked| asked.len());
+        reconciler.roles.count_round();
+        let mut pacing = lock(&reconciler.ownership.pacing);
+        pacing.record(reconciler.context.clock.now(), asked, late);
         pause = pacing.pause(is_idle);
         if is_quiet && pause == RECONCILE_INTERVAL {
             pause = beat::pause(pause);
@@ -93,13 +94,18 @@ enum RoundInput {
     Pulled(SlotSet),
 }
 
-impl ClusterHandle {
+impl Reconciler {
     /// Merges a node's copies of slots into this node's, and returns the slots that were merged
     /// completely.
-    async fn pull_for_round(self, from: NodeId, slots: Vec<Slot>, lone: SlotSet) -> RoundInput {
-        let (done, ended) = self.pull_slots(from, &slots, &lone).await;
+    async fn pull_for_round(
+        self: Arc<Self>,
+        from: NodeId,
+        slots: Vec<Slot>,
+        lone: SlotSet,
+    ) -> RoundInput {
+        let (done, ended) = self.transfer.pull_slots(from, &slots, &lone).await;
         if let Err(error) = ended {
-            let node = self.shared.name(from);
+            let node = self.context.name(from);
             tracing::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");
         }
         RoundInput::Pulled(done)
@@ -107,44 +113,45 @@ impl ClusterHandle {
 
     /// Runs one full round, which asks all members. Its requests for slot reports carry `notice`.
     async fn round(
-        &self,
+        self: &Arc<Self>,
         members: &dyn MemberPort,
         tasks: &TaskGroup,
         notice: Option<RoundNotice>,
     ) -> RoundResult {
-        let shared = &self.shared;
-        let stretch = shared.ownership.timeout_stretch();
+        let stretch = self.ownership.timeout_stretch();
         let mut late = 0;
-        let mut slow_from = shared.clock.now();
-        let mut round = begin_round(shared, notice);
+        let mut slow_from = self.context.clock.now();
+        let mut round = begin_round(&self.ownership, notice);
         let mut awaited: FuturesUnordered<BoxFuture<'static, RoundInput>> = FuturesUnordered::new();
         loop {
             while let Some(act) = round.poll() {
                 match act {
                     Action::Ask { node: of, about, request, timeout } => {
                         if about == Subject::Report {
-                            slow_from = shared.clock.now() + timeout * stretch / 2;
+                            slow_from = self.context.clock.now() + timeout * stretch / 2;
                         }
-                        let call = self.peers.call(of, request, timeout * stretch);
+                        let call = self.calls.peers.call(of, request, timeout * stretch);
                         awaited.push(Box::pin(
                             async move { RoundInput::Answer(of, about, call.await) },
                         ));
                     }
                     Action::Pull { from, slots, lone } => {
-                        awaited.push(Box::pin(self.clone().pull_for_round(from, slots, lone)));
+                        awaited.push(Box::pin(Arc::clone(self).pull_for_round(from, slots, lone)));
                     }
                     Action::Activate => members.announce(Phase::Active).await,
-                    Action::Send(queues) => self.drive(queues),
+                    Action::Send(queues) => self.replicator.drive(queues),
                     // Syncs and handovers run concurrently with later rounds.
                     Action::Sync(source, slots) => {
-                        let cache = self.clone();
-                        tasks.spawn("sync", async move { cache.sync_from(source, slots).await });
+                        let reconciler = Arc::clone(self);
+                        tasks.spawn("sync", async move {
+                            reconciler.transfer.sync_from(source, slots).await;
+                        });
                     }
                     Action::AskHandover { of, slots, both } => {
-                        let cache = self.clone();
+                        let reconciler = Arc::clone(self);
                         tasks.spawn("handover", async move {
-                            cache.ask_handover(of, &slots, &both).await;
-                            cache.shared.ownership.pending_handovers.end(&slots);
+                            reconciler.ask_handover(of, &slots, &both).await;
+                            reconciler.ownership.pending_handovers.end(&slots);
                         });
                     }
                 }
@@ -154,14 +161,14 @@ impl ClusterHandle {
             }
             match awaited.next().await {
                 Some(RoundInput::Answer(node, about, answer)) => {
-                    let is_slow = || shared.clock.now() >= slow_from;
+                    let is_slow = || self.context.clock.now() >= slow_from;
                     late += usize::from(about == Subject::Report && (answer.is_err() || is_slow()));
                     round.handle_answer(node, about, answer);
                 }
                 Some(RoundInput::Pulled(done)) => round.handle_pulled(&done),
                 None => return RoundResult { is_idle: false, late },
             }
-            run_effects(shared, &mut round);
+            run_effects(&self.ownership, &mut round);
         }
     }
 }

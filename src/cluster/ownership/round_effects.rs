@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::replication::link::{Link, ToDrive};
+use crate::cluster::link::{Link, ToDrive};
 use crate::cluster::view::View;
 use crate::peer::wire::message::RoundNotice;
 use crate::types::{NodeId, Slot};
 
+use super::Ownership;
 use super::mass_join::{skip_strangers, spared_members};
 use super::round::Round;
 use super::round::effect::{
@@ -18,9 +18,9 @@ use super::round::effect::{
 };
 
 /// Begins a round under the current view, and carries out its first effects.
-pub(super) fn begin_round(shared: &ClusterState, notice: Option<RoundNotice>) -> Round {
-    let view = shared.view();
-    let fences = shared.ownership.fence.count();
+pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) -> Round {
+    let view = ownership.context.view();
+    let fences = ownership.roles.fence().count();
     let silent_member = |link: &Arc<Link>| {
         let node = link.node;
         let is_pinged = !Rule::FailoverPings.is_broken() && view.peer_address(node).is_some();
@@ -28,131 +28,126 @@ pub(super) fn begin_round(shared: &ClusterState, notice: Option<RoundNotice>) ->
         SilentMember {
             node,
             answers,
-            witnesses: is_pinged.then(|| shared.replication.witnesses(&shared.rng, &view, node)),
+            witnesses: is_pinged.then(|| ownership.witnesses(&view, node)),
         }
     };
     let mut silent: Vec<_> =
-        shared.replication.unresponsive(&view).iter().map(silent_member).collect();
-    skip_strangers(&mut silent, &view, |node| shared.ownership.reports.known(node).is_some());
+        ownership.links.unresponsive(&view).iter().map(silent_member).collect();
+    skip_strangers(&mut silent, &view, |node| ownership.roles.reports().known(node).is_some());
     let mut round = Round::new(view, fences, silent, notice);
-    run_effects(shared, &mut round);
+    run_effects(ownership, &mut round);
     round
 }
 
 /// Carries out the effects of a round until none is left.
-pub(super) fn run_effects(shared: &ClusterState, round: &mut Round) {
+pub(super) fn run_effects(ownership: &Ownership, round: &mut Round) {
     while let Some(effect) = round.poll_effect() {
-        run_effect(shared, round, effect);
+        run_effect(ownership, round, effect);
     }
 }
 
-fn run_effect(shared: &ClusterState, round: &mut Round, effect: Effect) {
-    let ClusterState { ownership, replication, store, .. } = shared;
+fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
+    let Ownership { context, links, roles, .. } = ownership;
     match effect {
         Effect::NoteAnswered(node) => {
-            if let Some(link) = replication.link(node) {
+            if let Some(link) = links.link(node) {
                 link.health.record_answer();
             }
         }
         Effect::CountAnswers(nodes) => {
-            let count = |node| (node, replication.link(node).map(|link| link.health.answers()));
+            let count = |node| (node, links.link(node).map(|link| link.health.answers()));
             round.handle_answer_counts(&nodes.into_iter().map(count).collect::<Vec<_>>());
         }
-        Effect::GiveUpUnreachable => {
-            for link in round.unreachable().iter().filter_map(|node| replication.link(*node)) {
-                link.set_unreachable();
-            }
-            ownership.pending_handovers.give_up(round.unreachable());
-        }
+        Effect::GiveUpUnreachable => give_up_unreachable(ownership, round),
         Effect::BeginExchange(mut nodes) => {
-            let spared = spared_members(shared, round.view());
+            let spared = spared_members(ownership, round.view());
             nodes.retain(|node| !spared.contains(node));
-            ownership.reports.begin_round(&round.view().peers().collect::<Vec<_>>());
-            let now = shared.clock.wall();
-            let known = nodes.into_iter().map(|node| (node, ownership.reports.known(node)));
+            roles.reports().begin_round(&round.view().peers().collect::<Vec<_>>());
+            let now = context.clock.wall();
+            let known = nodes.into_iter().map(|node| (node, roles.reports().known(node)));
             round.handle_exchange_begun(now, known.collect());
         }
         Effect::StoreReport { node, answer, asked_at } => {
-            shared.store_report(round.view(), node, &answer, asked_at);
+            ownership.store_report(round.view(), node, &answer, asked_at);
         }
-        Effect::SetClock => shared.set_clock(round.view()),
-        Effect::ReadEpoch => round.handle_epoch(&epoch(shared)),
+        Effect::SetClock => ownership.set_clock(round.view()),
+        Effect::ReadEpoch => round.handle_epoch(&epoch(ownership)),
         Effect::ReviewReports => {
-            let peers = ownership.reports.peers();
-            shared.mark_doubtful_dirty(&peers);
-            round.handle_reports(peers, shared.fenced().is_some());
+            let peers = roles.reports().peers();
+            ownership.replication.mark_doubtful_dirty(&peers);
+            round.handle_reports(peers, roles.fenced().is_some());
         }
         Effect::ListFencedSlots => {
-            let with_slots = |count| (count, store.slots_where(|header| header.copy.is_fenced()));
-            round.handle_fenced_slots(ownership.fence.dropped().map(with_slots));
+            let with_slots =
+                |count| (count, context.store.slots_where(|header| header.copy.is_fenced()));
+            round.handle_fenced_slots(roles.fence().dropped().map(with_slots));
         }
         Effect::LiftFence { count, slots, terms } => {
-            shared.ownership.lift_fence(&shared.store, round.view(), count, &slots, &terms);
+            ownership.lift_fence(round.view(), count, &slots, &terms);
         }
         Effect::MakePlan(peers) => {
-            let own = shared.own_report();
-            shared.recovery.forget_last_run(&shared.ownership, &own.primary);
-            let plan = shared.plan(round.view(), &own, &peers, round.unreachable());
-            round.handle_plan(RoundPlan { plan, primary: own.primary, peers }, &epoch(shared));
+            let own = roles.own_report();
+            roles.forget_last_run(&own.primary);
+            let plan = ownership.plan(round.view(), &own, &peers, round.unreachable());
+            round.handle_plan(RoundPlan { plan, primary: own.primary, peers }, &epoch(ownership));
         }
         Effect::StartPlan(plan) => {
-            let start = start_plan(shared, round.view(), &plan);
+            let start = start_plan(ownership, round.view(), &plan);
             round.handle_plan_started(*plan, start);
         }
-        Effect::CompareCopies(copies) => round.handle_comparisons(&compare_copies(shared, &copies)),
-        Effect::CompareDigests(node, digests) => {
-            round.handle_differing_slots(node, differing_slots(shared, &digests));
+        Effect::CompareCopies(copies) => {
+            round.handle_comparisons(&compare_copies(ownership, &copies));
         }
-        Effect::RequestRound => ownership.request_round(),
-        Effect::TakeRoles(roles) => take_roles(shared, round, *roles),
+        Effect::CompareDigests(node, digests) => {
+            round.handle_differing_slots(node, differing_slots(ownership, &digests));
+        }
+        Effect::RequestRound => roles.request_round(),
+        Effect::TakeRoles(claimed) => take_roles(ownership, round, *claimed),
     }
 }
 
-fn epoch(shared: &ClusterState) -> Epoch {
-    Epoch { fences: shared.ownership.fence.count(), table: Arc::clone(&shared.view().table) }
+fn epoch(ownership: &Ownership) -> Epoch {
+    Epoch {
+        fences: ownership.roles.fence().count(),
+        table: Arc::clone(&ownership.context.view().table),
+    }
 }
 
 /// Carries out the local part of a plan: turns nodes that have left a replica set into followers,
 /// starts new terms for slots whose replica set has lost a node, drops unwanted copies and records
 /// the handovers that it will request as pending.
 fn start_plan(
-    shared: &ClusterState,
+    ownership: &Ownership,
     view: &View,
     RoundPlan { plan, peers, .. }: &RoundPlan,
 ) -> PlanStart {
     let mut to_drive = ToDrive::new();
-    let is_settling = shared.update_former_replicas(view, peers, &mut to_drive);
-    shared.renew_terms(view, &mut to_drive);
+    let is_settling = ownership.replication.update_former_replicas(view, peers, &mut to_drive);
+    ownership.renew_terms(view, &mut to_drive);
     if !plan.drops.is_empty() {
         tracing::info!(slots = plan.drops.len(), "dropped slots that other nodes now hold");
         for slot in plan.drops.iter() {
-            shared.ownership.drop_copy(&mut shared.store.lock(slot), slot);
+            ownership.roles.drop_copy(&mut ownership.context.store.lock(slot), slot);
         }
     }
     for (source, slots) in &plan.syncs {
-        tracing::info!(node = %shared.name(*source), slots = slots.len(), "sync started");
+        tracing::info!(node = %ownership.context.name(*source), slots = slots.len(), "sync started");
     }
     let mut handovers = Vec::new();
     for (of, slots) in &plan.handovers {
-        handovers.push((*of, shared.ownership.pending_handovers.begin(*of, slots.clone())));
+        handovers.push((*of, ownership.pending_handovers.begin(*of, slots.clone())));
     }
-    let turns_active = shared.follow_phase(plan.progress, view);
-    shared.ownership.publish_progress(&shared.metrics, plan.progress);
-    PlanStart {
-        to_drive,
-        is_settling,
-        handovers,
-        turns_active,
-        attempt: shared.ownership.attempt(),
-    }
+    let turns_active = ownership.follow_phase(plan.progress, view);
+    ownership.publish_progress(plan.progress);
+    PlanStart { to_drive, is_settling, handovers, turns_active, attempt: ownership.attempt() }
 }
 
 /// Compares other nodes' copies with this node's, and records their terms.
-pub(super) fn compare_copies(shared: &ClusterState, copies: &[PeerCopy]) -> Vec<CopyComparison> {
-    let me = shared.options.me.tag();
+pub(super) fn compare_copies(ownership: &Ownership, copies: &[PeerCopy]) -> Vec<CopyComparison> {
+    let me = ownership.context.options.me.tag();
     let compare = |&copy: &PeerCopy| {
         let PeerCopy { slot, held, .. } = copy;
-        let mut shard = shared.store.lock(slot);
+        let mut shard = ownership.context.store.lock(slot);
         let is_equal = shard.header(slot).digest() == held.digest;
         let own = &mut shard.header_mut(slot).copy;
         own.hear_of(held.term);
@@ -163,17 +158,25 @@ pub(super) fn compare_copies(shared: &ClusterState, copies: &[PeerCopy]) -> Vec<
 }
 
 /// Returns the slots in which this node's digest is not the given one.
-pub(super) fn differing_slots(shared: &ClusterState, digests: &[(Slot, u64)]) -> Vec<Slot> {
-    let differs =
-        |(slot, digest): &&(Slot, u64)| shared.store.lock(*slot).header(*slot).digest() != *digest;
+pub(super) fn differing_slots(ownership: &Ownership, digests: &[(Slot, u64)]) -> Vec<Slot> {
+    let differs = |(slot, digest): &&(Slot, u64)| {
+        ownership.context.store.lock(*slot).header(*slot).digest() != *digest
+    };
     digests.iter().filter(differs).map(|(slot, _)| *slot).collect()
 }
 
-fn take_roles(shared: &ClusterState, round: &mut Round, roles: ClaimedRoles) {
+fn take_roles(ownership: &Ownership, round: &mut Round, roles: ClaimedRoles) {
     let ClaimedRoles { mut attempt, takes, promotes } = roles;
-    shared.promote_all(round.view(), &promotes, &mut attempt);
-    shared.take_over(&takes, round.unreachable(), &mut attempt);
-    let links = shared.replication.unresponsive(round.view());
+    ownership.promote_all(round.view(), &promotes, &mut attempt);
+    ownership.take_over(&takes, round.unreachable(), &mut attempt);
+    let links = ownership.links.unresponsive(round.view());
     let unresponsive: Vec<NodeId> = links.iter().map(|link| link.node).collect();
     round.handle_roles_taken(attempt.to_drive, &unresponsive);
+}
+
+fn give_up_unreachable(ownership: &Ownership, round: &Round) {
+    for link in round.unreachable().iter().filter_map(|node| ownership.links.link(*node)) {
+        link.set_unreachable();
+    }
+    ownership.pending_handovers.give_up(round.unreachable());
 }

@@ -4,75 +4,75 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::replication::followers::forget_followers;
-use crate::cluster::replication::followers::keep_former_replicas;
-use crate::cluster::replication::link::Link;
-use crate::cluster::view::{Liveness, View};
-use crate::cluster::{ClusterState, view};
+use crate::cluster::link::Link;
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::replication::followers::{forget_followers, keep_former_replicas};
+use crate::cluster::roles::fence::FenceReason;
+use crate::cluster::view::{self, View};
 use crate::membership::service::MemberTable;
 use crate::store::Store;
 use crate::types::{NodeId, Slot};
 
-use super::fence::FenceReason;
+use super::Ownership;
 
-impl ClusterState {
+impl Ownership {
     /// Applies a new member table: updates the replication links, then builds and publishes the
     /// view.
-    pub fn publish(&self, table: Arc<MemberTable>) {
-        let _one_at_a_time = self.ownership.lock_view();
+    pub(in crate::cluster) fn publish(&self, table: Arc<MemberTable>) {
+        let _one_at_a_time = self.roles.lock_view();
         let links = self.update_links(&table);
-        let last = self.view.load_full();
+        let last = self.context.view.load_full();
         let view = Arc::new(View::build(table, &links, Some(&last)));
         let has_moved = view.placement.id() != last.placement.id();
         if has_moved {
-            keep_former_replicas(&self.store, &last, &view);
-            self.ownership.custody_declined.reset();
+            keep_former_replicas(&self.context.store, &last, &view);
+            self.roles.accept_custody();
         }
-        self.summaries.note_view(&last, &view, self.clock.now());
-        self.view.store(Arc::clone(&view));
-        self.metrics.view.level.set(view.table.level.current);
-        self.metrics.view.supported_level.set(view.table.level.supported);
+        self.summaries.note_view(&last, &view, self.context.clock.now());
+        self.context.view.store(Arc::clone(&view));
+        self.context.metrics.view.level.set(view.table.level.current);
+        self.context.metrics.view.supported_level.set(view.table.level.supported);
         if has_moved {
             // The slot report contains the placement id, so the report has changed too.
-            self.ownership.reports.changed();
-            mark_dirty_for_new_replicas(&self.store, &last, &view);
-            self.metrics.view.ring_changes.increment(1);
+            self.roles.reports().changed();
+            mark_dirty_for_new_replicas(&self.context.store, &last, &view);
+            self.context.metrics.view.ring_changes.increment(1);
             tracing::info!(
                 placement_id = %view.placement.id(),
                 nodes = view.placement.members().len(),
                 "placement changed"
             );
         }
-        if let Some(why) = fence_reason(&last, &self.view()) {
-            self.fence_off(why);
+        if let Some(why) = fence_reason(&last, &self.context.view()) {
+            self.roles.fence_off(why);
         }
-        self.ownership.views.send_modify(|count| *count += 1);
-        self.ownership.request_round();
+        self.roles.count_view();
+        self.roles.request_round();
     }
 
     /// Ensures one link for each other member, reusing existing ones, and updates their liveness.
     /// The links of members that are no longer in the table are marked as gone.
     fn update_links(&self, table: &MemberTable) -> Arc<BTreeMap<NodeId, Arc<Link>>> {
-        let known = self.replication.links();
+        let known = self.links.links();
         let mut links = BTreeMap::new();
         let mut strangers = Vec::new();
         for member in &table.members {
             let node = member.identity.node;
-            if node == self.options.me {
+            if node == self.context.options.me {
                 continue;
             }
             let link = known.get(&node).cloned().unwrap_or_else(|| {
                 strangers.push(node);
-                Arc::new(Link::new(node, self.store.shards()))
+                Arc::new(Link::new(node, self.context.store.shards()))
             });
             let standing = view::liveness_of(member);
             link.set_liveness(standing);
             if standing == Liveness::Suspect {
-                self.note_unresponsive(&link);
+                self.roles.note_unresponsive(&link);
             }
             if standing == Liveness::Gone {
                 for slot in Slot::all() {
-                    self.ownership.hints.clear_if(slot, node);
+                    self.roles.hints().clear_if(slot, node);
                 }
             }
             links.insert(node, link);
@@ -85,10 +85,10 @@ impl ClusterState {
         // A member that had no link until now was sent no writes, so it stops being a follower
         // until its next sync.
         if !strangers.is_empty() {
-            forget_followers(&self.store, |node, _| strangers.contains(&node));
+            forget_followers(&self.context.store, |node, _| strangers.contains(&node));
         }
         let links = Arc::new(links);
-        self.replication.replace_links(Arc::clone(&links));
+        self.links.replace_links(Arc::clone(&links));
         links
     }
 }

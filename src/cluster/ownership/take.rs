@@ -7,40 +7,39 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use crate::cluster::ClusterState;
-use crate::cluster::replication::group::Group;
-use crate::cluster::replication::link::ToDrive;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::group::Group;
 use crate::cluster::view::View;
 use crate::peer::wire::replication::ReplicationOp;
 use crate::runtime::tasks::lock;
 use crate::store::Shard;
 use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
 
+use super::Ownership;
 use super::attempt::ClaimAttempt;
 
-impl ClusterState {
+impl Ownership {
     /// Makes this node the primary under a new term, if its copy is in sync and, since the attempt
     /// began, this node has not been fenced and no other node has claimed the slot.
     ///
     /// The term is sent to the replicas at once, because the next failover must exceed it even if
     /// nothing was written under it.
     fn take(&self, slot: Slot, attempt: &mut ClaimAttempt) {
-        let mut shard = self.store.lock(slot);
+        let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
-        let me = self.options.me;
+        let me = self.context.options.me;
         let newest = header.newest_term();
         let previous = header.copy.term();
-        if !self.ownership.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
+        if !self.is_fenced_since(attempt) && header.copy.take(me, newest, attempt.since) {
             // The counter saturates, so the new term may have the same counter as the previous one.
             debug_assert!(header.copy.term().counter >= previous.counter, "terms only grow");
             debug_assert_eq!(header.copy.term().node, me.tag(), "a primary has its own term");
             // Tell the log of keyspace events that it lacks the slot's events from before now,
             // because only a slot's primary records them.
-            self.events.note_taken(slot, self.wall());
+            self.observers.events.note_taken(slot, self.context.wall());
             self.announce_term(&shard, slot, &mut attempt.to_drive);
-            self.ownership.reports.changed();
+            self.roles.reports().changed();
         }
     }
 
@@ -48,25 +47,26 @@ impl ClusterState {
     fn announce_term(&self, shard: &Shard, slot: Slot, to_drive: &mut ToDrive) {
         debug_assert!(shard.header(slot).copy.is_primary(), "only a primary announces a term");
         let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Primary);
-        self.queue(&self.view.load(), shard, slot, &group, to_drive);
-        self.ownership.hints.set(slot, self.options.me, shard.header(slot).copy.term().counter);
+        self.replication.queue(&self.context.view.load(), shard, slot, &group, to_drive);
+        self.roles.hints().set(
+            slot,
+            self.context.options.me,
+            shard.header(slot).copy.term().counter,
+        );
     }
 
     /// Starts a new term for each of this primary's slots whose replica set has lost a node since
     /// the last call, unless the slot has a hollow term. If that node returns to the set, its older
     /// term shows that its copy is behind.
     pub(super) fn renew_terms(&self, view: &View, to_drive: &mut ToDrive) {
-        let last = std::mem::replace(
-            &mut *lock(&self.ownership.term_placement),
-            Arc::clone(&view.placement),
-        );
+        let last = std::mem::replace(&mut *lock(&self.term_placement), Arc::clone(&view.placement));
         if last.id() == view.placement.id() {
             return;
         }
         let is_left =
             |slot: &Slot| last.replica_set(*slot).any(|node| !view.placement.holds(node, *slot));
-        for slot in self.own_report().primary.iter().filter(is_left) {
-            let mut shard = self.store.lock(slot);
+        for slot in self.roles.own_report().primary.iter().filter(is_left) {
+            let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
             if header.copy.is_primary() && !header.copy.term().is_hollow() {
                 header.copy.go_above(Term::default(), view.me);
@@ -86,7 +86,7 @@ impl ClusterState {
     /// next term and is now isolated.
     pub(in crate::cluster) fn take_free(&self, slot: Slot, attempt: &mut ClaimAttempt) {
         {
-            let mut shard = self.store.lock(slot);
+            let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
             header.followers.clear();
             header.copy.leave_out_a_term();
@@ -105,13 +105,13 @@ impl ClusterState {
         let mark_dirty = |view: &View| {
             view.links(slot).filter(|link| lacks(link.node)).for_each(|link| link.set_dirty(slot));
         };
-        let view = self.view();
+        let view = self.context.view();
         mark_dirty(&view);
         self.take(slot, attempt);
         // A view may have been published meanwhile. Publishing marks a slot as dirty for new
         // replicas only if this node is its primary, which it may not have been yet. So mark them
         // here.
-        let later = self.view();
+        let later = self.context.view();
         if !Arc::ptr_eq(&view, &later) {
             mark_dirty(&later);
         }
@@ -133,9 +133,9 @@ impl ClusterState {
     ) -> bool {
         let some_are_dead =
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
-        let mut shard = self.store.lock(slot);
+        let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
-        if self.ownership.is_fenced_since(attempt) || header.copy.is_in_sync() {
+        if self.is_fenced_since(attempt) || header.copy.is_in_sync() {
             return false;
         }
         if header.has_entries() || !some_are_dead {
@@ -146,9 +146,9 @@ impl ClusterState {
         }
         let has_begun = header.copy.begin_hollow(view.me, attempt.since);
         if has_begun {
-            self.events.note_taken(slot, self.wall());
-            self.ownership.hints.set(slot, view.me, Term::HOLLOW);
-            self.ownership.reports.changed();
+            self.observers.events.note_taken(slot, self.context.wall());
+            self.roles.hints().set(slot, view.me, Term::HOLLOW);
+            self.roles.reports().changed();
         }
         has_begun
     }
@@ -161,9 +161,9 @@ impl ClusterState {
             return;
         }
         let slots = slots.len();
-        self.metrics.cluster.promoted.increment(slots as u64);
+        self.context.metrics.cluster.promoted.increment(slots as u64);
         if lost > 0 {
-            self.ownership.lost.fetch_add(lost, Ordering::Relaxed);
+            self.roles.count_lost(lost);
             tracing::warn!(slots = lost, "slots had no copy left and begin empty");
         } else {
             tracing::info!(slots, "no copy was in sync: this node's was declared in sync");
@@ -183,13 +183,13 @@ impl ClusterState {
         let slots = takes.len();
         let mut orphans = SlotSet::new();
         for node in unreachable {
-            orphans.union_with(&self.ownership.reports.last_primary(*node));
+            orphans.union_with(&self.roles.reports().last_primary(*node));
         }
         let from_unreachable = takes.iter().filter(|slot| orphans.contains(*slot)).count();
         takes.iter().for_each(|slot| self.take_free(slot, attempt));
-        self.ownership.taken_over.fetch_add(slots, Ordering::Relaxed);
-        self.metrics.cluster.failovers.increment(from_unreachable as u64);
-        self.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);
+        self.roles.count_taken_over(slots);
+        self.context.metrics.cluster.failovers.increment(from_unreachable as u64);
+        self.context.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);
         tracing::info!(slots, from_unreachable, "slots without a primary taken over");
     }
 }

@@ -3,10 +3,10 @@
 //!
 //! A node requests terms after a fence, and when it claims slots without a primary.
 
-use crate::cluster::ownership::Ownership;
 use crate::peer::wire::message::{CopyDescription, Terms};
-use crate::store::Store;
 use crate::types::{SlotSet, Term};
+
+use super::Ownership;
 
 impl Ownership {
     /// Describes this node's copies of `slots`, with their terms. A copy that is neither in sync
@@ -22,7 +22,6 @@ impl Ownership {
     /// under a hollow term are exempt.
     pub(in crate::cluster) fn describe_copies(
         &self,
-        store: &Store,
         slots: &SlotSet,
         claims: Option<&[u32]>,
     ) -> Terms {
@@ -31,7 +30,7 @@ impl Ownership {
         let mut held = Vec::with_capacity(slots.len());
         let mut taken = SlotSet::new();
         for slot in slots.iter() {
-            let mut shard = store.lock(slot);
+            let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
             if awaited.contains(slot) || header.copy.is_primary() {
                 taken.insert(slot);
@@ -59,7 +58,7 @@ impl Ownership {
 /// side with the most copies is not overruled by a single replica that took over on the other side.
 /// If the only two copies are a primary that stalled and the replica that took over from it, they
 /// tie, and the replica's higher term wins.
-pub(in crate::cluster) fn overruling(own: Term, known: &[Term]) -> Option<Term> {
+pub(super) fn overruling(own: Term, known: &[Term]) -> Option<Term> {
     // Ignore hollow terms: such a copy started without any data.
     let known = || known.iter().copied().filter(|term| !term.is_hollow());
     let votes =

@@ -7,10 +7,11 @@
 //! drops entries of slots that it holds as a replica in only two cases: it is well over its budget,
 //! or it would otherwise have to refuse a write.
 
-use crate::cluster::ClusterOptions;
-use crate::cluster::replication::group::Group;
-use crate::cluster::replication::link::ToDrive;
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::cluster::call::args_len;
+use crate::cluster::context::ClusterOptions;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::group::Group;
+use crate::cluster::observers::Observers;
 use crate::command::table::parse;
 use crate::command::transaction::{self, Step};
 use crate::command::{CommandSpec, Id};
@@ -18,6 +19,8 @@ use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard, Store};
 use crate::types::{Event, Slot, WallMillis};
+
+use super::{Evictor, Primary};
 
 /// The maximum overhead of an entry beyond its key and value, including tables.
 const ENTRY_OVERHEAD: usize = 160;
@@ -31,7 +34,7 @@ const MAINTENANCE_BATCHES: usize = 256;
 
 /// Notifies clients and replicas of evicted entries.
 struct Notifier<'a> {
-    shared: &'a ClusterState,
+    primary: &'a Primary,
     to_drive: &'a mut ToDrive,
     /// The replication items that announce the entries evicted since the last `flush`.
     notices: Vec<(Slot, Group)>,
@@ -47,14 +50,17 @@ impl EvictionSink for Notifier<'_> {
         if !gone.header.copy.is_primary() {
             return Remains::Nothing;
         }
-        self.shared.observe_eviction(gone, *self.now.get_or_insert_with(|| self.shared.wall()));
-        let ClusterState { events, waits, .. } = self.shared;
-        match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.shared.wall()) {
+        self.primary
+            .usage
+            .observe_eviction(gone, *self.now.get_or_insert_with(|| self.primary.context.wall()));
+        let Observers { events, waits, .. } = &*self.primary.observers;
+        match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.primary.context.wall())
+        {
             Some(at) => events.note_expired(gone.slot, gone.key, at),
             None => events.note(Event::Evicted, gone.key),
         }
         waits.key_removed(gone.key);
-        let has_replicas = || self.shared.view.load().links(gone.slot).next().is_some();
+        let has_replicas = || self.primary.context.view.load().links(gone.slot).next().is_some();
         if !gone.header.followers.is_empty() || has_replicas() {
             let op = ReplicationOp::Evicted { key: gone.key, version: gone.version };
             let item = Item { slot: gone.slot, term: gone.header.copy.term(), op };
@@ -68,23 +74,18 @@ impl EvictionSink for Notifier<'_> {
         if count == 0 {
             return;
         }
-        self.shared.removals.add_evicted(count);
-        self.shared.metrics.store.evicted_memory.increment(count);
-        let view = self.shared.view.load();
+        self.primary.observers.removals.add_evicted(count);
+        self.primary.context.metrics.store.evicted_memory.increment(count);
+        let view = self.primary.context.view.load();
         for (slot, group) in self.notices.drain(..) {
-            self.shared.queue(&view, shard, slot, &group, self.to_drive);
+            self.primary.replication.queue(&view, shard, slot, &group, self.to_drive);
         }
     }
 }
 
-/// Returns the total size of a command's arguments, in bytes.
-pub(in crate::cluster) fn args_len(args: &[&[u8]]) -> usize {
-    args.iter().map(|arg| arg.len()).sum()
-}
-
 /// Estimates the memory that an operation may need, as if every two of its arguments were the key
 /// and value of a new entry.
-pub(in crate::cluster) fn memory_needed(run: &SlotOperation<'_>) -> usize {
+pub(super) fn memory_needed(run: &SlotOperation<'_>) -> usize {
     args_len(&run.args) + ENTRY_OVERHEAD * run.args.len().div_ceil(2)
 }
 
@@ -111,35 +112,39 @@ fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> us
     stored.map_or(0, EntryRef::charged)
 }
 
-impl ClusterState {
+impl Primary {
     /// Takes a few eviction steps before an operation, if the store is above its soft limit (the
     /// memory use at which eviction begins), so that no single write pays for all of the eviction.
     /// The caller must hold no shard lock.
     #[inline]
-    pub(in crate::cluster) fn evict_ahead(
+    pub(super) fn evict_ahead(
         &self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,
         to_drive: &mut ToDrive,
     ) {
-        if self.store.pressure() > 0 {
-            let pins = pinned_keys(&self.store, row, run);
-            self.store.evict_ahead(args_len(&run.args), &pins, &mut self.notifier(to_drive));
+        if self.context.store.pressure() > 0 {
+            let pins = pinned_keys(&self.context.store, row, run);
+            self.context.store.evict_ahead(
+                args_len(&run.args),
+                &pins,
+                &mut self.notifier(to_drive),
+            );
         }
     }
 
     /// Evicts until `need` bytes fit, sparing the operation's keys. Returns `false` if the bytes
     /// cannot fit. The caller must hold no shard lock.
-    pub(in crate::cluster) fn free_memory(
+    pub(super) fn free_memory(
         &self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,
         need: usize,
         to_drive: &mut ToDrive,
     ) -> bool {
-        self.store.make_room(
+        self.context.store.make_room(
             need,
-            &pinned_keys(&self.store, row, run),
+            &pinned_keys(&self.context.store, row, run),
             &mut self.notifier(to_drive),
         )
     }
@@ -153,42 +158,28 @@ impl ClusterState {
         need: usize,
         to_drive: &mut ToDrive,
     ) -> bool {
-        if self.store.pressure() == 0 && self.store.has_free(need as u64) {
+        if self.context.store.pressure() == 0 && self.context.store.has_free(need as u64) {
             return true;
         }
-        let pins = Pins::new(slot, keys.map(|key| self.store.key_hash(key)));
-        if self.store.pressure() > 0 {
-            self.store.evict_ahead(need, &pins, &mut self.notifier(to_drive));
+        let pins = Pins::new(slot, keys.map(|key| self.context.store.key_hash(key)));
+        if self.context.store.pressure() > 0 {
+            self.context.store.evict_ahead(need, &pins, &mut self.notifier(to_drive));
         }
-        let mut shard = self.store.lock(slot);
+        let mut shard = self.context.store.lock(slot);
         let need = shard.room_for_bytes(need);
         let is_free = shard.reserve(need);
         drop(shard);
-        is_free || self.store.make_room(need, &pins, &mut self.notifier(to_drive))
+        is_free || self.context.store.make_room(need, &pins, &mut self.notifier(to_drive))
     }
 
     const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
-        Notifier { shared: self, to_drive, notices: Vec::new(), count: 0, now: None }
-    }
-
-    /// Drops entries of replica slots while the node is far over its budget, except those to which
-    /// `items` apply a partial change. The caller must hold no shard lock.
-    pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
-        if !self.store.evicts() || !self.store.is_far_over() {
-            return;
-        }
-        let bases = items.iter().filter_map(|item| match item.op {
-            ReplicationOp::Changed(change) => Some(self.store.key_hash(change.key)),
-            _ => None,
-        });
-        let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
-        self.store.shed_replicas(&pins, &mut ShedCounter(self));
+        Notifier { primary: self, to_drive, notices: Vec::new(), count: 0, now: None }
     }
 }
 
 /// Reserves memory in a shard for an operation's arguments and `more` bytes. If the memory budget
-/// has too little free, returns the bytes to pass to [`ClusterState::free_memory`].
-pub(in crate::cluster) fn reserve_memory(
+/// has too little free, returns the bytes to pass to [`Primary::free_memory`].
+pub(super) fn reserve_memory(
     store: &Store,
     shard: &mut Shard,
     row: &CommandSpec,
@@ -226,46 +217,36 @@ pub(in crate::cluster) fn edited_len(
     steps(row, run).filter(|step| step.row.edits()).filter_map(length).sum()
 }
 
-/// Counts dropped replica entries, which cause no notifications.
-struct ShedCounter<'a>(&'a ClusterState);
-
-impl EvictionSink for ShedCounter<'_> {
-    fn evicted(&mut self, _: &RemovedEntry<'_>) -> Remains {
-        self.0.removals.add_evicted(1);
-        self.0.metrics.store.evicted_memory.increment(1);
-        Remains::Nothing
-    }
-}
-
-impl ClusterHandle {
+impl Evictor {
     /// Evicts entries of the slots whose primary is this node, if records from other nodes pushed
     /// the store over its memory budget.
     pub(in crate::cluster) fn evict_after_replication(&self) {
-        let shared = &self.shared;
-        if shared.store.is_over_limit() {
+        if self.context.store.is_over_limit() {
             let mut to_drive = ToDrive::new();
-            shared.store.return_to_limit(&mut shared.notifier(&mut to_drive));
-            self.drive(to_drive);
+            self.context.store.return_to_limit(&mut self.primary.notifier(&mut to_drive));
+            self.replicator.drive(to_drive);
         }
     }
 
     /// Brings the store back under its soft limit, the memory use at which eviction begins, a few
     /// steps at a time.
     pub(in crate::cluster) async fn relieve(&self) {
-        let shared = &self.shared;
-        shared.store.balance();
+        self.context.store.balance();
         for _ in 0..MAINTENANCE_BATCHES {
             let pins = Pins::default();
             let mut to_drive = ToDrive::new();
-            let has_more =
-                shared.store.relieve(MAINTENANCE_STEPS, &pins, &mut shared.notifier(&mut to_drive));
-            self.drive(to_drive);
+            let has_more = self.context.store.relieve(
+                MAINTENANCE_STEPS,
+                &pins,
+                &mut self.primary.notifier(&mut to_drive),
+            );
+            self.replicator.drive(to_drive);
             if !has_more {
                 break;
             }
             tokio::task::yield_now().await;
         }
-        shared.shed_replicas(&[]);
+        self.replication.shed_replicas(&[]);
     }
 }
 
@@ -286,9 +267,10 @@ fn table_growth(store: &Store, shard: &Shard, row: &CommandSpec, run: &SlotOpera
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::primary::execute::{ExecutionResult, Operation};
+    use crate::cluster::call::operation::{ExecutionResult, Operation};
+    use crate::cluster::link::ToDrive;
     use crate::cluster::primary::keyspace::{MemoryShortage, SlotKeyspace};
-    use crate::cluster::replication::link::ToDrive;
+    use crate::cluster::state::ClusterState;
     use crate::cluster::tests::{node, table};
     use crate::command;
     use crate::peer::wire::bundle::parts;
@@ -317,9 +299,10 @@ mod tests {
     fn run(shared: &ClusterState, args: &[&[u8]]) -> String {
         let (row, run) = operation(args);
         let mut out = Vec::new();
-        let now = shared.clock.wall();
+        let now = shared.context.clock.wall();
         let operation = Operation { row, run: &run, context: &NO_CONTEXT, now, place: None };
-        let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
+        let executed =
+            shared.primary.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(!matches!(executed, ExecutionResult::NotPrimary(_)), "this node is the primary");
         String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
     }
@@ -332,7 +315,7 @@ mod tests {
 
     fn make_primary(shared: &ClusterState, name: &[u8]) {
         let slot = crate::ring::slot_of(name);
-        let mut shard = shared.store.lock(slot);
+        let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
@@ -343,29 +326,30 @@ mod tests {
         let shared = one_of_two();
         make_primary(&shared, b"own");
         let mut clock = 0;
-        while shared.store.excess() <= shared.store.limit() / 50 {
+        while shared.context.store.excess() <= shared.context.store.limit() / 50 {
             clock += 1;
             let key = [&[0][..], format!("theirs:{clock}").as_bytes()].concat();
             let slot = crate::ring::slot_of(&key[1..]);
             let version = Version { clock, ..Version::ZERO };
             let body = BodyRef::String(&[7; 300]);
             let record = RecordRef { key: &key, version, expires_at: None, body };
-            shared.store.lock(slot).merge(slot, record);
+            shared.context.store.lock(slot).merge(slot, record);
         }
-        assert!(!shared.store.is_far_over());
-        let held = shared.store.totals(shared.clock.wall()).keys;
+        assert!(!shared.context.store.is_far_over());
+        let held = shared.context.store.totals(shared.context.clock.wall()).keys;
         let value = [b'v'; 4_000];
         for number in 0..20 {
             let key = format!("{{own}}{number}");
             assert_eq!(run(&shared, &[b"SET", key.as_bytes(), &value]), "+OK", "{number}");
             assert_eq!(run(&shared, &[b"GET", key.as_bytes()]), "$4000");
         }
-        let totals = shared.store.totals(shared.clock.wall());
+        let totals = shared.context.store.totals(shared.context.clock.wall());
         assert!(totals.keys < held && totals.keys > held / 2, "{} of {held}", totals.keys);
         assert!(totals.used_bytes <= totals.limit_bytes);
         // Dropping entries raises the eviction watermark (`forgotten`): if this node becomes the
         // primary, older versions of the dropped entries must not return.
-        let forgetful = Slot::all().filter(|it| shared.store.lock(*it).header(*it).forgotten > 0);
+        let forgetful =
+            Slot::all().filter(|it| shared.context.store.lock(*it).header(*it).forgotten > 0);
         assert!(forgetful.count() > 1);
     }
 
@@ -377,7 +361,7 @@ mod tests {
         let shared = one_of_two();
         let key = &b"\0k"[..];
         let slot = crate::ring::slot_of(b"k");
-        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         let [base, version] = [1, 2].map(|clock| Version { clock, ..Version::ZERO });
         let value = vec![7; 2 << 20];
         let expires_at = None;
@@ -387,9 +371,12 @@ mod tests {
         for op in [ReplicationOp::Record(record), ReplicationOp::Changed(change)] {
             group.put(&Item { slot, term: Term::default(), op });
         }
-        let answer = shared.apply_batch(NodeId(1), group.items());
+        let answer = shared.replication.apply_batch(NodeId(1), group.items());
         assert!(matches!(&answer, Response::Replicated(odd) if odd.is_empty()), "{answer:?}");
-        assert_eq!(shared.store.lock(slot).find(slot, key).map(EntryRef::version), Some(version));
+        assert_eq!(
+            shared.context.store.lock(slot).find(slot, key).map(EntryRef::version),
+            Some(version)
+        );
     }
 
     /// The coordinator's timeout must allow for the zero padding that the primary sends to a
@@ -399,10 +386,10 @@ mod tests {
         let shared = one_of_two();
         let length = |offset: &str| {
             let (row, run) = operation(&[b"SETRANGE", b"k", offset.as_bytes(), b"x"]);
-            edited_len(&shared.store, &shared.options, row, &run)
+            edited_len(&shared.context.store, &shared.context.options, row, &run)
         };
         assert_eq!(length("600000"), 600_000);
-        assert_eq!(length("9000000000"), shared.options.max_value());
+        assert_eq!(length("9000000000"), shared.context.options.max_value());
         assert_eq!((length("-1"), length("far")), (0, 0));
     }
 
@@ -431,9 +418,10 @@ mod tests {
         };
         let row = command::table::by_wire(command).expect("a known command");
         let mut out = Vec::new();
-        let now = shared.clock.wall();
+        let now = shared.context.clock.wall();
         let operation = Operation { row, run: &run, context: &NO_CONTEXT, now, place: None };
-        let executed = shared.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
+        let executed =
+            shared.primary.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)));
         String::from_utf8(out).expect("it is text")
     }
@@ -455,7 +443,7 @@ mod tests {
             assert_eq!(run(&shared, &[b"SET", b"{k}other", &value]), "+OK");
         }
         assert!(longest > 50_000, "{longest}");
-        assert!(shared.removals.evicted() > 0);
+        assert!(shared.observers.removals.evicted() > 0);
     }
 
     /// With a single copy of each slot, a removal leaves no tombstone. It must still count as a
@@ -486,7 +474,7 @@ mod tests {
         let shared = one_of_two();
         make_primary(&shared, b"k");
         assert_eq!(run(&shared, &[b"SET", b"k", b"v"]), "+OK");
-        let read = |from| shared.events.read(NodeId(1), from, shared.clock.now());
+        let read = |from| shared.observers.events.read(NodeId(1), from, shared.context.clock.now());
         let count_events = |args: &[&[u8]], shortage| {
             let start = read(EventCursor::default()).next;
             let (row, run) = operation(args);
@@ -494,11 +482,11 @@ mod tests {
                 row,
                 run: &run,
                 context: &NO_CONTEXT,
-                now: shared.clock.wall(),
+                now: shared.context.clock.wall(),
                 place: None,
             };
-            let mut shard = shared.store.lock(run.slot);
-            let mut keyspace = SlotKeyspace::new(&shared, &mut shard, operation);
+            let mut shard = shared.context.store.lock(run.slot);
+            let mut keyspace = SlotKeyspace::new(&shared.primary, &mut shard, operation);
             keyspace.shortage = shortage;
             keyspace.run(row, &run, (&mut Vec::new()).into());
             parts(&read(start).events).count()
@@ -518,7 +506,7 @@ mod tests {
         make_primary(&shared, b"k");
         let value = vec![b'v'; 1 << 16];
         assert_eq!(run(&shared, &[b"SET", b"k", &value]), "+OK");
-        let count = shared.transient_memory.limit() / value.len() + 10;
+        let count = shared.context.transient_memory.limit() / value.len() + 10;
         let append: &[&[u8]] = &[b"append", b"k", b"x"];
         let replies = exec(&shared, &vec![append; count]);
         assert!(replies.starts_with(&format!("*{count}\r\n:65537\r\n")), "{replies:.80}");
@@ -538,7 +526,7 @@ mod tests {
         assert_eq!(run(&shared, &[b"EXISTS", b"{own}kept"]), ":1", "nothing was done");
         assert_eq!(run(&shared, &[b"DEL", b"{own}kept"]), ":1");
         assert_eq!(run(&shared, &[b"SET", b"{own}new", b"v"]), "+OK");
-        let totals = shared.store.totals(shared.clock.wall());
+        let totals = shared.context.store.totals(shared.context.clock.wall());
         assert!(totals.memory.tombstones <= totals.limit_bytes / 4 + 1_000);
         assert!(totals.used_bytes <= totals.limit_bytes / 2);
     }

@@ -2,45 +2,25 @@
 //! section checks the primary role, gives the writes their versions, applies them, and queues them
 //! for the replicas.
 
-use crate::cluster::ClusterState;
-use crate::cluster::coordinator::call::{error_reply, proto_of};
+use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::call::{error_reply, proto_of};
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::primary::eviction::reserve_memory;
-use crate::cluster::primary::eviction::{memory_needed, needs_memory};
-use crate::cluster::replication::group::Group;
-use crate::cluster::replication::link::ToDrive;
-use crate::cluster::replication::quorum::PendingWrite;
-use crate::cluster::transaction::Access;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::group::Group;
+use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::locks::table::Access;
 use crate::cluster::view::View;
 use crate::command::table::parse;
 use crate::command::{CommandSpec, Flags, Keyspace as _, blocking, transaction};
 use crate::limits::{LANE_PAYLOAD_MAX, RESERVE_ATTEMPTS_MAX};
-use crate::peer::wire::message::{PrimaryHint, Response, SlotOperation};
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::resp::{GrowthCheck, errors};
-use crate::store::{KeyPlace, Shard, SlotHeader};
-use crate::types::{Key, Slot, WallMillis};
+use crate::peer::wire::message::{Response, SlotOperation};
+use crate::resp::errors;
+use crate::store::{Shard, SlotHeader};
+use crate::types::{Key, Slot};
 
+use super::Primary;
+use super::eviction::{memory_needed, needs_memory, reserve_memory};
 use super::keyspace::{MemoryShortage, SlotKeyspace};
-
-/// The result of an operation at this node.
-pub(in crate::cluster) enum ExecutionResult {
-    /// Done; the reply was appended.
-    Done,
-    /// Applied, and the reply appended; it may be sent once the replicas have answered.
-    Waiting(PendingWrite),
-    /// Not executed: this node is not the slot's primary.
-    NotPrimary(Option<PrimaryHint>),
-    /// Not executed: other commands hold the transient memory that it needs.
-    MemoryBusy,
-    /// Not executed: a script that must run on a script thread. It is too slow for a shard thread,
-    /// or it had to restart too often: scripts run without the shard lock, and restart if a key
-    /// that they have read changes.
-    Long,
-    /// Not executed: it has to wait in the slot's queue for key locks. Either a transaction holds
-    /// its keys, or it would take an item for which a blocked client has been woken.
-    Locked,
-}
 
 /// The next step for the node that has tried to execute an operation.
 pub(in crate::cluster) enum Disposition {
@@ -66,63 +46,7 @@ impl From<ExecutionResult> for Disposition {
     }
 }
 
-/// An operation that this node is to execute.
-#[derive(Clone, Copy)]
-pub(in crate::cluster) struct Operation<'o, 'a> {
-    pub(in crate::cluster) row: &'o CommandSpec,
-    pub(in crate::cluster) run: &'o SlotOperation<'a>,
-    pub(in crate::cluster) context: &'o OperationContext,
-    /// The time at which it runs.
-    pub(in crate::cluster) now: WallMillis,
-    /// The store location of its first key, if that was already computed.
-    pub(in crate::cluster) place: Option<&'o KeyPlace>,
-}
-
-/// The destination of a reply.
-pub(in crate::cluster) struct ReplyTo<'a> {
-    pub(in crate::cluster) out: &'a mut Vec<u8>,
-    /// Called for permission before a long reply grows.
-    pub(in crate::cluster) grows: Option<GrowthCheck<'a>>,
-    /// The place for the reply's details, if the caller needs them.
-    pub(in crate::cluster) details: Option<&'a mut ReplyDetails>,
-}
-
-impl<'a> ReplyTo<'a> {
-    /// Creates a destination for a reply and its details.
-    pub(in crate::cluster) const fn detailed(
-        out: &'a mut Vec<u8>,
-        details: &'a mut ReplyDetails,
-    ) -> Self {
-        Self { out, grows: None, details: Some(details) }
-    }
-
-    /// Appends an encoded reply, and stores its details.
-    pub(in crate::cluster) fn append(&mut self, bytes: &[u8], details: ReplyDetails) {
-        self.out.extend_from_slice(bytes);
-        if let Some(place) = &mut self.details {
-            **place = details;
-        }
-    }
-
-    /// Like [`Self::append`], for a complete reply.
-    pub(in crate::cluster) fn put(&mut self, reply: OperationReply) {
-        self.append(&reply.bytes, reply.details);
-    }
-
-    /// Reborrows the destination.
-    fn reborrow(&mut self) -> ReplyTo<'_> {
-        let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
-        ReplyTo { out: self.out, grows, details: self.details.as_deref_mut() }
-    }
-}
-
-impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
-    fn from(out: &'a mut Vec<u8>) -> Self {
-        Self { out, grows: None, details: None }
-    }
-}
-
-impl ClusterState {
+impl Primary {
     /// Executes an operation and appends the reply, or returns why this node cannot execute it now.
     pub(in crate::cluster) fn read_or_write(
         &self,
@@ -145,7 +69,7 @@ impl ClusterState {
     ) -> ExecutionResult {
         let Operation { row, run, .. } = operation;
         let start = reply.out.len();
-        let mut shard = self.store.lock(run.slot);
+        let mut shard = self.context.store.lock(run.slot);
         if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
             return obstacle;
         }
@@ -155,7 +79,7 @@ impl ClusterState {
         {
             details.ledger_age = SlotKeyspace::new(self, &mut shard, operation).ledger_age();
         }
-        self.observe_operation(&mut shard, operation, reply.out.len() - start);
+        self.usage.observe_operation(&mut shard, operation, reply.out.len() - start);
         ExecutionResult::Done
     }
 
@@ -175,21 +99,22 @@ impl ClusterState {
             reply.put(error_reply(proto_of(run), text).into());
             ExecutionResult::Done
         };
-        if let Some(refusal) = self.refusal(run.slot) {
+        if let Some(refusal) = self.replication.refusal(run.slot) {
             return refuse(reply, refusal);
         }
         let bytes = memory_needed(run);
-        let sent = if bytes > LANE_PAYLOAD_MAX && self.view.load().is_alone() { 0 } else { bytes };
-        let Ok(mut permit) = self.transient_memory.reserve_if_large(sent) else {
+        let sent =
+            if bytes > LANE_PAYLOAD_MAX && self.context.view.load().is_alone() { 0 } else { bytes };
+        let Ok(mut permit) = self.context.transient_memory.reserve_if_large(sent) else {
             return ExecutionResult::MemoryBusy;
         };
         self.evict_ahead(row, run, to_drive);
         let mut more = 0;
         for _ in 0..RESERVE_ATTEMPTS_MAX {
-            let mut shard = self.store.lock(run.slot);
+            let mut shard = self.context.store.lock(run.slot);
             let needs = more > 0 || needs_memory(row, run);
             let prepared = if needs {
-                reserve_memory(&self.store, &mut shard, row, run, more)
+                reserve_memory(&self.context.store, &mut shard, row, run, more)
             } else {
                 Ok(())
             };
@@ -202,11 +127,11 @@ impl ClusterState {
                 // Load the view under the lock. If a view was published before the lock was taken,
                 // the repair of its new replicas may already have compared the earlier writes, so
                 // this write must be queued for those replicas.
-                let view = self.view.load();
+                let view = self.context.view.load();
                 if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
                     return obstacle;
                 }
-                if self.waits.has_waiters() && self.would_overtake(row, run) {
+                if self.observers.waits.has_waiters() && self.would_overtake(row, run) {
                     return ExecutionResult::Locked;
                 }
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
@@ -217,7 +142,7 @@ impl ClusterState {
                 keyspace.run(row, run, reply.reborrow());
                 let Some(short) = keyspace.shortage else {
                     let written = keyspace.end();
-                    self.observe_operation(&mut shard, operation, reply.out.len() - start);
+                    self.usage.observe_operation(&mut shard, operation, reply.out.len() - start);
                     return self.queue_written(&view, &shard, run.slot, written, to_drive);
                 };
                 permit = keyspace.permit;
@@ -228,7 +153,7 @@ impl ClusterState {
                 }
             }
         }
-        self.metrics.store.refused.increment(1);
+        self.context.metrics.store.refused.increment(1);
         refuse(reply, errors::OOM)
     }
 
@@ -238,8 +163,8 @@ impl ClusterState {
         let mut keys = blocking::popped_keys(row, &run.args);
         // At cluster level 1, a peer's command cannot wait in the slot's queue for key locks. So at
         // that level (`has_transactions` is false), pops are allowed to overtake.
-        keys.any(|name| self.waits.has_turn(Key::new(run.db, name).stored()))
-            && self.has_transactions()
+        keys.any(|name| self.observers.waits.has_turn(Key::new(run.db, name).stored()))
+            && self.context.has_transactions()
     }
 
     /// Queues an operation's writes for the replicas.
@@ -253,8 +178,8 @@ impl ClusterState {
     ) -> ExecutionResult {
         items.map_or(ExecutionResult::Done, |items| {
             debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
-            self.metrics.store.writes_client.increment(1);
-            let awaited = self.queue_write(view, shard, slot, &items, to_drive);
+            self.context.metrics.store.writes_client.increment(1);
+            let awaited = self.replication.queue_write(view, shard, slot, &items, to_drive);
             awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
         })
     }
@@ -296,16 +221,14 @@ impl ClusterState {
         // slot's queue, because the queued commands may be waiting for it to take its item. That
         // reorders nothing, because its client has no other command in flight.
         let passes_queue =
-            row.flags.has(Flags::BLOCKING.with(Flags::WRITE)) && self.waits.has_waiters();
-        self.transactions.is_blocked(&self.store, shard, run.slot, keys(), passes_queue).then(
-            || {
-                if is_primary {
-                    ExecutionResult::Locked
-                } else {
-                    ExecutionResult::NotPrimary(self.hint(run.slot))
-                }
-            },
-        )
+            row.flags.has(Flags::BLOCKING.with(Flags::WRITE)) && self.observers.waits.has_waiters();
+        self.key_locks.is_blocked(shard, run.slot, keys(), passes_queue).then(|| {
+            if is_primary {
+                ExecutionResult::Locked
+            } else {
+                ExecutionResult::NotPrimary(self.roles.hint(run.slot))
+            }
+        })
     }
 
     /// Returns a refusal if this node is not the primary, unless the operation is a read with the
@@ -326,10 +249,10 @@ impl ClusterState {
         let is_primary =
             header.copy.is_primary() || Rule::PrimaryRole.is_broken() && header.copy.is_in_sync();
         if !is_primary && !may_read {
-            return Some(ExecutionResult::NotPrimary(self.hint(run.slot)));
+            return Some(ExecutionResult::NotPrimary(self.roles.hint(run.slot)));
         }
         let is_other = run.term != 0 && run.term != header.copy.term().counter;
         (header.copy.is_primary() && is_other && !Rule::CommandOrder.is_broken())
-            .then(|| ExecutionResult::NotPrimary(Some(self.own_hint(header.copy.term()))))
+            .then(|| ExecutionResult::NotPrimary(Some(self.context.own_hint(header.copy.term()))))
     }
 }

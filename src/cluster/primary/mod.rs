@@ -2,26 +2,78 @@
 //!
 //! # The path of a plain `SET`
 //!
-//! An operation comes from this node's `coordinator`, or from a peer: alone (`proxied`) or in a
-//! `bundle`. From there on all take the same path.
+//! An operation comes from this node's `coordinator`, or from a peer: alone (`executor::proxied`)
+//! or in a `executor::bundle`. From there on all take the same path.
 //!
 //! | step | file | task |
 //! |---|---|---|
-//! | `execute_locally` | `local` | passes scripts to `cluster::script` |
+//! | `execute_locally` | `executor::local` | passes scripts to `executor::script` |
 //! | `read_or_write` | `execute` | tells writes from reads |
 //! | `execute_write` | `execute` | frees memory (`eviction`), locks the shard, checks the role |
 //! | `SlotKeyspace::run` | `keyspace` | runs the command, and stores a new version |
 //! | `queue_write` | `replication::queue` | queues the record for the replicas, under the lock |
 //! | `drive` | `replication::deliver` | sends the queues, after the lock is released |
 //!
-//! The reply is sent once enough replicas have acknowledged the write (`replication::quorum`).
+//! The reply is sent once enough replicas have acknowledged the write (`link::quorum`).
 
-mod bundle;
 pub(super) mod eviction;
 pub(super) mod execute;
 pub(super) mod keyspace;
-pub(super) mod local;
-pub(super) mod missed_deletions;
-pub(super) mod peer_operations;
-mod proxied;
-pub(super) mod removals;
+mod missed_deletions;
+mod peer_operations;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::locks::KeyLocks;
+use crate::cluster::observers::Observers;
+use crate::cluster::replication::{Replication, Replicator};
+use crate::cluster::roles::Roles;
+use crate::cluster::usage::Usage;
+
+use missed_deletions::MissedDeletions;
+use peer_operations::PeerOperations;
+
+/// Executes reads and writes on the slots of which this node is the primary.
+pub(super) struct Primary {
+    context: Arc<NodeContext>,
+    observers: Arc<Observers>,
+    roles: Arc<Roles>,
+    replication: Arc<Replication>,
+    usage: Arc<Usage>,
+    key_locks: Arc<KeyLocks>,
+
+    missed_deletions: MissedDeletions,
+    /// The count of operations received from other nodes.
+    pub(super) peer_operations: PeerOperations,
+}
+
+impl Primary {
+    pub(super) fn new(
+        context: &Arc<NodeContext>,
+        observers: &Arc<Observers>,
+        roles: &Arc<Roles>,
+        replication: &Arc<Replication>,
+        usage: &Arc<Usage>,
+        key_locks: &Arc<KeyLocks>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            observers: Arc::clone(observers),
+            roles: Arc::clone(roles),
+            replication: Arc::clone(replication),
+            usage: Arc::clone(usage),
+            key_locks: Arc::clone(key_locks),
+            missed_deletions: MissedDeletions::default(),
+            peer_operations: PeerOperations::default(),
+        })
+    }
+}
+
+/// Evicts entries outside any write, and tells the replicas.
+pub(super) struct Evictor {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) replicator: Arc<Replicator>,
+    pub(super) primary: Arc<Primary>,
+}

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::ClusterHandle;
-use crate::cluster::replication::group::{Group, is_large};
-use crate::cluster::replication::link::{Link, OutgoingGroup};
-use crate::cluster::replication::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
+use crate::cluster::link::group::{Group, is_large};
+use crate::cluster::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
+use crate::cluster::link::{Link, OutgoingGroup};
+use crate::cluster::replication::chunk_waiters::WaitingWrite;
 use crate::limits::CHUNK_BYTES;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 
-use super::chunk_waiters::WaitingWrite;
+use super::CopyTransfer;
 
 /// The purpose of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,9 +41,9 @@ enum TransferStep {
     Done,
 }
 
-impl ClusterHandle {
+impl CopyTransfer {
     /// Sends the values of these stored keys. Returns `false` if one did not arrive.
-    pub(in crate::cluster) async fn send_large(
+    pub(super) async fn send_large(
         &self,
         link: &Arc<Link>,
         slot: Slot,
@@ -69,9 +69,9 @@ impl ClusterHandle {
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
             let WaitingWrite { link, slot, term, keys, acks } =
-                self.shared.recovery.chunk_waiters.next_write().await;
+                self.replication.chunk_waiters.next_write().await;
             let have_arrived = self.send_large(&link, slot, keys, TransferPurpose::Repair).await;
-            let shard = self.shared.store.lock(slot);
+            let shard = self.context.store.lock(slot);
             let copy = &shard.header(slot).copy;
             if !copy.is_primary() || copy.term() != term {
                 acks.disown();
@@ -79,7 +79,8 @@ impl ClusterHandle {
                 // Send an item without data. The replica's answer shows whether the replica is in
                 // sync, and so whether that answer counts as an acknowledgement of the write.
                 let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
-                self.replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
+                self.replicator
+                    .replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
             } else {
                 acks.give_up_one();
             }
@@ -123,7 +124,7 @@ impl ClusterHandle {
         key: &[u8],
         next: TransferStep,
     ) -> Option<(PendingWrite, TransferStep)> {
-        let shard = self.shared.store.lock(slot);
+        let shard = self.context.store.lock(slot);
         let copy = &shard.header(slot).copy;
         let mut bytes = Vec::new();
         let record = shard.find(slot, key).filter(|_| copy.is_primary())?.record();
@@ -148,17 +149,18 @@ impl ClusterHandle {
             _ => (ReplicationOp::Part(PartRef::naming(record)), TransferStep::Done),
         };
         let mut group = Group::of(&Item { slot, term: copy.term(), op });
-        group.make_standalone(self.shared.transient_memory.charge(group.bytes()));
+        group.make_standalone(self.context.transient_memory.charge(group.bytes()));
         let acks = AckCounter::for_any_copy();
-        self.replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
-        Some((PendingWrite::new(acks, self.shared.op_timeout_for(group.bytes())), behind))
+        self.replicator
+            .replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
+        Some((PendingWrite::new(acks, self.context.op_timeout_for(group.bytes())), behind))
     }
 
     /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.
     pub(in crate::cluster) async fn pace(&self, bytes: usize) {
         let bytes = bytes as u64;
-        let rate = self.shared.recovery.sync_rate.load(Ordering::Relaxed);
-        self.shared.metrics.cluster.sync_bytes_sent.increment(bytes);
+        let rate = self.recovery.sync_rate.load(Ordering::Relaxed);
+        self.context.metrics.cluster.sync_bytes_sent.increment(bytes);
         match bytes.saturating_mul(1_000_000).checked_div(rate) {
             Some(micros) => tokio::time::sleep(Duration::from_micros(micros)).await,
             None => tokio::task::yield_now().await,

@@ -1,60 +1,77 @@
-//! Recovery of copies that lack records: sync, repair and warm restart.
+//! Recovery of copies that lack records: sync, repair and snapshots.
 //!
 //! In reading order:
 //!
-//! - `sync`, `active_syncs`, `admission`: bring a slot in sync on a node.
-//! - `repair`, `watermarks`: compare in-sync copies, and resolve their differences.
+//! - `sync`, `admission`: bring a slot in sync on a node.
+//! - `repair`: compares in-sync copies, and resolves their differences.
 //! - `pull`: merges the other copies of a slot into this node's copy, before this node becomes the
 //!   primary.
-//! - `chunked`, `chunk_waiters`: transfer large collections in parts.
-//! - `warm_restart`, `outdated`: write and load snapshots, and decide whether an old one is usable.
-//! - `access`: the methods through which other modules use the `Recovery` state.
+//! - `chunked`: transfers large collections in parts.
+//! - `snapshot`, `outdated`: write and load snapshots, and decide whether an old one is usable.
 
-mod access;
-pub(super) mod active_syncs;
 mod admission;
-pub(super) mod chunk_waiters;
-pub(super) mod chunked;
+mod chunked;
 pub(super) mod outdated;
-pub(super) mod pull;
+mod pull;
 pub(super) mod repair;
-pub(super) mod sync;
-pub(super) mod warm_restart;
-pub(super) mod watermarks;
+pub(super) mod snapshot;
+mod sync;
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::types::{ByteSize, Instant, NodeId};
+use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
+use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::primary::Evictor;
+use crate::cluster::replication::{Replication, Replicator};
+use crate::cluster::roles::Roles;
+use crate::types::ByteSize;
 
-use active_syncs::ActiveSyncs;
 use admission::SyncAdmission;
-use chunk_waiters::ChunkWaiters;
-use warm_restart::WarmRestart;
 
-/// The state of the syncs and chunked transfers of this node, and of its warm restart.
+/// The limits of this node's syncs, and the local side of syncs and snapshots.
 pub(super) struct Recovery {
+    context: Arc<NodeContext>,
+    roles: Arc<Roles>,
+    replication: Arc<Replication>,
+
     /// Bytes per second that syncs may send; 0 for unlimited.
     sync_rate: AtomicU64,
-    syncs: ActiveSyncs,
     admission: SyncAdmission,
-    /// The number of slots that were synced to this node.
-    synced: AtomicUsize,
-    chunk_waiters: ChunkWaiters,
-    warm_restart: WarmRestart,
 }
 
 impl Recovery {
-    /// Creates the state of a node that starts at `now`. `former` has the other members of its
-    /// previous run.
-    pub(super) fn new(sync_rate: ByteSize, former: BTreeSet<NodeId>, now: Instant) -> Self {
-        Self {
-            sync_rate: AtomicU64::new(sync_rate.0),
-            syncs: ActiveSyncs::default(),
+    pub(super) fn new(
+        context: &Arc<NodeContext>,
+        roles: &Arc<Roles>,
+        replication: &Arc<Replication>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            roles: Arc::clone(roles),
+            replication: Arc::clone(replication),
+            sync_rate: AtomicU64::new(context.options.sync_rate.0),
             admission: SyncAdmission::default(),
-            synced: AtomicUsize::new(0),
-            chunk_waiters: ChunkWaiters::default(),
-            warm_restart: WarmRestart::new(former, now),
-        }
+        })
     }
+
+    /// Sets the bytes per second that syncs may send; 0 for unlimited.
+    pub(super) fn set_sync_rate(&self, rate: ByteSize) {
+        self.sync_rate.store(rate.0, Ordering::Relaxed);
+    }
+}
+
+/// Runs syncs and repairs with other nodes.
+pub(super) struct CopyTransfer {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) observers: Arc<Observers>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) replicator: Arc<Replicator>,
+    pub(super) evictor: Arc<Evictor>,
+    pub(super) recovery: Arc<Recovery>,
 }

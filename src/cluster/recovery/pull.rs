@@ -13,18 +13,17 @@
 
 use futures_util::{StreamExt, stream};
 
-use crate::cluster::ClusterHandle;
-use crate::cluster::recovery::repair::list_all;
 use crate::cluster::replication::apply::drop_hash;
 use crate::peer::CallError;
 use crate::types::{NodeId, Slot, SlotSet};
 
-use super::repair::differ;
+use super::CopyTransfer;
+use super::repair::{differ, list_all};
 
 /// The number of concurrent pulls from one member, which bounds the `Fetch` answers in memory.
 const PULLS_IN_FLIGHT: usize = 16;
 
-impl ClusterHandle {
+impl CopyTransfer {
     /// Fetches a member's records of `slots` that are missing or older here. The slots are pulled
     /// concurrently, because clients wait for them. Returns the completed slots, and an error if
     /// others failed.
@@ -58,9 +57,9 @@ impl ClusterHandle {
     }
 
     async fn pull_slot(&self, node: NodeId, slot: Slot, is_lone: bool) -> Result<(), CallError> {
-        let store = &self.shared.store;
+        let store = &self.context.store;
         let (theirs, forgotten) = self.list_at(node, slot).await?;
-        let (ours, watermark) = list_all(&self.shared.store, slot, node);
+        let (ours, watermark) = list_all(&self.context.store, slot, node);
         if is_lone && forgotten > store.lock(slot).header(slot).newest_clock() {
             for (hash, version) in differ(&theirs, &ours, forgotten, u64::MAX).absent {
                 drop_hash(&mut store.lock(slot), slot, hash, version);

@@ -25,15 +25,15 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
-use crate::cluster::ClusterHandle;
-use crate::cluster::compression::fetched_records;
-use crate::cluster::replication::group::{Group, is_large};
-use crate::cluster::replication::link::{Link, OutgoingGroup};
-use crate::cluster::view::{Liveness, View};
+use crate::cluster::link::group::{Group, is_large};
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::link::{Link, OutgoingGroup};
+use crate::cluster::replication::compression::fetched_records;
+use crate::cluster::roles::watermarks;
+use crate::cluster::view::View;
 use crate::hlc;
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::metrics::Metrics;
-use crate::metrics::level;
+use crate::metrics::{Metrics, level};
 use crate::peer::CallError;
 use crate::peer::wire::message::{ListedEntry, Request, Response};
 use crate::peer::wire::replication::{Item, ReplicationOp};
@@ -44,8 +44,8 @@ use crate::runtime::tasks::Stop;
 use crate::store::{LEDGER_HASH, MergeOutcome, Shard, Store};
 use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
 
+use super::CopyTransfer;
 use super::chunked::TransferPurpose;
-use super::watermarks;
 
 /// The interval between checks for dirty slots.
 const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,31 +72,31 @@ pub(in crate::cluster) struct Difference {
 
 /// Runs repairs until the task group stops. Also sends the large collections that a replica needs
 /// before it can acknowledge a waiting write.
-pub(in crate::cluster) async fn run(cache: ClusterHandle, stop: Stop) {
+pub(in crate::cluster) async fn run(transfer: Arc<CopyTransfer>, stop: Stop) {
     tokio::select! {
         biased;
-        () = run_rounds(&cache, stop) => {}
-        () = cache.finish_writes() => {}
+        () = run_rounds(&transfer, stop) => {}
+        () = transfer.finish_writes() => {}
     }
 }
 
-async fn run_rounds(cache: &ClusterHandle, mut stop: Stop) {
-    let interval = cache.shared.options.repair_interval;
-    let mut last_full = cache.shared.clock.now();
-    let mut lives = generations_in(&cache.view());
+async fn run_rounds(transfer: &Arc<CopyTransfer>, mut stop: Stop) {
+    let interval = transfer.context.options.repair_interval;
+    let mut last_full = transfer.context.clock.now();
+    let mut lives = generations_in(&transfer.context.view());
     while stop.sleep(beat::pause(DIRTY_INTERVAL)).await {
-        let last_lives = std::mem::replace(&mut lives, generations_in(&cache.view()));
+        let last_lives = std::mem::replace(&mut lives, generations_in(&transfer.context.view()));
         let has_ended = |(node, life): (&NodeId, &Generation)| lives.get(node) != Some(life);
-        let is_due = cache.shared.clock.now().saturating_since(last_full) >= interval;
+        let is_due = transfer.context.clock.now().saturating_since(last_full) >= interval;
         if is_due || last_lives.iter().any(has_ended) {
-            last_full = cache.shared.clock.now();
+            last_full = transfer.context.clock.now();
             record_round(
-                &cache.shared.clock,
-                &cache.shared.metrics,
-                cache.repair_round(true).await,
+                &transfer.context.clock,
+                &transfer.context.metrics,
+                transfer.repair_round(true).await,
             );
         } else {
-            cache.repair_round(false).await;
+            transfer.repair_round(false).await;
         }
     }
 }
@@ -106,14 +106,14 @@ fn generations_in(view: &View) -> BTreeMap<NodeId, Generation> {
     view.others().map(|member| (member.identity.node, member.identity.generation)).collect()
 }
 
-impl ClusterHandle {
+impl CopyTransfer {
     /// Repairs the copies of every live peer: all slots if `full`, else only the dirty ones.
     /// Returns the number of copies that differed, or `None` if a peer's repair failed.
     async fn repair_round(&self, full: bool) -> Option<usize> {
-        let view = self.view();
+        let view = self.context.view();
         let mut divergent = Some(0);
         for node in view.peers() {
-            let Some(link) = self.shared.replication.link(node) else { continue };
+            let Some(link) = self.links.link(node) else { continue };
             if view.standing(node) != Liveness::Alive || (!full && link.dirty_slots().is_empty()) {
                 continue;
             }
@@ -137,13 +137,12 @@ impl ClusterHandle {
         node: NodeId,
         slots: &SlotSet,
     ) -> Result<usize, CallError> {
-        let shared = &self.shared;
-        let Some(link) = shared.replication.link(node) else { return Ok(0) };
-        let own = shared.own_report();
+        let Some(link) = self.links.link(node) else { return Ok(0) };
+        let own = self.roles.own_report();
         let due: Vec<Slot> = slots
             .iter()
             .filter(|slot| {
-                own.primary.contains(*slot) && shared.ownership.reports().is_in_sync(node, *slot)
+                own.primary.contains(*slot) && self.roles.reports().is_in_sync(node, *slot)
             })
             .collect();
         let mut divergent = 0;
@@ -167,12 +166,11 @@ impl ClusterHandle {
         chunk: &[Slot],
         dirty: &mut SlotSet,
     ) -> Result<usize, CallError> {
-        let shared = &self.shared;
         let fetching = &Semaphore::new(1);
         let mut divergent = 0;
         let mut repairs = FuturesUnordered::new();
         let mut failed = None;
-        let as_of = arrived_clock(&shared.clock);
+        let as_of = arrived_clock(&self.context.clock);
         let was_dirty = dirty.clone();
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
         let answer = self.ask(link.node, &request).await?;
@@ -180,12 +178,12 @@ impl ClusterHandle {
             return Err(CallError::not_understood());
         };
         let mut equal = |slot| {
-            let mut shard = shared.store.lock(slot);
+            let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
             watermarks::raise(header, link.node, as_of);
             if dirty.remove(slot) && header.copy.is_primary() {
                 let group = Group::of_primary(slot, header, ReplicationOp::Equal);
-                self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
+                self.replicator.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
             }
         };
         let mut theirs = theirs.into_iter().filter(|(slot, ..)| chunk.binary_search(slot).is_ok());
@@ -196,15 +194,18 @@ impl ClusterHandle {
             {
                 // If the replica knows a higher term, give up the role now. Otherwise this node
                 // would learn of the higher term only with the next write.
-                shared.deposed(slot, term, None);
+                self.roles.deposed(slot, term, None);
                 let Some(own) = self.assert_term(link, slot, term) else { continue };
                 if own == digest {
                     equal(slot);
                     continue;
                 }
                 divergent += 1;
-                let up_to =
-                    if was_dirty.contains(slot) { u64::MAX } else { arrived_clock(&shared.clock) };
+                let up_to = if was_dirty.contains(slot) {
+                    u64::MAX
+                } else {
+                    arrived_clock(&self.context.clock)
+                };
                 repairs.push(
                     async move { (slot, self.repair_slot(link, slot, up_to, fetching).await) },
                 );
@@ -228,24 +229,24 @@ impl ClusterHandle {
     /// The exception is a replica that reports itself as the primary too: it only gets the current
     /// term.
     fn assert_term(&self, link: &Arc<Link>, slot: Slot, theirs: Term) -> Option<u64> {
-        let acts_too = self.shared.ownership.reports().last_primary(link.node).contains(slot);
-        let mut shard = self.shared.store.lock(slot);
+        let acts_too = self.roles.reports().last_primary(link.node).contains(slot);
+        let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
         let own = header.copy.is_primary().then(|| header.copy.term())?;
         let is_tie = theirs.counter == own.counter && !theirs.is_hollow();
         if theirs < own && is_tie && !acts_too {
-            header.copy.go_above(own, self.shared.options.me);
+            header.copy.go_above(own, self.context.options.me);
             let group = Group::of_primary(slot, header, ReplicationOp::Primary);
-            self.replicate_to_all(&shard, slot, &group);
+            self.replicator.replicate_to_all(&shard, slot, &group);
         } else if theirs < own {
             let group = Group::of_primary(slot, header, ReplicationOp::Primary);
-            self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
+            self.replicator.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
         }
         Some(shard.header(slot).digest())
     }
 
     async fn ask(&self, node: NodeId, request: &Request<'_>) -> Result<bytes::Bytes, CallError> {
-        self.peers.call(node, request.encode(), self.shared.options.op_timeout).await
+        self.calls.peers.call(node, request.encode(), self.context.options.op_timeout).await
     }
 
     /// Makes the two copies of a slot equal, up to the clock `up_to`. Returns `false` if the repair
@@ -263,13 +264,13 @@ impl ClusterHandle {
         let begun = link.dirty_slots().begin_slot_repair(slot);
         let result = async {
             let (theirs, _) = self.list_at(link.node, slot).await?;
-            let (ours, watermark) = list_all(&self.shared.store, slot, link.node);
+            let (ours, watermark) = list_all(&self.context.store, slot, link.node);
             let mut difference = differ(&ours, &theirs, watermark, up_to);
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
                 self.fetch_from(link.node, slot, &difference.fetch).await?;
             }
-            let has_floors = self.shared.store.lock(slot).header(slot).floors().next().is_some();
+            let has_floors = self.context.store.lock(slot).header(slot).floors().next().is_some();
             let has_sent =
                 has_floors || !(difference.send.is_empty() && difference.absent.is_empty());
             // Send the ledger last: before a replica gets a ledger from which an applied intent was
@@ -292,7 +293,7 @@ impl ClusterHandle {
     }
 
     /// Returns a member's entries of a slot, and its eviction watermark.
-    pub(in crate::cluster) async fn list_at(
+    pub(super) async fn list_at(
         &self,
         node: NodeId,
         slot: Slot,
@@ -318,10 +319,10 @@ impl ClusterHandle {
     /// forwards the new floors to all replicas.
     fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
         for (db, version) in floors.iter().copied() {
-            let mut shard = self.shared.store.lock(slot);
-            shard.clock_mut().observe(self.shared.clock.wall(), version.clock);
+            let mut shard = self.context.store.lock(slot);
+            shard.clock_mut().observe(self.context.clock.wall(), version.clock);
             if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
-                self.shared.events.note_all();
+                self.observers.events.note_all();
                 self.forward_to_replicas(&shard, slot, ReplicationOp::Floor { db, version });
             }
         }
@@ -330,12 +331,12 @@ impl ClusterHandle {
     /// Sends all replicas a record or a floor that this primary learned from one of them.
     fn forward_to_replicas(&self, shard: &Shard, slot: Slot, op: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
-        self.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op }));
+        self.replicator.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op }));
     }
 
     /// Fetches records from `node` and merges them. If this node is the slot's primary, it forwards
     /// the new records to all replicas.
-    pub(in crate::cluster) async fn fetch_from(
+    pub(super) async fn fetch_from(
         &self,
         node: NodeId,
         slot: Slot,
@@ -356,24 +357,23 @@ impl ClusterHandle {
 
     /// Merges fetched records, and returns the hash of the last one.
     fn merge_fetched(&self, slot: Slot, records: &[u8]) -> Result<Option<u64>, CallError> {
-        let shared = &self.shared;
         let mut reader = Reader::new(records);
-        let wall = shared.clock.wall();
+        let wall = self.context.clock.wall();
         let mut last = None;
         while !reader.is_empty() {
             let record = reader.record().map_err(|_| CallError::not_understood())?;
-            last = Some(shared.store.key_hash(record.key));
-            let mut shard = shared.store.lock(slot);
+            last = Some(self.context.store.key_hash(record.key));
+            let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(wall, record.version.clock);
             if shard.merge(slot, record) == MergeOutcome::Applied {
                 if shard.header(slot).copy.is_primary() {
                     if ledger_slot(record.key).is_none() {
-                        shared.events.note(Event::Set, record.key);
+                        self.observers.events.note(Event::Set, record.key);
                     }
                     self.forward_to_replicas(&shard, slot, ReplicationOp::Record(record));
                 }
-                shared.metrics.cluster.repaired_pulled.increment(1);
-                shared.metrics.store.writes_repair.increment(1);
+                self.context.metrics.cluster.repaired_pulled.increment(1);
+                self.context.metrics.store.writes_repair.increment(1);
             }
         }
         Ok(last)
@@ -394,9 +394,8 @@ impl ClusterHandle {
         difference: &Difference,
         large: &mut Vec<Vec<u8>>,
     ) -> bool {
-        let shared = &self.shared;
         let send = |build: &mut dyn FnMut(&Shard, Term) -> Group| {
-            let shard = shared.store.lock(slot);
+            let shard = self.context.store.lock(slot);
             let copy = &shard.header(slot).copy;
             if !copy.is_primary() {
                 return false;
@@ -404,18 +403,18 @@ impl ClusterHandle {
             let mut group = build(&shard, copy.term());
             // If transient memory is short, the slot stays dirty, and its repair is tried again in
             // a second.
-            let Ok(permit) = shared.transient_memory.reserve_if_large(group.bytes()) else {
+            let Ok(permit) = self.context.transient_memory.reserve_if_large(group.bytes()) else {
                 return false;
             };
             group.make_standalone(permit);
             if !group.is_empty() {
-                self.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
+                self.replicator.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
             }
             true
         };
         let send_item = |op| send(&mut |_, term| Group::of(&Item { slot, term, op }));
         let send_records = |hash: &u64| {
-            shared.metrics.cluster.repaired_pushed.increment(1);
+            self.context.metrics.cluster.repaired_pushed.increment(1);
             send(&mut |shard, term| {
                 let mut group = Group::default();
                 shard.each_of_hash(slot, *hash, |entry| {
@@ -429,7 +428,7 @@ impl ClusterHandle {
                 group
             })
         };
-        let floors = floors(&shared.store, slot);
+        let floors = floors(&self.context.store, slot);
         let absent = &difference.absent;
         floors.into_iter().all(|(db, version)| send_item(ReplicationOp::Floor { db, version }))
             && difference.send.iter().all(send_records)
@@ -507,11 +506,7 @@ pub(in crate::cluster) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, 
 
 /// Returns all of this node's entries of a slot, and a clock. If only `replica` has an entry, and
 /// the entry is not newer than that clock, this node has removed it.
-pub(in crate::cluster) fn list_all(
-    store: &Store,
-    slot: Slot,
-    replica: NodeId,
-) -> (Vec<ListedEntry>, u64) {
+pub(super) fn list_all(store: &Store, slot: Slot, replica: NodeId) -> (Vec<ListedEntry>, u64) {
     let mut ours = Vec::new();
     let mut from = Some(0);
     while let Some(hash) = from {

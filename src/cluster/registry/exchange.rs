@@ -9,16 +9,20 @@
 //! generation, so nothing is sent while nothing changes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 
-use crate::cluster::ClusterHandle;
+use crate::cluster::context::NodeContext;
+use crate::cluster::ownership::Ownership;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::roles::Roles;
 use crate::limits::{RECONCILE_INTERVAL, REGISTRY_INTERVAL};
 use crate::membership::service::MemberInfo;
+use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::registry::{RegistryAnswer, RegistryEntry};
-use crate::peer::{Directory as _, ServerAnswer};
 use crate::resp::errors;
 use crate::runtime::beat;
 use crate::runtime::clock::within;
@@ -26,7 +30,9 @@ use crate::runtime::tasks::{Stop, lock};
 use crate::types::level::Feature;
 use crate::types::{Generation, NodeId, Phase};
 
-use super::{Changes, Libraries};
+use super::Registry;
+use super::libraries::Libraries;
+use super::table::Changes;
 
 /// The last successful exchange with a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,32 +41,46 @@ struct Agreement {
     digest: u64,
 }
 
-impl ClusterHandle {
+/// Keeps the registry equal to those of the other members.
+pub(in crate::cluster) struct RegistryExchange {
+    pub(in crate::cluster) context: Arc<NodeContext>,
+    pub(in crate::cluster) roles: Arc<Roles>,
+    pub(in crate::cluster) calls: Arc<PeerCalls>,
+    pub(in crate::cluster) ownership: Arc<Ownership>,
+    pub(in crate::cluster) registry: Arc<Registry>,
+}
+
+impl RegistryExchange {
     /// Returns whether the cluster's level allows a registry.
-    pub(crate) fn has_registry(&self) -> bool {
-        Feature::Registry.is_at(self.shared.level())
+    pub(in crate::cluster) fn has_registry(&self) -> bool {
+        Feature::Registry.is_at(self.context.level())
     }
 
     /// Applies changes at this node, and sends them to all live members. The future waits until
     /// they are in effect at each member that answers. It returns whether at least one node has the
     /// current function libraries on disk, also if only settings changed.
-    pub(crate) fn change_registry(
-        &self,
+    pub(in crate::cluster) fn change_registry(
+        self: &Arc<Self>,
         changes: Changes,
     ) -> impl Future<Output = bool> + Send + use<> {
-        let shared = &self.shared;
-        self.broadcast(shared.registry.change(changes, shared.options.me, shared.clock.wall()))
+        self.broadcast(self.registry.change(
+            changes,
+            self.context.options.me,
+            self.context.clock.wall(),
+        ))
     }
 
     /// Makes the changes that `plan` derives from the current libraries, and waits until they are
     /// in effect at each member that answers. The error is the text of the reply.
     pub(in crate::cluster) async fn change_libraries(
-        &self,
+        self: &Arc<Self>,
         plan: impl FnOnce(&Libraries) -> Result<Changes, String>,
     ) -> Result<(), String> {
-        let shared = &self.shared;
-        let entries =
-            shared.registry.change_libraries(plan, shared.options.me, shared.clock.wall())?;
+        let entries = self.registry.change_libraries(
+            plan,
+            self.context.options.me,
+            self.context.clock.wall(),
+        )?;
         if entries.is_empty() || self.broadcast(entries).await {
             return Ok(());
         }
@@ -71,35 +91,39 @@ impl ClusterHandle {
     /// another member, or has found that it has no peers or that the cluster has no registry. The
     /// error is the text of the reply.
     pub(in crate::cluster) async fn wait_for_registry(&self) -> Result<(), &'static str> {
-        let caught_up =
-            within(self.shared.options.op_timeout, self.shared.registry.caught_up.opened());
+        let caught_up = within(self.context.options.op_timeout, self.registry.caught_up.opened());
         caught_up.await.ok_or("TRYAGAIN this node has not received the function libraries yet")
     }
 
     /// Exchanges entries with all live members now.
     pub(in crate::cluster) async fn refresh_registry(&self) {
-        let exchanges: Vec<_> = self.view().peers().map(|node| self.exchange(node)).collect();
+        let exchanges: Vec<_> =
+            self.context.view().peers().map(|node| self.exchange(node)).collect();
         join_all(exchanges).await;
     }
 
-    fn broadcast(&self, entries: Vec<RegistryEntry>) -> impl Future<Output = bool> + Send + use<> {
-        let timeout = self.shared.options.op_timeout;
-        let request = Request::Registry { entries, digest: self.shared.registry.digest() };
-        let calls = self.call_each(self.view().peers(), &request.encode(), timeout);
-        let shared = std::sync::Arc::clone(&self.shared);
+    fn broadcast(
+        self: &Arc<Self>,
+        entries: Vec<RegistryEntry>,
+    ) -> impl Future<Output = bool> + Send + use<> {
+        let timeout = self.context.options.op_timeout;
+        let request = Request::Registry { entries, digest: self.registry.digest() };
+        let calls = self.calls.call_each(self.context.view().peers(), &request.encode(), timeout);
+        let registry_exchange = Arc::clone(self);
         async move {
             let answers = join_all(calls.into_iter().map(|(node, call)| async move {
                 (node, call.await.ok().and_then(|bytes| answer_of(&bytes)))
             }));
-            let (own, answers) = join(within(timeout, shared.registry.settled()), answers).await;
+            let (own, answers) =
+                join(within(timeout, registry_exchange.registry.settled()), answers).await;
             let mut is_saved = own == Some(true);
             for (node, answer) in answers {
                 let Some(answer) = answer else {
-                    let node = shared.name(node);
+                    let node = registry_exchange.context.name(node);
                     tracing::warn!(node, "registry change not confirmed by member; will retry");
                     continue;
                 };
-                shared.registry.merge(&answer.entries.unwrap_or_default());
+                registry_exchange.registry.merge(&answer.entries.unwrap_or_default());
                 is_saved |= answer.is_saved;
             }
             is_saved
@@ -109,26 +133,27 @@ impl ClusterHandle {
     /// Answers a peer's exchange, once the peer's entries are in effect here or half of `budget`
     /// has passed.
     pub(in crate::cluster) fn serve_registry(
-        &self,
+        self: &Arc<Self>,
         entries: &[RegistryEntry],
         digest: u64,
         budget: Duration,
     ) -> ServerAnswer {
-        self.shared.registry.merge(entries);
-        let shared = std::sync::Arc::clone(&self.shared);
+        self.registry.merge(entries);
+        let registry_exchange = Arc::clone(self);
         ServerAnswer::Later(Box::pin(async move {
             // Limit the wait: with a slow disk, the caller would time out, and never get the
             // entries in this answer.
-            let is_saved = within(budget / 2, shared.registry.settled()).await == Some(true);
-            let table = lock(&shared.registry.table);
+            let is_saved =
+                within(budget / 2, registry_exchange.registry.settled()).await == Some(true);
+            let table = lock(&registry_exchange.registry.table);
             let entries = (table.digest() != digest).then(|| table.entries().cloned().collect());
             Response::Registry(RegistryAnswer { entries, is_saved }).encode()
         }))
     }
 
     /// Exchanges entries with the members whose copy may differ, until the node stops.
-    pub(crate) async fn run_registry_exchange(self, mut stop: Stop) {
-        let mut views = self.shared.view_changes();
+    pub(in crate::cluster) async fn run_registry_exchange(self: Arc<Self>, mut stop: Stop) {
+        let mut views = self.roles.view_changes();
         let mut agreements = BTreeMap::new();
         let exchanging = async {
             loop {
@@ -137,7 +162,7 @@ impl ClusterHandle {
                 // Rounds are *quiet* while the cluster is stable and all members answer. A member
                 // is then unlikely to miss the broadcast of a change, so this exchange, which
                 // repairs such misses, can run less often.
-                let is_quiet = self.shared.ownership.is_quiet();
+                let is_quiet = self.ownership.is_quiet();
                 let interval = if is_quiet { RECONCILE_INTERVAL } else { REGISTRY_INTERVAL };
                 within(beat::pause(interval), views.changed()).await;
             }
@@ -146,8 +171,8 @@ impl ClusterHandle {
     }
 
     async fn exchange_where_needed(&self, agreements: &mut BTreeMap<NodeId, Agreement>) {
-        let registry = &self.shared.registry;
-        let view = self.view();
+        let registry = &self.registry;
+        let view = self.context.view();
         let digest = registry.digest();
         // A node without entries (digest 0) has nothing to offer, so it starts exchanges only until
         // it has caught up. Members that have entries start the later ones themselves.
@@ -182,7 +207,7 @@ impl ClusterHandle {
 
     /// Makes this node's copy and a member's equal. Returns the digest on which they agreed.
     async fn exchange(&self, node: NodeId) -> Option<u64> {
-        let registry = &self.shared.registry;
+        let registry = &self.registry;
         let digest = registry.digest();
         let Some(theirs) = self.call_registry(node, Vec::new(), digest).await?.entries else {
             return Some(digest);
@@ -205,7 +230,9 @@ impl ClusterHandle {
         digest: u64,
     ) -> Option<RegistryAnswer> {
         let request = Request::Registry { entries, digest }.encode();
-        answer_of(&self.peers.call(node, request, self.shared.options.call_timeout).await.ok()?)
+        answer_of(
+            &self.calls.peers.call(node, request, self.context.options.call_timeout).await.ok()?,
+        )
     }
 }
 

@@ -12,7 +12,7 @@ use crate::command::function::FunctionInfo;
 use crate::limits::LIBRARIES_BYTES_MAX;
 use crate::peer::wire::registry::{RegistryEntry, Subject};
 
-use super::Changes;
+use super::table::Changes;
 
 /// The bytes that each library counts towards `LIBRARIES_BYTES_MAX`, in addition to its name, code
 /// and functions.

@@ -11,9 +11,9 @@
 //! when each is done. A node waits for that report, up to a timeout, before it answers the client
 //! or peer that sent the change.
 
-mod exchange;
-mod libraries;
-mod table;
+pub(super) mod exchange;
+pub(super) mod libraries;
+pub(super) mod table;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,9 +25,10 @@ use crate::peer::wire::registry::{RegistryEntry, Subject};
 use crate::runtime::tasks::{Latch, lock};
 use crate::types::{NodeId, WallMillis};
 
-pub(super) use libraries::{FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, Libraries};
-pub(crate) use table::Changes;
+use libraries::Libraries;
 use table::RegistryTable;
+
+pub(crate) use table::Changes;
 
 /// For each kind of subject, a counter that grows whenever subjects of that kind change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

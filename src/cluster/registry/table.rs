@@ -103,9 +103,8 @@ impl RegistryTable {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
+    use proptest::prelude::*;
 
     fn library(number: usize) -> Subject {
         Subject::Library(format!("library{number}"))

@@ -5,19 +5,18 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
+use crate::cluster::link::group::is_large;
 use crate::limits::READ_AHEAD_MAX;
 use crate::metrics::Metrics;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
-use crate::store::Store;
-use crate::store::{Access, MergeOutcome, Shard};
+use crate::store::{Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, Store};
 use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
 
-use super::group::is_large;
+use super::Replication;
 
-impl ClusterState {
+impl Replication {
     /// Applies a batch from the primary `from`, group by group. An empty list of outcomes in the
     /// response means that all items were applied to in-sync copies. No part of a corrupt batch is
     /// acknowledged.
@@ -26,7 +25,7 @@ impl ClusterState {
         let mut count = 0;
         let mut records = 0;
         let mut groups = replication::groups(batch);
-        let wall = self.clock.wall();
+        let wall = self.context.clock.wall();
         let mut next: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
         loop {
             next.clear();
@@ -34,7 +33,7 @@ impl ClusterState {
             if next.is_empty() {
                 break;
             }
-            prefetch(&self.store, next.iter().flatten().flat_map(|group| &group.items));
+            prefetch(&self.context.store, next.iter().flatten().flat_map(|group| &group.items));
             for group in &next {
                 let group = match group {
                     Ok(group) => group,
@@ -61,7 +60,7 @@ impl ClusterState {
                 });
             }
         }
-        self.metrics.store.writes_replica.increment(records);
+        self.context.metrics.store.writes_replica.increment(records);
         Response::Replicated(outcomes)
     }
 
@@ -80,14 +79,14 @@ impl ClusterState {
         let mut all = |outcome: ApplyOutcome| items.iter().for_each(|_| outcomes(outcome));
         let slot = item.slot;
         self.shed_replicas(items);
-        let mut shard = self.store.lock(slot);
+        let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
         if item.term < header.copy.lowest_accepted() {
             let term = header.copy.lowest_accepted();
             let primary = header.copy.is_primary();
             drop(shard);
-            let others = || self.hint(slot).filter(|hint| hint.node != from);
-            let primary = if primary { Some(self.own_hint(term)) } else { others() };
+            let others = || self.roles.hint(slot).filter(|hint| hint.node != from);
+            let primary = if primary { Some(self.context.own_hint(term)) } else { others() };
             return all(ApplyOutcome::Deposed { term, primary });
         }
         if !header.copy.is_in_sync() && !self.is_wanted(slot) {
@@ -135,9 +134,9 @@ impl ClusterState {
             }
         }
         drop(shard);
-        self.ownership.hints().set(slot, from, item.term.counter);
+        self.roles.hints().set(slot, from, item.term.counter);
         if lost {
-            self.ownership.record_lost_role(&self.waits, slot);
+            self.roles.record_lost_role(slot);
         }
     }
 
@@ -164,11 +163,9 @@ impl ClusterState {
     /// Returns whether this node should hold the slot, or is syncing it. A custodian that has
     /// declined custody should not hold the slot.
     fn is_wanted(&self, slot: Slot) -> bool {
-        let view = self.view.load();
-        let is_declined = view.has_custody(slot)
-            && self.ownership.declines_custody(&self.figures, &view, view.me);
-        view.target.holds(view.me, slot) && !is_declined
-            || self.recovery.syncs().is_in_progress(slot)
+        let view = self.context.view.load();
+        let is_declined = view.has_custody(slot) && self.roles.declines_custody(&view, view.me);
+        view.target.holds(view.me, slot) && !is_declined || self.roles.syncs().is_in_progress(slot)
     }
 
     /// Applies the write or notice of one item. Returns an outcome only if it was not fully
@@ -185,11 +182,17 @@ impl ClusterState {
                 shard.clock_mut().observe(wall, version.clock);
                 let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
                 if !is_ignored && shard.merge(slot, record) == MergeOutcome::Older {
-                    return Some(superseded(&self.metrics, shard, slot, key, version.origin));
+                    return Some(superseded(
+                        &self.context.metrics,
+                        shard,
+                        slot,
+                        key,
+                        version.origin,
+                    ));
                 }
             }
             ReplicationOp::Changed(change) => {
-                return apply_change(&self.metrics, shard, wall, slot, change);
+                return apply_change(&self.context.metrics, shard, wall, slot, change);
             }
             ReplicationOp::Part(part) => {
                 shard.clock_mut().observe(wall, part.record.version.clock);
@@ -198,7 +201,7 @@ impl ClusterState {
             ReplicationOp::Evicted { key, version } => {
                 shard.header_mut(slot).forget(version.clock);
                 if shard.remove(slot, key, version) {
-                    self.metrics.store.evicted_notice.increment(1);
+                    self.context.metrics.store.evicted_notice.increment(1);
                 }
             }
             ReplicationOp::Absent { hash, version } => drop_hash(shard, slot, hash, version),
@@ -207,25 +210,39 @@ impl ClusterState {
                 shard.set_floor(slot, db, version);
             }
             ReplicationOp::Synced { as_of, forgotten, .. }
-                if self.recovery.syncs().is_in_progress(slot) =>
+                if self.roles.syncs().is_in_progress(slot) =>
             {
                 let header = shard.header_mut(slot);
                 header.forget(forgotten);
                 header.copy.synced(as_of);
-                self.recovery.count_synced_slot();
-                self.ownership.reports().changed();
+                self.roles.count_synced_slot();
+                self.roles.reports().changed();
             }
             // Nothing is left to apply for these notices: `apply` has already handled their term.
             ReplicationOp::Synced { .. } | ReplicationOp::Declined | ReplicationOp::Primary => {}
             ReplicationOp::Equal => {
                 if shard.header_mut(slot).copy.confirm() {
-                    self.ownership.reports().changed();
+                    self.roles.reports().changed();
                 }
             }
             ReplicationOp::Dismissed if self.is_wanted(slot) => {}
-            ReplicationOp::Dismissed => self.ownership.drop_copy(shard, slot),
+            ReplicationOp::Dismissed => self.roles.drop_copy(shard, slot),
         }
         None
+    }
+
+    /// Drops entries of replica slots while the node is far over its budget, except those to which
+    /// `items` apply a partial change. The caller must hold no shard lock.
+    pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
+        if !self.context.store.evicts() || !self.context.store.is_far_over() {
+            return;
+        }
+        let bases = items.iter().filter_map(|item| match item.op {
+            ReplicationOp::Changed(change) => Some(self.context.store.key_hash(change.key)),
+            _ => None,
+        });
+        let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
+        self.context.store.shed_replicas(&pins, &mut ShedCounter(self));
     }
 }
 
@@ -311,5 +328,16 @@ pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, ve
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
     if let Some(key) = found {
         shard.remove(slot, &key, version);
+    }
+}
+
+/// Counts dropped replica entries, which cause no notifications.
+struct ShedCounter<'a>(&'a Replication);
+
+impl EvictionSink for ShedCounter<'_> {
+    fn evicted(&mut self, _: &RemovedEntry<'_>) -> Remains {
+        self.0.observers.removals.add_evicted(1);
+        self.0.context.metrics.store.evicted_memory.increment(1);
+        Remains::Nothing
     }
 }

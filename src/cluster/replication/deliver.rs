@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::replication::followers::forget_follower;
-use crate::cluster::replication::queue::queue_for;
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::cluster::link::group::{Group, is_large};
+use crate::cluster::link::quorum::UnappliedGroup;
+use crate::cluster::link::{Link, Message, OutgoingGroup, ToDrive};
 use crate::limits::REPLICATION_TIMEOUT;
 use crate::peer::CallError;
 use crate::peer::wire::message::{ApplyOutcome, Response};
@@ -19,32 +19,41 @@ use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::store::{EntryRef, Shard};
 use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
 
-use super::group::{Group, is_large};
-use super::link::{Link, Message, OutgoingGroup, ToDrive};
-use super::quorum::UnappliedGroup;
+use super::followers::forget_follower;
+use super::queue::queue_for;
+use super::{Replication, Replicator};
 
 /// The maximum delay before a message is resent.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 
-impl ClusterHandle {
+impl Replicator {
     /// Sends a group (the encoded changes of one operation on one slot) to one replica. Called
     /// under the slot's shard lock.
-    pub(in crate::cluster) fn replicate_to(&self, link: &Arc<Link>, outgoing: OutgoingGroup<'_>) {
+    pub(in crate::cluster) fn replicate_to(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        outgoing: OutgoingGroup<'_>,
+    ) {
         let mut to_drive = ToDrive::new();
-        queue_for(&self.shared.store, link, outgoing, &mut to_drive);
+        queue_for(&self.context.store, link, outgoing, &mut to_drive);
         self.drive(to_drive);
     }
 
     /// Sends a group to all replicas and followers of a slot. Called under the slot's shard lock.
-    pub(in crate::cluster) fn replicate_to_all(&self, shard: &Shard, slot: Slot, group: &Group) {
+    pub(in crate::cluster) fn replicate_to_all(
+        self: &Arc<Self>,
+        shard: &Shard,
+        slot: Slot,
+        group: &Group,
+    ) {
         let mut to_drive = ToDrive::new();
-        self.shared.queue(&self.view(), shard, slot, group, &mut to_drive);
+        self.replication.queue(&self.context.view(), shard, slot, group, &mut to_drive);
         self.drive(to_drive);
     }
 
     /// Starts a task that sends these queues. The task also sends the queues of all commands that
     /// this thread executes before the task runs.
-    pub(in crate::cluster) fn drive(&self, queues: ToDrive) {
+    pub(in crate::cluster) fn drive(self: &Arc<Self>, queues: ToDrive) {
         if queues.is_empty() {
             return;
         }
@@ -55,12 +64,12 @@ impl ClusterHandle {
             is_first
         };
         if is_first {
-            let cache = self.clone();
-            tasks::spawn("replicate", async move { cache.send_pending().await });
+            let replicator = Arc::clone(self);
+            tasks::spawn("replicate", async move { replicator.send_pending().await });
         }
     }
 
-    async fn send_pending(&self) {
+    async fn send_pending(self: &Arc<Self>) {
         let mut gathered = std::mem::take(&mut *lock(&self.pending_queues));
         while let Some((link, index)) = gathered.pop() {
             let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));
@@ -74,46 +83,45 @@ impl ClusterHandle {
         }
     }
 
-    fn spawn_send(&self, link: Arc<Link>, queues: Vec<usize>) {
+    fn spawn_send(self: &Arc<Self>, link: Arc<Link>, queues: Vec<usize>) {
         tasks::spawn("replicate", self.send(link, queues));
     }
 
     /// Sends the contents of these queues of a link until they are empty.
-    fn send(&self, link: Arc<Link>, mut queues: Vec<usize>) -> BoxFuture<'static, ()> {
-        let cache = self.clone();
+    fn send(self: &Arc<Self>, link: Arc<Link>, mut queues: Vec<usize>) -> BoxFuture<'static, ()> {
+        let replicator = Arc::clone(self);
         Box::pin(async move {
             let mut rest = Vec::new();
             while let Some(message) = link.take(&mut queues, &mut rest) {
                 if !rest.is_empty() {
-                    cache.spawn_send(Arc::clone(&link), std::mem::take(&mut rest));
+                    replicator.spawn_send(Arc::clone(&link), std::mem::take(&mut rest));
                 }
-                cache.deliver(&link, &message).await;
+                replicator.deliver(&link, &message).await;
             }
         })
     }
 
-    async fn deliver(&self, link: &Arc<Link>, message: &Message) {
-        let shared = &self.shared;
-        let timeout = self.shared.options.call_timeout;
+    async fn deliver(self: &Arc<Self>, link: &Arc<Link>, message: &Message) {
+        let timeout = self.context.options.call_timeout;
         // A paused peer without a connection has exited. Use a shorter timeout for a paused peer,
         // to detect its exit while the coordinators of these writes are still waiting.
-        let is_paused = || shared.view.load().phase_of(link.node) == Some(Phase::Paused);
+        let is_paused = || self.context.view.load().phase_of(link.node) == Some(Phase::Paused);
         let mut budget = if is_paused() { timeout / 4 } else { timeout };
-        let started = shared.clock.now();
+        let started = self.context.clock.now();
         let mut pause = Duration::from_millis(5);
         let missed = link.dirty_slots().changes();
-        let compressed = shared.compressed_batch(link.node, &message.items);
+        let compressed = self.replication.compressed_batch(link.node, &message.items);
         let request = compressed.as_ref().unwrap_or(&message.request);
         loop {
-            let answer = self.peers.call(link.node, request.clone(), budget).await;
-            shared.note_answer(link.node, &answer);
+            let answer = self.calls.peers.call(link.node, request.clone(), budget).await;
+            self.roles.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Replicated(outcomes))) => {
-                    shared.note_outcomes(link, missed, &message.items, &outcomes);
+                    self.replication.note_outcomes(link, missed, &message.items, &outcomes);
                     let (items, lacking) = link.end(message, Some(&outcomes));
                     self.resend_full_values(link, &message.items, lacking);
                     if outcomes.is_empty() {
-                        shared.metrics.cluster.replicated_applied.increment(items as u64);
+                        self.context.metrics.cluster.replicated_applied.increment(items as u64);
                     }
                     return;
                 }
@@ -126,7 +134,7 @@ impl ClusterHandle {
                 }
                 Err(_) => {}
             }
-            let left = (started + REPLICATION_TIMEOUT).saturating_since(shared.clock.now());
+            let left = (started + REPLICATION_TIMEOUT).saturating_since(self.context.clock.now());
             if link.health.is_gone() || left.is_zero() {
                 break;
             }
@@ -137,42 +145,40 @@ impl ClusterHandle {
             pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
         let (items, _) = link.end(message, None);
-        shared.metrics.cluster.replicated_missed.increment(items as u64);
-        shared.ownership.request_round();
+        self.context.metrics.cluster.replicated_missed.increment(items as u64);
+        self.roles.request_round();
     }
 
     /// Resends full values to a replica that lacks the base version of a change. A write that
     /// waited for the change now waits for the full value.
-    fn resend_full_values(&self, link: &Arc<Link>, items: &[u8], lacking: Vec<UnappliedGroup>) {
+    fn resend_full_values(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        items: &[u8],
+        lacking: Vec<UnappliedGroup>,
+    ) {
         if lacking.is_empty() {
             return;
         }
         let items: Vec<Item<'_>> = replication::items(items).flatten().collect();
-        let shared = &self.shared;
         let mut sent = BTreeSet::new();
         for UnappliedGroup { items: range, is_partial, acks } in lacking {
             let changed = items.get(range).unwrap_or_default();
             if is_partial {
                 if let Some(acks) = acks {
-                    shared.recovery.await_parts(
-                        &shared.ownership,
-                        &shared.metrics,
-                        link,
-                        changed,
-                        acks,
-                    );
+                    self.replication.await_parts(link, changed, acks);
                 }
                 continue;
             }
             let Some(&Item { slot, .. }) = changed.first() else { continue };
             let acks = acks.as_ref();
-            let shard = shared.store.lock(slot);
+            let shard = self.context.store.lock(slot);
             if !shard.header(slot).copy.is_primary() {
                 acks.inspect(|acks| acks.disown());
                 continue;
             }
             let mut group = full_values(&shard, slot, changed, &mut sent);
-            let Ok(room) = shared.transient_memory.reserve_if_large(group.bytes()) else {
+            let Ok(room) = self.context.transient_memory.reserve_if_large(group.bytes()) else {
                 // A repair will send the value.
                 link.set_dirty(slot);
                 acks.inspect(|acks| acks.give_up_one());
@@ -223,12 +229,12 @@ fn full_values<'i>(
     group
 }
 
-impl ClusterState {
+impl Replication {
     /// Handles a replica's outcome for each item. `outcomes` is empty if all were applied in sync.
     /// `missed` is the link's count of missed writes and repairs (`DirtySlots::changes`) when the
     /// message was first sent.
     fn note_outcomes(&self, link: &Link, missed: u64, items: &[u8], outcomes: &[ApplyOutcome]) {
-        let metrics = &self.metrics.cluster;
+        let metrics = &self.context.metrics.cluster;
         let node = link.node;
         // A repair ends with an `Equal` item. That item may be later in the same message as the
         // write that the replica answered with `Gap`.
@@ -240,10 +246,10 @@ impl ClusterState {
             match outcome {
                 ApplyOutcome::Deposed { term, primary } => {
                     metrics.replicated_deposed.increment(1);
-                    self.deposed(item.slot, *term, *primary);
+                    self.roles.deposed(item.slot, *term, *primary);
                 }
                 ApplyOutcome::Partial => link.set_dirty(item.slot),
-                ApplyOutcome::Unwanted => forget_follower(&self.store, node, item.slot),
+                ApplyOutcome::Unwanted => forget_follower(&self.context.store, node, item.slot),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
                 ApplyOutcome::Gap if !link.dirty_slots().contains(item.slot) => {
                     // The gap is expected if this node has recorded a missed write or a repair
@@ -251,7 +257,7 @@ impl ClusterState {
                     if link.dirty_slots().changes() == missed && !is_repaired(item.slot, at) {
                         tracing::warn!(%node, slot = %item.slot, "a replica missed a write");
                         metrics.replicated_gaps.increment(1);
-                        self.replication.gaps.fetch_add(1, Ordering::Relaxed);
+                        self.gaps.fetch_add(1, Ordering::Relaxed);
                     }
                     link.set_dirty(item.slot);
                 }
@@ -269,6 +275,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::state::ClusterState;
     use crate::cluster::tests::{node, table};
     use crate::peer::wire::replication::{join, put_item, put_number};
     use crate::store::SlotCopy;
@@ -309,19 +316,25 @@ mod tests {
         let [replica, primary] = [0, 1].map(|_| {
             let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
             let slot = Slot::from_hash(0);
-            let mut shard = shared.store.lock(slot);
+            let mut shard = shared.context.store.lock(slot);
             shard.header_mut(slot).copy = SlotCopy::IN_SYNC;
             drop(shard);
             shared
         });
         let slot = Slot::from_hash(0);
         let hear = |op: &[ReplicationOp<'_>]| {
-            let response = replica.apply_batch(NodeId(1), &group(slot, op));
+            let response = replica.replication.apply_batch(NodeId(1), &group(slot, op));
             let Response::Replicated(outcomes) = response else { panic!("{response:?}") };
             outcomes
         };
         let value = |shared: &ClusterState, key: &[u8]| {
-            shared.store.lock(slot).find(slot, key).and_then(EntryRef::value).map(<[u8]>::to_vec)
+            shared
+                .context
+                .store
+                .lock(slot)
+                .find(slot, key)
+                .and_then(EntryRef::value)
+                .map(<[u8]>::to_vec)
         };
         assert_eq!(hear(&[record(b"\0a", 5, b"a")]), []);
         // The second change is based on the result of the first.
@@ -334,7 +347,7 @@ mod tests {
 
         let items: Vec<Item<'_>> =
             half.iter().map(|it| Item { slot, term: TERM, op: *it }).collect();
-        let mut shard = primary.store.lock(slot);
+        let mut shard = primary.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY.under(TERM);
         let ReplicationOp::Record(now) = record(b"\0b", 10, b"b++") else { unreachable!() };
@@ -346,9 +359,9 @@ mod tests {
         assert_eq!(sent.items(), group(slot, &[evicted, record(b"\0b", 10, b"b++")]));
         drop(shard);
         // The value was lost in transit, so the group after it must not be acknowledged.
-        let ask = || replica.apply_batch(NodeId(1), again.items());
+        let ask = || replica.replication.apply_batch(NodeId(1), again.items());
         assert_eq!(ask(), Response::Replicated(vec![ApplyOutcome::MissingBase; 2]));
-        let response = replica.apply_batch(NodeId(1), sent.items());
+        let response = replica.replication.apply_batch(NodeId(1), sent.items());
         assert_eq!(response, Response::Replicated(Vec::new()));
         assert_eq!(value(&replica, b"\0b").as_deref(), Some(&b"b++"[..]));
         assert_eq!(ask(), Response::Replicated(Vec::new()));
@@ -359,11 +372,11 @@ mod tests {
         let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
         let [replica, primary] = [0, 1].map(|_| node(Arc::clone(&members)));
         let slot = Slot::from_hash(0);
-        replica.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        replica.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         let hear = |op, number| {
             let mut batch = group(slot, &[op]);
             put_number(&mut batch, 0, number);
-            match replica.apply_batch(NodeId(1), &batch) {
+            match replica.replication.apply_batch(NodeId(1), &batch) {
                 Response::Replicated(outcomes) => outcomes,
                 other => panic!("{other:?}"),
             }
@@ -378,9 +391,10 @@ mod tests {
         assert_eq!(hear(write(9), 0), []);
 
         primary.publish(members);
-        let link = primary.replication.link(NodeId(1)).expect("a member has a link");
+        let link = primary.links.link(NodeId(1)).expect("a member has a link");
         let items = group(slot, &[write(8)]);
-        let note = |missed| primary.note_outcomes(&link, missed, &items, &[ApplyOutcome::Gap]);
+        let note =
+            |missed| primary.replication.note_outcomes(&link, missed, &items, &[ApplyOutcome::Gap]);
         let changes = || link.dirty_slots().changes();
         note(changes());
         assert!(link.dirty_slots().contains(slot), "it is to be repaired");
@@ -391,7 +405,7 @@ mod tests {
         let repaired = [items, group(slot, &[ReplicationOp::Equal])].concat();
         let outcomes = [ApplyOutcome::Gap, ApplyOutcome::InSync];
         link.dirty_slots().clear(slot);
-        primary.note_outcomes(&link, changes(), &repaired, &outcomes);
+        primary.replication.note_outcomes(&link, changes(), &repaired, &outcomes);
         assert_eq!(primary.gaps(), 1, "a gap that the same message repairs is not counted");
     }
 }

@@ -8,20 +8,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::ownership::reports::PeerReport;
-use crate::cluster::replication::Replication;
-use crate::cluster::replication::queue::queue_for;
-use crate::cluster::view::{Liveness, View};
+use crate::cluster::link::group::Group;
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::link::{OutgoingGroup, ToDrive};
+use crate::cluster::roles::reports::PeerReport;
+use crate::cluster::view::View;
 use crate::peer::wire::replication::ReplicationOp;
 use crate::store::Store;
 use crate::types::{NodeId, Slot, SlotSet};
 
-use super::group::Group;
-use super::link::{OutgoingGroup, ToDrive};
+use super::Replication;
+use super::queue::queue_for;
 
-impl ClusterState {
+impl Replication {
     /// For the slots of which this node is the primary, adds the former replicas as followers, and
     /// dismisses those that are no longer needed. Returns whether more followers can be dismissed
     /// as soon as queued writes or repairs complete.
@@ -31,7 +31,7 @@ impl ClusterState {
         peers: &BTreeMap<NodeId, PeerReport>,
         to_drive: &mut ToDrive,
     ) -> bool {
-        let primary = self.own_report().primary;
+        let primary = self.roles.own_report().primary;
         let mut is_waiting = false;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
             let mut held = peer.report.in_sync.intersection(&primary);
@@ -39,8 +39,7 @@ impl ClusterState {
             if held.is_empty() {
                 continue;
             }
-            held.iter()
-                .for_each(|slot| self.replication.follow_former_replica(&self.store, *node, slot));
+            held.iter().for_each(|slot| self.follow_former_replica(*node, slot));
             // Do not dismiss a node whose placement differs from this node's: it may consider
             // itself a member of the replica set.
             if peer.report.placement != view.placement.id().get() {
@@ -48,11 +47,10 @@ impl ClusterState {
             }
             let is_spare = |slot: &Slot| is_held_by_set(view, peers, *slot);
             let spare = held.iter().filter(is_spare).collect();
-            let done = self.replication.arrived_everywhere(&self.store, view, *node, &spare);
+            let done = self.arrived_everywhere(view, *node, &spare);
             is_waiting |= done.len() < spare.len();
             let done = if Rule::FormerReplicaKeeps.is_broken() { held } else { done };
-            done.iter()
-                .for_each(|slot| self.replication.dismiss(&self.store, *node, slot, to_drive));
+            done.iter().for_each(|slot| self.dismiss(*node, slot, to_drive));
         }
         is_waiting
     }
@@ -63,22 +61,20 @@ impl ClusterState {
         // Hold the view lock, so that no new view is published meanwhile. Otherwise a replica could
         // become a follower under the new view, and be removed here because the older view still
         // has it in the replica set.
-        let _view_stays = self.ownership.lock_view();
-        let view = self.view();
-        forget_followers(&self.store, |node, slot| {
+        let _view_stays = self.roles.lock_view();
+        let view = self.context.view();
+        forget_followers(&self.context.store, |node, slot| {
             view.placement.holds(node, slot) || view.standing(node) == Liveness::Gone
         });
     }
-}
 
-impl Replication {
     /// Adds a former replica as a follower, if this node is the slot's primary. If it was not a
     /// follower yet, it may have missed writes, so the slot is marked as dirty for it. Its copy
     /// must stay up to date, because the next node that claims the slot may fetch records from that
     /// copy.
-    fn follow_former_replica(&self, store: &Store, node: NodeId, slot: Slot) {
-        let Some(link) = self.link(node) else { return };
-        let mut shard = store.lock(slot);
+    fn follow_former_replica(&self, node: NodeId, slot: Slot) {
+        let Some(link) = self.links.link(node) else { return };
+        let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
         if header.copy.is_primary() && header.add_follower(node) {
             link.set_dirty(slot);
@@ -86,21 +82,20 @@ impl Replication {
     }
 
     /// Tells a former replica to drop its copy.
-    fn dismiss(&self, store: &Store, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
-        let Some(link) = self.link(node) else { return };
-        let shard = store.lock(slot);
+    fn dismiss(&self, node: NodeId, slot: Slot, to_drive: &mut ToDrive) {
+        let Some(link) = self.links.link(node) else { return };
+        let shard = self.context.store.lock(slot);
         if shard.header(slot).copy.is_primary() {
             let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Dismissed);
-            queue_for(store, &link, OutgoingGroup::unawaited(slot, &group), to_drive);
+            queue_for(&self.context.store, &link, OutgoingGroup::unawaited(slot, &group), to_drive);
         }
     }
 
     /// Returns those of `slots` whose earlier writes have reached both the replica set and the
     /// `former` replica. Earlier writes are all that were queued while the former replica could
     /// still acknowledge writes.
-    pub(in crate::cluster) fn arrived_everywhere(
+    pub(super) fn arrived_everywhere(
         &self,
-        store: &Store,
         view: &View,
         former: NodeId,
         slots: &SlotSet,
@@ -108,11 +103,11 @@ impl Replication {
         if slots.is_empty() {
             return SlotSet::new();
         }
-        let indexes = 0..store.shards();
+        let indexes = 0..self.context.store.shards();
         // Take each shard lock once, to wait for writes that started under the previous placement:
         // such a write is in the queues by the time that it releases its lock.
-        indexes.clone().for_each(|index| drop(store.lock_shard(index)));
-        let links = self.links.load();
+        indexes.clone().for_each(|index| drop(self.context.store.lock_shard(index)));
+        let links = self.links.by_node.load();
         let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
         let mut has_all = |node: NodeId, slot: Slot| {
             let Some(link) = links.get(&node) else { return false };
@@ -120,7 +115,7 @@ impl Replication {
                 let arrived = indexes.clone().map(|index| link.has_arrived(index, view.changes));
                 (arrived.collect(), link.dirty_slots().all())
             });
-            arrived[store.shard_index(slot)] && !missed.contains(slot)
+            arrived[self.context.store.shard_index(slot)] && !missed.contains(slot)
         };
         let mut lacks_nothing = |slot: &Slot| {
             let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);

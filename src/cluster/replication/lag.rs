@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ClusterState;
-use crate::cluster::ownership::Ownership;
-use crate::cluster::ownership::reports::PeerReport;
-use crate::cluster::view::{Liveness, View};
+use crate::cluster::link::Link;
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::roles::reports::PeerReport;
+use crate::cluster::view::View;
 use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
 
-use super::link::Link;
+use super::Replication;
 
-impl ClusterState {
+impl Replication {
     /// Returns those of this node's primary slots in which a replica lacks writes. Replicas that
     /// are gone do not count, and neither does missing data that is already in flight.
     pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
         let mut lagging = SlotSet::new();
-        let primary = self.own_report().primary;
-        for link in self.replication.links.load().values().filter(|link| !link.health.is_gone()) {
+        let primary = self.roles.own_report().primary;
+        for link in self.links.by_node.load().values().filter(|link| !link.health.is_gone()) {
             if link.dirty_slots().is_empty() {
                 continue;
             }
@@ -34,10 +34,10 @@ impl ClusterState {
     /// reports its copy as doubtful, so that the copy is repaired. A replica that was fenced may
     /// have missed writes, or follow an older term.
     pub(in crate::cluster) fn mark_doubtful_dirty(&self, peers: &BTreeMap<NodeId, PeerReport>) {
-        let primary = self.own_report().primary;
+        let primary = self.roles.own_report().primary;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
             let mut doubtful = peer.report.doubtful.intersection(&primary);
-            if let Some(link) = self.replication.link(*node).filter(|_| !doubtful.is_empty()) {
+            if let Some(link) = self.links.link(*node).filter(|_| !doubtful.is_empty()) {
                 let mut missed = link.dirty_slots();
                 doubtful.subtract(&missed.all());
                 doubtful.iter().for_each(|slot| missed.set(slot));
@@ -50,8 +50,8 @@ impl ClusterState {
     /// reports all its assigned slots as in sync. A dead member makes the result `false` even after
     /// its removal from the ring, because it may return with old data.
     pub(in crate::cluster) fn is_fully_replicated(&self) -> bool {
-        let view = self.view.load();
-        let links = self.replication.links.load();
+        let view = self.context.view.load();
+        let links = self.links.by_node.load();
         view.table.members.iter().all(|member| match member.state {
             // A joining or returning member may still have keys that were deleted while it was
             // away.
@@ -59,22 +59,22 @@ impl ClusterState {
             MemberState::Left => true,
             MemberState::Suspect | MemberState::Dead => false,
         }) && links.values().all(|link| !self.is_behind(&view, link))
-            && self.recovery.syncs().in_progress().is_empty()
-            && self.ownership.are_all_in_sync(&view)
+            && self.roles.syncs().in_progress().is_empty()
+            && self.are_all_in_sync(&view)
     }
 
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica
     /// has missed a write, or does not answer.
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
-        let queues: Vec<usize> = (0..self.store.shards()).collect();
-        for link in self.replication.links.load_full().values() {
+        let queues: Vec<usize> = (0..self.context.store.shards()).collect();
+        for link in self.links.by_node.load_full().values() {
             let losses = link.losses();
             let drops = link.drops();
             // Read the queue size before the dirty slots: a lost write marks its slot as dirty
             // before it leaves the queue.
             let is_empty = link.queued_bytes() == 0;
             if link.health.is_unresponsive() && !link.health.is_gone()
-                || self.is_behind(&self.view(), link)
+                || self.is_behind(&self.context.view(), link)
                 || !(is_empty || link.drain(&link.ends(&queues), drops).await)
                 || link.losses() != losses
             {
@@ -91,20 +91,27 @@ impl ClusterState {
             return false;
         }
         let mut missed = link.dirty_slots().all();
-        missed.intersect_with(&self.own_report().primary);
+        missed.intersect_with(&self.roles.own_report().primary);
         missed.iter().any(|slot| {
             view.placement.holds(link.node, slot)
-                || self.ownership.reports().is_in_sync(link.node, slot)
+                || self.roles.reports().is_in_sync(link.node, slot)
         })
     }
-}
 
-impl Ownership {
+    /// Returns the number of replicas that have a write when it is acknowledged: the number that
+    /// `acks` requires, capped by the number of responsive peers.
+    pub(in crate::cluster) fn other_copies(&self) -> usize {
+        let view = self.context.view.load();
+        let others = view.peers().filter(|node| self.links.is_answering(&view, *node));
+        let needed = self.context.options.acks.needed(view.table.facts.replicas).saturating_sub(1);
+        usize::from(needed).min(others.count())
+    }
+
     /// Returns whether every other member last reported all its assigned slots as in sync, and none
     /// as doubtful. All slots count, not only those whose primary is this node, because this node
     /// may become the primary of any of them.
     fn are_all_in_sync(&self, view: &View) -> bool {
-        view.peers().all(|node| self.reports().holds_all(node, view.placement.slots_of(node)))
+        view.peers().all(|node| self.roles.reports().holds_all(node, view.placement.slots_of(node)))
     }
 }
 
@@ -122,12 +129,12 @@ mod tests {
         let shared = node(Arc::clone(&members));
         shared.publish(members);
         let slots: Vec<Slot> = Slot::all().take(2).collect();
-        shared.store.lock(slots[0]).header_mut(slots[0]).copy = SlotCopy::PRIMARY;
-        let link = shared.replication.link(NodeId(1)).unwrap();
+        shared.context.store.lock(slots[0]).header_mut(slots[0]).copy = SlotCopy::PRIMARY;
+        let link = shared.links.link(NodeId(1)).unwrap();
         for slot in &slots {
             link.set_dirty(*slot);
         }
-        let lagging = || shared.lagging(&shared.view()).iter().collect::<Vec<_>>();
+        let lagging = || shared.replication.lagging(&shared.view()).iter().collect::<Vec<_>>();
         assert_eq!(lagging(), slots[..1]);
         let begun = link.dirty_slots().begin_repair(&slots);
         assert_eq!(lagging(), slots[..1]);

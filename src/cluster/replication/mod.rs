@@ -10,59 +10,66 @@
 //!
 //! In reading order:
 //!
-//! - `group`, `queue`: encode an operation's changes, and queue them for each copy.
-//! - `link`, `links`, `peer_health`: the queues and the health of each peer.
-//! - `deliver`, `apply`: send the queues, and apply them on the replica.
-//! - `quorum`: counts a write's acknowledgements.
+//! - `queue`: queues an operation's changes for each copy, on the links of the module `link`.
+//! - `deliver`, `compression`, `apply`: send the queues, and apply them on the replica.
+//! - `chunk_waiters`: writes that wait until a replica has all parts of a large value.
 //! - `followers`: copies outside the replica set.
-//! - `dirty_slots`, `lag`: track the writes that a peer missed.
+//! - `lag`: finds the writes that a peer missed.
 
-// Delivery of writes.
 pub(super) mod apply;
-pub(super) mod deliver;
+pub(super) mod chunk_waiters;
+pub(super) mod compression;
+mod deliver;
 pub(super) mod followers;
-pub(super) mod group;
-pub(super) mod link;
-mod links;
-pub(super) mod peer_health;
-pub(super) mod queue;
-pub(super) mod quorum;
+mod lag;
+mod queue;
 
-// Tracking of missed writes.
-pub(super) mod dirty_slots;
-pub(super) mod lag;
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
-use arc_swap::ArcSwap;
+use crate::cluster::context::NodeContext;
+use crate::cluster::link::ToDrive;
+use crate::cluster::links::Links;
+use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::roles::Roles;
 
-use crate::types::NodeId;
+use chunk_waiters::ChunkWaiters;
+use compression::CompressionPolicy;
 
-use link::Link;
-
-/// The link to each other member, by its id.
-pub(super) type Links = BTreeMap<NodeId, Arc<Link>>;
-
-/// The links from this node to the other members, and their combined state.
+/// Queues the writes of this node's slots, and applies those of other primaries.
 pub(super) struct Replication {
-    links: ArcSwap<Links>,
+    context: Arc<NodeContext>,
+    links: Arc<Links>,
+    observers: Arc<Observers>,
+    roles: Arc<Roles>,
+
     /// Whether a replica may have missed a write. It is updated about once a second.
     incomplete: AtomicBool,
     /// The number of times that a replica reported a missing write of which this node was not
     /// aware.
     gaps: AtomicUsize,
+    pub(super) chunk_waiters: ChunkWaiters,
+    compression: CompressionPolicy,
 }
 
 impl Replication {
-    /// Creates the state of a node that has no links yet.
-    pub(super) fn new() -> Self {
-        Self {
-            links: ArcSwap::default(),
+    pub(super) fn new(
+        context: &Arc<NodeContext>,
+        links: &Arc<Links>,
+        observers: &Arc<Observers>,
+        roles: &Arc<Roles>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            links: Arc::clone(links),
+            observers: Arc::clone(observers),
+            roles: Arc::clone(roles),
             incomplete: AtomicBool::new(true),
-            gaps: AtomicUsize::new(0),
-        }
+            gaps: AtomicUsize::default(),
+            chunk_waiters: ChunkWaiters::default(),
+            compression: CompressionPolicy::default(),
+        })
     }
 
     /// Returns whether a replica may have missed a write. It is updated about once a second.
@@ -79,5 +86,33 @@ impl Replication {
     /// had missed a write.
     pub(super) fn gaps(&self) -> usize {
         self.gaps.load(Ordering::Relaxed)
+    }
+}
+
+/// Sends the replication queues over one thread's connections.
+pub(super) struct Replicator {
+    context: Arc<NodeContext>,
+    roles: Arc<Roles>,
+    calls: Arc<PeerCalls>,
+    replication: Arc<Replication>,
+
+    /// The replication queues that this thread has yet to start sending.
+    pending_queues: Mutex<ToDrive>,
+}
+
+impl Replicator {
+    pub(super) fn new(
+        context: &Arc<NodeContext>,
+        roles: &Arc<Roles>,
+        calls: &Arc<PeerCalls>,
+        replication: &Arc<Replication>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            roles: Arc::clone(roles),
+            calls: Arc::clone(calls),
+            replication: Arc::clone(replication),
+            pending_queues: Mutex::default(),
+        })
     }
 }

@@ -3,34 +3,32 @@
 
 use std::sync::Arc;
 
-use crate::cluster::ClusterState;
 use crate::cluster::fault_injection::Rule;
+use crate::cluster::link::group::Group;
+use crate::cluster::link::quorum::{AckCounter, PendingWrite};
+use crate::cluster::link::{Link, OutgoingGroup, ToDrive};
 use crate::cluster::view::View;
 use crate::config::AcksShortfall;
 use crate::peer::wire::replication;
 use crate::resp::errors;
-use crate::store::Shard;
-use crate::store::Store;
+use crate::store::{Shard, Store};
 use crate::types::Slot;
 
 use super::Replication;
-use super::group::Group;
-use super::link::{Link, OutgoingGroup, ToDrive};
-use super::quorum::{AckCounter, PendingWrite};
 
-impl ClusterState {
+impl Replication {
     /// Returns the error that refuses a write before execution, if too few copies are available and
     /// `cluster.acks_shortfall` forbids writing with fewer.
     pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
-        if self.options.acks_shortfall == AcksShortfall::Accept {
+        if self.context.options.acks_shortfall == AcksShortfall::Accept {
             return None;
         }
-        let view = self.view.load();
-        let needed = usize::from(self.options.acks.needed(view.table.facts.replicas));
+        let view = self.context.view.load();
+        let needed = usize::from(self.context.options.acks.needed(view.table.facts.replicas));
         let replicas = view
             .links(slot)
             .filter(|link| {
-                link.health.is_waited_for() && self.ownership.reports().is_in_sync(link.node, slot)
+                link.health.is_waited_for() && self.roles.reports().is_in_sync(link.node, slot)
             })
             .count();
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
@@ -53,11 +51,11 @@ impl ClusterState {
                 self.queue(view, shard, slot, &Group::of(&item), to_drive);
             }
         }
-        let needed = self.options.acks.needed(view.table.facts.replicas) - 1;
+        let needed = self.context.options.acks.needed(view.table.facts.replicas) - 1;
         // In a single-node cluster there is nothing to send, and nothing to wait for.
         let is_lone = view.table.members.len() == 1 && items.is_empty();
-        if is_lone && self.options.acks_shortfall == AcksShortfall::Accept {
-            self.metrics.cluster.shortfalls.increment(u64::from(needed > 0));
+        if is_lone && self.context.options.acks_shortfall == AcksShortfall::Accept {
+            self.context.metrics.cluster.shortfalls.increment(u64::from(needed > 0));
             return None;
         }
         if needed == 0 || Rule::Acks.is_broken() {
@@ -65,18 +63,18 @@ impl ClusterState {
             return None;
         }
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
-        let followers: Vec<Arc<Link>> = self.replication.followers(view, shard, slot).collect();
+        let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
         let acks = AckCounter::new(needed, count(waiting));
         let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
-        view.links(slot).for_each(|link| queue_for(&self.store, link, outgoing, to_drive));
+        view.links(slot).for_each(|link| queue_for(&self.context.store, link, outgoing, to_drive));
         if !followers.is_empty() {
             let acks = Some(&acks.for_followers(count(followers.len())));
             for link in &followers {
-                queue_for(&self.store, link, OutgoingGroup { acks, ..outgoing }, to_drive);
+                queue_for(&self.context.store, link, OutgoingGroup { acks, ..outgoing }, to_drive);
             }
         }
-        Some(PendingWrite::new(acks, self.op_timeout_for(items.max_bytes())))
+        Some(PendingWrite::new(acks, self.context.op_timeout_for(items.max_bytes())))
     }
 
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.
@@ -91,16 +89,16 @@ impl ClusterState {
     ) {
         let outgoing = OutgoingGroup::unawaited(slot, group);
         for link in view.links(slot) {
-            queue_for(&self.store, link, outgoing, to_drive);
+            queue_for(&self.context.store, link, outgoing, to_drive);
         }
-        for link in self.replication.followers(view, shard, slot) {
-            queue_for(&self.store, &link, outgoing, to_drive);
+        for link in self.followers(view, shard, slot) {
+            queue_for(&self.context.store, &link, outgoing, to_drive);
         }
     }
 }
 
 /// Queues a group for one peer.
-pub(in crate::cluster) fn queue_for(
+pub(super) fn queue_for(
     store: &Store,
     link: &Arc<Link>,
     outgoing: OutgoingGroup<'_>,
@@ -117,20 +115,22 @@ impl Replication {
     /// since entered the replica set; such a node is left out.
     fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
         let all = shard.header(slot).followers.iter().copied();
-        all.filter(move |node| !view.placement.holds(*node, slot)).filter_map(|it| self.link(it))
+        all.filter(move |node| !view.placement.holds(*node, slot))
+            .filter_map(|it| self.links.link(it))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::replication::quorum::{Verdict, acknowledgements};
+    use crate::cluster::link::quorum::{Verdict, acknowledgements};
+    use crate::cluster::state::ClusterState;
     use crate::cluster::tests::{cache_beside, node, table};
     use crate::peer::memory::MemoryNetwork;
     use crate::peer::wire::message::ApplyOutcome;
     use crate::store::SlotCopy;
-    use crate::types::Phase::{Active, Leaving, Paused};
-    use crate::types::{NodeId, Phase};
+    use crate::types::NodeId;
+    use crate::types::Phase::{self, Active, Leaving, Paused};
 
     /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`.
     fn write_with_replica_in(phase: Phase) -> (Arc<ClusterState>, PendingWrite) {
@@ -138,17 +138,23 @@ mod tests {
         let shared = node(members(Active));
         shared.publish(members(Active));
         let slot = Slot::all().find(|it| !shared.view().placement.holds(NodeId(2), *it)).unwrap();
-        shared.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.publish(members(phase));
-        let shard = shared.store.lock(slot);
+        let shard = shared.context.store.lock(slot);
         let group = Group::of_primary(slot, shard.header(slot), replication::ReplicationOp::Equal);
-        let awaited = shared.queue_write(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
+        let awaited = shared.replication.queue_write(
+            &shared.view(),
+            &shard,
+            slot,
+            &group,
+            &mut ToDrive::new(),
+        );
         drop(shard);
         (shared, awaited.unwrap())
     }
 
     fn answer(shared: &ClusterState, node: u128, applied: ApplyOutcome) {
-        let link = shared.replication.link(NodeId(node)).unwrap();
+        let link = shared.links.link(NodeId(node)).unwrap();
         let message = link.take(&mut vec![0], &mut Vec::new()).expect("it was sent the write");
         link.end(&message, Some(&[applied]));
     }
@@ -171,9 +177,12 @@ mod tests {
     async fn a_paused_replica_is_waited_for_until_it_has_ended() {
         let (shared, awaited) = write_with_replica_in(Paused);
         assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
-        let queue = (shared.replication.link(NodeId(1)).unwrap(), 0);
-        let awaited = [awaited.with_timeout(shared.options.call_timeout / 2)];
-        cache_beside(shared, &MemoryNetwork::new()).drive([queue].into_iter().collect());
+        let queue = (shared.links.link(NodeId(1)).unwrap(), 0);
+        let awaited = [awaited.with_timeout(shared.context.options.call_timeout / 2)];
+        cache_beside(shared, &MemoryNetwork::new())
+            .services
+            .replicator
+            .drive([queue].into_iter().collect());
         acknowledgements(&awaited).await;
         assert_eq!(awaited[0].verdict(), Some(Verdict::Short));
     }

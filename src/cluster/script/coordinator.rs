@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::{error_reply, operation_of};
-use crate::cluster::coordinator::owned_call::OwnedCall;
-use crate::cluster::plan::KeySpan;
-use crate::cluster::transaction::{Pace, RunResult, Scope};
-use crate::cluster::{ClusterHandle, CommandCall};
+use crate::cluster::call::owned_call::OwnedCall;
+use crate::cluster::call::plan::KeySpan;
+use crate::cluster::call::{CommandCall, error_reply, operation_of};
+use crate::cluster::program::runner::{Pace, RunResult, Scope};
+use crate::cluster::program::scripts::{EvalArgs, SCRIPTS_BUSY, is_by_hash};
+use crate::cluster::program::steps::is_function_call;
 use crate::command::{CommandSpec, Id};
 use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::operation::{OperationContext, OperationReply};
@@ -16,8 +17,8 @@ use crate::resp::{Proto, errors};
 use crate::ring::slot_of;
 use crate::script::Sha;
 
-use super::function_call::{check_arguments, is_function_call};
-use super::{EvalArgs, is_by_hash};
+use super::ScriptCatalog;
+use super::function_call::check_arguments;
 
 /// The source of a script, as far as this node has it.
 pub(in crate::cluster) enum SourceLookup<'a> {
@@ -36,7 +37,7 @@ pub(in crate::cluster) enum ScriptProbe {
     Ended(OperationReply),
 }
 
-impl ClusterHandle {
+impl ScriptCatalog {
     /// Looks for the source of a script at this node. The error is the text of the reply.
     pub(in crate::cluster) fn known_source<'a>(
         &self,
@@ -50,11 +51,15 @@ impl ClusterHandle {
         }
         EvalArgs::of(call.args)?;
         if !is_by_hash(call.row) {
-            self.shared.scripts.keep_text(named);
+            self.programs.scripts.keep_text(named);
             return Ok(SourceLookup::Inline(named));
         }
         let sha = Sha::parse(named).ok_or(errors::NOSCRIPT)?;
-        Ok(self.shared.scripts.known_text(sha).map_or(SourceLookup::Missing, SourceLookup::Cached))
+        Ok(self
+            .programs
+            .scripts
+            .known_text(sha)
+            .map_or(SourceLookup::Missing, SourceLookup::Cached))
     }
 
     /// Asks the other members for a source that is [`SourceLookup::Missing`].
@@ -102,7 +107,7 @@ impl ClusterHandle {
             *text = self.find_text(sha).await.ok_or(errors::NOSCRIPT)?;
             expanded.insert(sha);
         } else {
-            self.shared.scripts.keep_text(text);
+            self.programs.scripts.keep_text(text);
         }
         Ok(row_with_text(row))
     }
@@ -119,20 +124,20 @@ impl ClusterHandle {
             return Some(ScriptProbe::Keys(KeySpan::Unbound.with_keys(declared.iter().copied())));
         }
         let run = operation_of(call, slot_of(b""));
-        let result = self.shared.run_unlocked(call.row, &run, context, Scope::NoKeys, Pace::Brief);
+        let result =
+            self.executor.run_unlocked(call.row, &run, context, Scope::NoKeys, Pace::Brief);
         self.end_without_keys(result.ok()?, call.proto)
     }
 
     /// Uses a script thread to run a script that declares no keys, until it touches a key.
     pub(in crate::cluster) async fn probe_on_thread(&self, owned: &OwnedCall) -> ScriptProbe {
         let args = owned.command.borrowed_args();
-        let call = owned.call(&args, &self.shared);
+        let call = owned.call(&args, &self.programs.context);
         let run = operation_of(&call, slot_of(b""));
-        let result = self.run_on_thread(call.row, &run, &owned.context, Scope::NoKeys).await;
+        let result =
+            self.transactor.run_on_thread(call.row, &run, &owned.context, Scope::NoKeys).await;
         let probe = result.ok().and_then(|result| self.end_without_keys(result, call.proto));
-        probe.unwrap_or_else(|| {
-            ScriptProbe::Ended(error_reply(call.proto, super::SCRIPTS_BUSY).into())
-        })
+        probe.unwrap_or_else(|| ScriptProbe::Ended(error_reply(call.proto, SCRIPTS_BUSY).into()))
     }
 
     /// Interprets the result of a script that declares no keys. Returns `None` if the script needs
@@ -140,7 +145,7 @@ impl ClusterHandle {
     fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<ScriptProbe> {
         Some(ScriptProbe::Ended(match result {
             RunResult::Complete(completion) => {
-                self.publish(completion.messages);
+                self.executor.publish(completion.messages);
                 OperationReply { bytes: completion.reply.into(), details: completion.details }
             }
             RunResult::OutOfScope(Some(slot)) => {

@@ -7,35 +7,11 @@
 
 use bytes::Bytes;
 
-use crate::cluster::ClusterHandle;
+use crate::cluster::program::scripts::EvalArgs;
 use crate::command::number::parse_integer;
-use crate::command::{CommandSpec, Id};
 use crate::script::Sha;
 
-use super::{EvalArgs, is_by_hash};
-
-/// The second argument of a script command, as its primary receives it.
-#[derive(Clone, Copy)]
-pub(in crate::cluster) struct ScriptSource<'a> {
-    /// The function to call, if `text` is a library.
-    pub(in crate::cluster) function: Option<&'a [u8]>,
-    /// The code, or its hash.
-    pub(in crate::cluster) text: &'a [u8],
-    pub(in crate::cluster) is_hash: bool,
-}
-
-impl<'a> ScriptSource<'a> {
-    pub(in crate::cluster) fn of(row: &CommandSpec, args: &[&'a [u8]]) -> Self {
-        let whole = args.get(1).copied().unwrap_or_default();
-        if !is_function_call(row) {
-            return Self { function: None, text: whole, is_hash: is_by_hash(row) };
-        }
-        let mut parts = whole.splitn(2, |byte| *byte == b'\n');
-        let function = parts.next();
-        let text = parts.next().unwrap_or_default();
-        Self { function, text, is_hash: !text.starts_with(b"#!") }
-    }
-}
+use super::ScriptCatalog;
 
 /// A function that the coordinator has found.
 pub(super) struct Callee {
@@ -55,10 +31,6 @@ impl Callee {
     }
 }
 
-pub(super) const fn is_function_call(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::FCall | Id::FCallRo)
-}
-
 /// Checks the number of keys of a call.
 pub(super) fn check_arguments(args: &[&[u8]]) -> Result<(), &'static str> {
     parse_integer(args.get(2).copied().unwrap_or_default())
@@ -66,10 +38,10 @@ pub(super) fn check_arguments(args: &[&[u8]]) -> Result<(), &'static str> {
     EvalArgs::of(args).map(drop)
 }
 
-impl ClusterHandle {
+impl ScriptCatalog {
     /// Returns a function from this node's registry, if the registry is up to date.
     pub(super) fn known_function(&self, name: &[u8]) -> Option<Callee> {
-        let registry = &self.shared.registry;
+        let registry = &self.registry;
         let libraries = registry.has_caught_up().then(|| registry.libraries())?;
         let (function, library) = libraries.find(name)?;
         Some(Callee { name: function.name.clone(), code: library.code.clone() })
@@ -78,11 +50,11 @@ impl ClusterHandle {
     /// Returns a function. Asks the other members if this node lacks it, because its library may
     /// have been loaded while this node was stalled.
     pub(super) async fn find_function(&self, name: &[u8]) -> Result<Callee, &'static str> {
-        self.wait_for_registry().await?;
+        self.registry_exchange.wait_for_registry().await?;
         if let Some(callee) = self.known_function(name) {
             return Ok(callee);
         }
-        self.refresh_registry().await;
+        self.registry_exchange.refresh_registry().await;
         self.known_function(name).ok_or("ERR Function not found")
     }
 }

@@ -9,10 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::error_reply;
-use crate::cluster::coordinator::owned_call::OwnedCall;
-use crate::cluster::registry::{FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, Libraries};
-use crate::cluster::{ClusterHandle, ClusterState, CommandCall, Port, StartResult};
+use crate::cluster::call::owned_call::OwnedCall;
+use crate::cluster::call::plan::Port;
+use crate::cluster::call::{CommandCall, StartResult, error_reply};
+use crate::cluster::program::Programs;
+use crate::cluster::program::scripts::{NODE_STOPPING, SCRIPTS_BUSY};
+use crate::cluster::registry::libraries::{
+    FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, Libraries,
+};
 use crate::command::function::FunctionInfo;
 use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::limits::LIBRARIES_BYTES_MAX;
@@ -25,7 +29,7 @@ use crate::runtime::clock::within;
 use crate::script::{self, Commands, LoadError, Stop};
 use crate::types::Instant;
 
-use super::{NODE_STOPPING, SCRIPTS_BUSY};
+use super::ScriptCatalog;
 
 /// The time that the top-level code of a library may take, as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -35,14 +39,14 @@ const LOAD_WORK_MAX: usize = 500_000_000;
 
 /// The limits of a library's top-level code.
 struct LoadLimits<'s> {
-    shared: &'s ClusterState,
+    programs: &'s Programs,
     deadline: Option<Instant>,
     work: usize,
 }
 
 impl Commands for LoadLimits<'_> {
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
-        let now = self.shared.clock.now();
+        let now = self.programs.context.clock.now();
         self.work = self.work.saturating_add(work);
         // The deadline is set at the first call of this method, so the time for compiling does not
         // count.
@@ -61,22 +65,22 @@ impl Commands for LoadLimits<'_> {
     }
 }
 
-impl ClusterHandle {
+impl ScriptCatalog {
     /// Starts a subcommand of `FUNCTION`.
     pub(in crate::cluster) fn start_function_subcommand(
-        &self,
+        self: &Arc<Self>,
         call: &CommandCall<'_>,
     ) -> StartResult {
-        let cluster = self.clone();
+        let catalog = Arc::clone(self);
         let call = OwnedCall::of(call, &NO_CONTEXT);
         StartResult::Waiting(Box::pin(async move {
-            let reply = cluster.run_function_subcommand(&call).await;
+            let reply = catalog.run_function_subcommand(&call).await;
             reply.unwrap_or_else(|error| error_reply(call.proto, &error))
         }))
     }
 
     async fn run_function_subcommand(&self, call: &OwnedCall) -> Result<Bytes, String> {
-        self.wait_for_registry().await?;
+        self.registry_exchange.wait_for_registry().await?;
         let may_repeat = call.port == Port::Cluster;
         let append = if may_repeat { InstallPolicy::Repeat } else { InstallPolicy::Append };
         let args = call.command.args.get(2..).unwrap_or_default();
@@ -88,7 +92,7 @@ impl ClusterHandle {
                 }
                 let policy = if options.is_empty() { append } else { InstallPolicy::Replace };
                 let name = script::library_name(code)?;
-                self.shared.registry.libraries().check_name(&name, code, policy)?;
+                self.registry.libraries().check_name(&name, code, policy)?;
                 let code = code.clone();
                 self.install(move || Ok(vec![code]), policy).await?;
                 return encode(call, |reply| reply.bulk(name));
@@ -99,18 +103,22 @@ impl ClusterHandle {
                 self.install(move || sources_in(&payload), policy).await?;
             }
             (Id::FunctionDelete, [name]) => {
-                self.change_libraries(|all| all.plan_delete(&text(name), may_repeat)).await?;
+                self.registry_exchange
+                    .change_libraries(|all| all.plan_delete(&text(name), may_repeat))
+                    .await?;
             }
             (Id::FunctionFlush, [] | [_]) => {
                 let is_mode = |it: &Bytes| matches!(&*it.to_ascii_lowercase(), b"sync" | b"async");
                 if !args.iter().all(is_mode) {
                     return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".to_owned());
                 }
-                self.change_libraries(|all| all.plan_install(&[], InstallPolicy::Flush)).await?;
+                self.registry_exchange
+                    .change_libraries(|all| all.plan_install(&[], InstallPolicy::Flush))
+                    .await?;
             }
-            (Id::FunctionList, _) => return list(&self.shared.registry.libraries(), args, call),
+            (Id::FunctionList, _) => return list(&self.registry.libraries(), args, call),
             (Id::FunctionDump, _) => {
-                let libraries = self.shared.registry.libraries();
+                let libraries = self.registry.libraries();
                 let payload = rdb::libraries_payload(libraries.iter().map(|it| &*it.code));
                 return encode(call, |reply| reply.bulk(payload));
             }
@@ -129,20 +137,20 @@ impl ClusterHandle {
         sources: impl FnOnce() -> Result<Vec<Bytes>, String> + Send + 'static,
         policy: InstallPolicy,
     ) -> Result<(), String> {
-        let scripts = &self.shared.scripts;
+        let scripts = &self.programs.scripts;
         let thread = within(scripts.time_limit(), scripts.wait_for_any_thread()).await;
         let thread = thread.ok_or(SCRIPTS_BUSY)?;
         let compiled =
-            thread.run_unlisted(&self.shared, |shared| compile(shared, &sources()?)).await;
+            thread.run_unlisted(&self.programs, |programs| compile(programs, &sources()?)).await;
         let libraries = compiled.ok_or_else(|| errors::try_again(NODE_STOPPING))??;
-        self.change_libraries(|all| all.plan_install(&libraries, policy)).await
+        self.registry_exchange.change_libraries(|all| all.plan_install(&libraries, policy)).await
     }
 
     /// Reports a function that is running on a script thread. A request on the client port covers
     /// all nodes, and one on the cluster port covers only this node.
     async fn function_stats(&self, call: &OwnedCall) -> Result<Bytes, String> {
         let mut running =
-            self.shared.scripts.describe_function(call.proto, self.shared.clock.now());
+            self.programs.scripts.describe_function(call.proto, self.context.clock.now());
         if running.is_none() && call.port == Port::Client {
             let request = Request::RunningFunction { resp3: call.proto == Proto::Resp3 };
             let answers = self.ask_members(&request).await;
@@ -151,7 +159,7 @@ impl ClusterHandle {
                 _ => None,
             });
         }
-        let libraries: Arc<Libraries> = self.shared.registry.libraries();
+        let libraries: Arc<Libraries> = self.registry.libraries();
         encode(call, |reply| {
             reply.map(2);
             reply.bulk("running_script");
@@ -209,12 +217,12 @@ fn sources_in(payload: &[u8]) -> Result<Vec<Bytes>, String> {
 }
 
 /// Runs the top-level code of each source, to learn its functions.
-fn compile(shared: &ClusterState, sources: &[Bytes]) -> Result<Vec<FunctionLibrary>, String> {
+fn compile(programs: &Programs, sources: &[Bytes]) -> Result<Vec<FunctionLibrary>, String> {
     let mut libraries = Vec::new();
     let mut bytes = 0;
     for code in sources {
         let name = script::library_name(code)?;
-        let mut limits = LoadLimits { shared, deadline: None, work: 0 };
+        let mut limits = LoadLimits { programs, deadline: None, work: 0 };
         let functions = script::inspect(code, LIBRARIES_BYTES_MAX, &mut limits);
         let functions = functions.map_err(|error| match error {
             LoadError::Invalid(text) => text,

@@ -1,13 +1,11 @@
 //! Scripts: `EVAL` and its variants, from the client to the primary of their keys.
 //!
-//! 1. The coordinator (module `coordinator`) finds the script's source code (module `sources`) and
-//!    the slot, and sends the script to the slot's primary like any operation. A script that
-//!    declares no keys runs at the coordinator at first. If it touches a key, it starts again at
-//!    the primary of that key's slot.
-//! 2. The primary (module `primary`) runs the script without locks on a *draft*, a private view of
-//!    the keyspace that buffers its writes. A *long* script, one that would block a shard thread,
-//!    runs on a script thread instead (module `long`). There are two script threads: the main one,
-//!    called "the script thread" below, and a spare one.
+//! 1. The coordinator finds the script's source code and the slot, and sends the script to the
+//!    slot's primary like any operation. A script that declares no keys runs at the coordinator at
+//!    first. If it touches a key, it starts again at the primary of that key's slot.
+//! 2. The primary (`executor::script`) runs the script without locks on a *draft*, a private view
+//!    of the keyspace that buffers its writes. A *long* script, one that would block a shard
+//!    thread, runs on a script thread instead (`transaction::long_script`).
 //! 3. The writes are applied atomically if nothing that the script read has changed. After a
 //!    conflict the script runs again under key locks, which block other writers.
 //!
@@ -16,301 +14,31 @@
 //! or memory limit, loses its uncommitted writes. Writes before `KEYS`, `SCAN` and the like are
 //! committed already, and so are all writes of a script over several slots at cluster level 1.
 //!
-//! `functions` has the subcommands of `FUNCTION`, and `function_call` turns `FCALL` into a script.
-//! `running` lists the functions in progress, and `info` answers a script's `INFO`.
+//! This module has the first step (`coordinator`), and the subcommands of `SCRIPT` (`sources`) and
+//! `FUNCTION` (`functions`). `function_call` turns `FCALL` into a script.
 
-mod coordinator;
+pub(super) mod coordinator;
 mod function_call;
 mod functions;
-mod info;
-mod long;
-mod primary;
-mod running;
 mod sources;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use crate::cluster::context::NodeContext;
+use crate::cluster::executor::SlotExecutor;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::program::Programs;
+use crate::cluster::registry::Registry;
+use crate::cluster::registry::exchange::RegistryExchange;
+use crate::cluster::transaction::Transactor;
 
-use crate::cluster::ClusterState;
-use crate::command::number::parse_integer;
-use crate::command::{CommandSpec, Id};
-use crate::resp::{Proto, errors};
-use crate::runtime::tasks::Executor;
-use crate::script::{SourceCache, Stop};
-use crate::types::Instant;
-
-pub(super) use coordinator::{ScriptProbe, SourceLookup, row_with_text};
-pub(super) use function_call::ScriptSource;
-pub(super) use info::info;
-use running::{RunningFunctions, RunningGuard};
-
-/// The error for a script that timed out while it waited for other scripts.
-pub(super) const SCRIPTS_BUSY: &str =
-    "TRYAGAIN the script timed out while waiting for other scripts (script.time_limit)";
-pub(super) const NODE_STOPPING: &str = "this node is stopping";
-/// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
-/// over several slots.
-const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
-
-/// An upper bound on the units of work, as the interpreter counts them, that any machine does in a
-/// microsecond.
-const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
-
-/// The memory limit of a script on the spare thread is the limit on the main script thread divided
-/// by this number.
-const SPARE_MEMORY_DIVISOR: usize = 4;
-
-/// A node's state for running scripts.
-#[derive(Debug)]
-pub(super) struct Scripts {
-    /// The thread for long scripts.
-    pub(super) thread: Executor,
-    /// The thread for long scripts while the main one is busy, so that a single endless script does
-    /// not block all others. A script that exceeds the lower memory limit of this thread runs again
-    /// on the main script thread.
-    spare_thread: Executor,
-    spare_turn: Semaphore,
-    functions: RunningFunctions,
-    /// The time limit of one script, in microseconds.
-    time_limit: AtomicU64,
-    texts: std::sync::Mutex<SourceCache>,
-    /// The source of the seeds of `math.random`.
-    seeds: AtomicU64,
-    /// Admits one script at a time to the script thread.
-    turn: Semaphore,
-    /// At cluster level 1, limits concurrent scripts over the whole keyspace (index 0), and those
-    /// over several slots (index 1).
-    pub(super) wide: [Semaphore; 2],
-    /// The number of scripts that wait for the script thread or run on it.
-    waiting: AtomicUsize,
-    pub(super) running: AtomicUsize,
-    /// Incremented to stop the running scripts.
-    kills: AtomicU64,
-}
-
-impl Scripts {
-    pub(super) fn new(
-        thread: Executor,
-        spare_thread: Executor,
-        time_limit: Duration,
-        seed: u64,
-    ) -> Self {
-        Self {
-            thread,
-            spare_turn: Semaphore::new(usize::from(matches!(spare_thread, Executor::Thread(_)))),
-            spare_thread,
-            functions: RunningFunctions::default(),
-            time_limit: AtomicU64::new(micros(time_limit)),
-            texts: std::sync::Mutex::default(),
-            seeds: AtomicU64::new(seed),
-            turn: Semaphore::new(1),
-            wide: MULTI_SLOT_CONCURRENCY.map(Semaphore::new),
-            waiting: AtomicUsize::new(0),
-            running: AtomicUsize::new(0),
-            kills: AtomicU64::new(0),
-        }
-    }
-
-    /// Returns the time limit of one script.
-    pub(super) fn time_limit(&self) -> Duration {
-        Duration::from_micros(self.time_limit.load(Ordering::Relaxed))
-    }
-
-    pub(super) fn set_time_limit(&self, limit: Duration) {
-        self.time_limit.store(micros(limit), Ordering::Relaxed);
-    }
-
-    /// Runs `work` on the script thread. Returns `None` if the node is stopping.
-    pub(super) async fn offload<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Option<T> {
-        self.thread.run("gather", work).await
-    }
-
-    /// Returns the seed for the random numbers of one script.
-    pub(super) fn next_seed(&self) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(&self.seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
-    }
-
-    /// Returns whether long scripts have a thread of their own. In a simulation they do not.
-    pub(super) const fn has_own_thread(&self) -> bool {
-        !matches!(self.thread, Executor::Caller)
-    }
-
-    /// Lists a function as running, given the arguments of its call.
-    pub(super) fn enter_function<'w>(
-        &self,
-        words: impl Iterator<Item = &'w [u8]>,
-        now: Instant,
-    ) -> RunningGuard<'_> {
-        self.functions.enter(words, now)
-    }
-
-    /// Encodes the description of a running function, for `FUNCTION STATS`.
-    fn describe_function(&self, proto: Proto, now: Instant) -> Option<Vec<u8>> {
-        self.functions.describe(proto, now)
-    }
-
-    /// Waits until a script thread is free. The spare thread counts only if `may_use_spare` is set.
-    pub(super) async fn wait_for_turn(&self, may_use_spare: bool) -> ThreadPermit<'_> {
-        if may_use_spare { self.wait_for_any_thread().await } else { self.wait_for_thread().await }
-    }
-
-    /// Waits until either script thread is free.
-    pub(super) async fn wait_for_any_thread(&self) -> ThreadPermit<'_> {
-        tokio::select! {
-            biased;
-            main = self.wait_for_thread() => main,
-            spare = self.spare_turn.acquire() => ThreadPermit { _permit: spare.ok(), is_spare: true },
-        }
-    }
-
-    /// Waits until the main script thread is free.
-    pub(super) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
-        ThreadPermit { _permit: self.turn.acquire().await.ok(), is_spare: false }
-    }
-}
-
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The right to use the main or the spare script thread for one run.
-pub(super) struct ThreadPermit<'s> {
-    _permit: Option<SemaphorePermit<'s>>,
-    is_spare: bool,
-}
-
-impl ThreadPermit<'_> {
-    /// Runs a script on the thread of this permit. Returns `None` if the node is stopping.
-    pub(super) async fn run<T: Send + 'static>(
-        self,
-        shared: &Arc<ClusterState>,
-        script: impl FnOnce(&ClusterState) -> T + Send + 'static,
-    ) -> Option<T> {
-        let counted = move |shared: &ClusterState| {
-            let _runs = CounterGuard::on(&shared.scripts.running);
-            script(shared)
-        };
-        self.run_unlisted(shared, counted).await
-    }
-
-    /// Like [`Self::run`], for work that `SCRIPT KILL` does not stop.
-    async fn run_unlisted<T: Send + 'static>(
-        self,
-        shared: &Arc<ClusterState>,
-        work: impl FnOnce(&ClusterState) -> T + Send + 'static,
-    ) -> Option<T> {
-        let scripts = &shared.scripts;
-        let thread = if self.is_spare { &scripts.spare_thread } else { &scripts.thread };
-        let there = Arc::clone(shared);
-        thread.run("script", async move { work(&there) }).await
-    }
-
-    pub(super) const fn is_spare(&self) -> bool {
-        self.is_spare
-    }
-}
-
-/// The arguments of `EVAL`.
-pub(super) struct EvalArgs<'a> {
-    pub(super) keys: &'a [&'a [u8]],
-    pub(super) arguments: &'a [&'a [u8]],
-}
-
-impl<'a> EvalArgs<'a> {
-    pub(super) fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
-        let [_, _, count, rest @ ..] = args else { return Err(errors::SYNTAX) };
-        let count = parse_integer(count).map_err(|_| errors::NOT_AN_INTEGER)?;
-        let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
-        let (keys, arguments) = rest
-            .split_at_checked(count)
-            .ok_or("ERR Number of keys can't be greater than number of args")?;
-        Ok(Self { keys, arguments })
-    }
-}
-
-/// The conditions that stop a long script.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ScriptLimits {
-    /// The value of `Scripts::kills` when the script began. The script stops if that counter
-    /// changes.
-    kills: u64,
-    /// The script's deadline.
-    pub(super) deadline: Instant,
-    /// Whether the script runs on the spare thread.
-    pub(super) is_on_spare: bool,
-}
-
-impl ScriptLimits {
-    /// Returns the script's memory limit, given the limit on the main script thread.
-    pub(super) const fn memory(self, on_main: usize) -> usize {
-        if self.is_on_spare { on_main / SPARE_MEMORY_DIVISOR } else { on_main }
-    }
-}
-
-const fn is_by_hash(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
-}
-
-pub(super) const fn is_read_only(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::FCallRo)
-}
-
-pub(super) const fn stop_error(stop: Stop) -> &'static str {
-    match stop {
-        Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
-        Stop::Memory => errors::SCRIPT_TOO_LARGE,
-        Stop::Killed => errors::SCRIPT_KILLED,
-        Stop::Restart => "ERR BUG: a script asked for a restart",
-    }
-}
-
-/// A guard that increments a counter for as long as it lives.
-pub(super) struct CounterGuard<'c>(&'c AtomicUsize);
-
-impl<'c> CounterGuard<'c> {
-    pub(super) fn on(counter: &'c AtomicUsize) -> Self {
-        counter.fetch_add(1, Ordering::Relaxed);
-        Self(counter)
-    }
-}
-
-impl Drop for CounterGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-impl ClusterState {
-    /// Returns the limits of a script that starts now.
-    pub(super) fn script_limits(&self) -> ScriptLimits {
-        let kills = self.scripts.kills.load(Ordering::Relaxed);
-        ScriptLimits {
-            kills,
-            deadline: self.clock.now() + self.scripts.time_limit(),
-            is_on_spare: false,
-        }
-    }
-
-    /// Checks whether a script may continue. `work` is the number of units of work that the
-    /// interpreter has counted for it.
-    pub(super) fn check_script_limits(
-        &self,
-        work: usize,
-        ScriptLimits { kills, deadline: until, .. }: ScriptLimits,
-    ) -> Result<(), Stop> {
-        if self.scripts.kills.load(Ordering::Relaxed) != kills {
-            return Err(Stop::Killed);
-        }
-        // Bound the work as well as the time, because a simulated clock does not advance while a
-        // script runs.
-        let most = self.scripts.time_limit().as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
-        let is_over = self.clock.now() >= until || work as u128 > most;
-        if is_over { Err(Stop::Time) } else { Ok(()) }
-    }
+/// Finds, loads and removes the cluster's scripts and functions.
+pub(super) struct ScriptCatalog {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) registry: Arc<Registry>,
+    pub(super) registry_exchange: Arc<RegistryExchange>,
+    pub(super) programs: Arc<Programs>,
+    pub(super) executor: Arc<SlotExecutor>,
+    pub(super) transactor: Arc<Transactor>,
 }

@@ -4,14 +4,14 @@
 //! The node that loads a script sends it to all members. A node that missed it asks the others when
 //! a client calls the script by its hash.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 
-use crate::cluster::coordinator::call::error_reply;
-use crate::cluster::{ClusterHandle, ClusterState, CommandCall, StartResult};
+use crate::cluster::call::{CommandCall, StartResult, error_reply};
+use crate::cluster::program::scripts::NODE_STOPPING;
 use crate::command::Id;
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, Response};
@@ -20,31 +20,31 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::tasks::lock;
 use crate::script::{self, Sha};
 
-use super::{NODE_STOPPING, Scripts};
+use super::ScriptCatalog;
 
 /// The number of hashes that one `SCRIPT EXISTS` looks up at a time. Each lookup may call every
 /// peer, and must leave capacity in the lanes for other clients.
 const LOOKUPS_IN_FLIGHT: usize = 64;
 
-impl ClusterHandle {
+impl ScriptCatalog {
     /// Starts a subcommand of `SCRIPT`, or `FUNCTION KILL`.
     pub(in crate::cluster) fn start_script_subcommand(
-        &self,
+        self: &Arc<Self>,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let cache = self.clone();
+        let catalog = Arc::clone(self);
         let proto = call.proto;
         match (call.row.id, call.args) {
             (Id::ScriptLoad, [_, _, text]) => {
                 let text = Bytes::copy_from_slice(text);
-                StartResult::Waiting(Box::pin(async move { cache.load_text(text, proto).await }))
+                StartResult::Waiting(Box::pin(async move { catalog.load_text(text, proto).await }))
             }
             (Id::ScriptExists, [_, _, hashes @ ..]) => {
                 let hashes: Vec<Option<Sha>> = hashes.iter().map(|hash| Sha::parse(hash)).collect();
                 StartResult::Waiting(Box::pin(async move {
                     let found = stream::iter(hashes).map(async |sha| match sha {
-                        Some(sha) => cache.find_text(sha).await.is_some(),
+                        Some(sha) => catalog.find_text(sha).await.is_some(),
                         None => false,
                     });
                     let found: Vec<bool> = found.buffered(LOOKUPS_IN_FLIGHT).collect().await;
@@ -64,7 +64,7 @@ impl ClusterHandle {
                 if mode.len() > 1 || !mode.iter().all(is_mode) {
                     return call.refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option", out);
                 }
-                lock(&self.shared.scripts.texts).clear();
+                lock(&self.programs.scripts.texts).clear();
                 let answers = self.ask_members(&Request::FlushScripts);
                 StartResult::Waiting(Box::pin(async move {
                     answers.await;
@@ -72,7 +72,7 @@ impl ClusterHandle {
                 }))
             }
             _ => {
-                let stopped = self.shared.scripts.kill();
+                let stopped = self.programs.scripts.kill();
                 let answers = self.ask_members(&Request::KillScripts);
                 StartResult::Waiting(Box::pin(async move {
                     let others = answers.await;
@@ -92,7 +92,7 @@ impl ClusterHandle {
         let checked = if text.len() > script::SHORT_MAX {
             let text = text.clone();
             let check = async move { script::check(&text) };
-            self.shared.scripts.thread.run("script check", check).await
+            self.programs.scripts.thread.run("script check", check).await
         } else {
             Some(script::check(&text))
         };
@@ -101,7 +101,7 @@ impl ClusterHandle {
             Some(Err(error)) => return error_reply(proto, &error),
             None => return error_reply(proto, &errors::try_again(NODE_STOPPING)),
         }
-        let sha = self.shared.scripts.keep_text(&text);
+        let sha = self.programs.scripts.keep_text(&text);
         self.ask_members(&Request::KeepScript { text: Raw(&text) }).await;
         let mut out = Vec::new();
         Encoder::new(&mut out, proto).bulk(sha.to_string());
@@ -110,7 +110,7 @@ impl ClusterHandle {
 
     /// Returns a script's source from this node or any other, and caches it locally.
     pub(super) async fn find_text(&self, sha: Sha) -> Option<Bytes> {
-        if let Some(text) = self.shared.scripts.known_text(sha) {
+        if let Some(text) = self.programs.scripts.known_text(sha) {
             return Some(text);
         }
         let asked = Request::FindScript { sha: sha.bytes() };
@@ -121,7 +121,7 @@ impl ClusterHandle {
             _ => None,
         });
         let text = texts.map(Bytes::copy_from_slice).next()?;
-        self.shared.scripts.keep_text(&text);
+        self.programs.scripts.keep_text(&text);
         Some(text)
     }
 
@@ -131,69 +131,39 @@ impl ClusterHandle {
         &self,
         request: &Request<'_>,
     ) -> impl Future<Output = Vec<Bytes>> + Send + use<> {
-        let calls = self.call_each(self.view().peers(), &request.encode(), REPORT_TIMEOUT);
+        let calls =
+            self.calls.call_each(self.context.view().peers(), &request.encode(), REPORT_TIMEOUT);
         // Failed calls are not retried, whatever the request. If a node misses a `KeepScript`, it
         // fetches the source when a client needs it.
         let answers = join_all(calls.into_iter().map(|(_, call)| call));
         async move { answers.await.into_iter().flatten().collect() }
     }
-}
 
-impl ClusterState {
     /// Answers a peer's request about scripts.
     pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
         let answer = match request {
             Request::KeepScript { text } => {
-                self.scripts.keep_text(text.0);
+                self.programs.scripts.keep_text(text.0);
                 Response::Present(true)
             }
             Request::FindScript { sha } => {
-                let text = self.scripts.known_text(Sha::from_bytes(*sha));
+                let text = self.programs.scripts.known_text(Sha::from_bytes(*sha));
                 return Response::Script(text.as_deref().map(Raw)).encode();
             }
             Request::FlushScripts => {
-                lock(&self.scripts.texts).clear();
+                lock(&self.programs.scripts.texts).clear();
                 Response::Present(true)
             }
             Request::RunningFunction { resp3 } => {
                 let proto = if *resp3 { Proto::Resp3 } else { Proto::Resp2 };
-                match self.scripts.describe_function(proto, self.clock.now()) {
+                match self.programs.scripts.describe_function(proto, self.context.clock.now()) {
                     Some(description) => return Response::Reply(Raw(&description)).encode(),
                     None => Response::Present(false),
                 }
             }
-            Request::KillScripts => Response::Present(self.scripts.kill()),
+            Request::KillScripts => Response::Present(self.programs.scripts.kill()),
             _ => Response::Unsupported,
         };
         answer.encode()
-    }
-
-    /// Returns the number of script sources that this node caches, and their size in bytes.
-    pub fn cached_scripts(&self) -> (usize, usize) {
-        lock(&self.scripts.texts).size()
-    }
-}
-
-impl Scripts {
-    /// Caches a source at this node, and returns its hash.
-    pub(super) fn keep_text(&self, text: &[u8]) -> Sha {
-        let sha = Sha::of(text);
-        lock(&self.texts).insert(sha, text);
-        sha
-    }
-
-    /// Returns a source from this node's cache.
-    pub(super) fn known_text(&self, sha: Sha) -> Option<Bytes> {
-        lock(&self.texts).find(sha)
-    }
-
-    /// Stops the running *long* scripts: those that run on the script threads. Returns whether
-    /// there were any.
-    fn kill(&self) -> bool {
-        let runs = self.running.load(Ordering::Relaxed) > 0;
-        if runs {
-            self.kills.fetch_add(1, Ordering::Relaxed);
-        }
-        runs
     }
 }

@@ -13,8 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::ClusterHandle;
+use crate::cluster::context::transfer_time;
+use crate::cluster::executor::queue::LOCKED;
 use crate::cluster::fault_injection::Rule;
+use crate::cluster::locks::table::LEASE;
+use crate::cluster::program::base::BaseValue;
+use crate::cluster::program::steps::WantedKeys;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
 use crate::peer::wire::transaction::{
     FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, StoredValue,
@@ -25,17 +29,11 @@ use crate::ring::slot_of;
 use crate::runtime::tasks::lock;
 use crate::types::{Blocks, Key, NodeId, Slot, WallMillis};
 
-use super::LEASE;
-use super::base::BaseValue;
-use super::queue::LOCKED;
+use super::Transactor;
 use super::rounds::{Envelope, Messenger};
 
 /// The base values of the locked keys: their stored values when the locks were granted.
 pub(super) type LockedValues = BTreeMap<Key, Arc<BaseValue>>;
-
-/// The keys that a program (a command, a script or a `MULTI`) needs, and whether it needs their
-/// values.
-pub(super) type WantedKeys = BTreeMap<Key, bool>;
 
 /// The reason why an attempt has ended without a commit.
 #[derive(Debug)]
@@ -60,7 +58,7 @@ pub(super) struct Leases(Mutex<BTreeMap<Slot, NodeId>>);
 
 /// One attempt.
 pub(super) struct Attempt<'a, 'c> {
-    pub(super) cache: &'c ClusterHandle,
+    pub(super) transactor: &'c Arc<Transactor>,
     pub(super) messenger: &'a mut Messenger<'c>,
     pub(super) id: TransactionId,
     leases: &'a Leases,
@@ -92,10 +90,10 @@ impl Leases {
 
     /// Renews the leases for as long as it is polled. A lost lease is detected at the attempt's
     /// next step.
-    pub(super) async fn keep(&self, cache: &ClusterHandle, id: TransactionId) -> Infallible {
+    pub(super) async fn keep(&self, transactor: &Arc<Transactor>, id: TransactionId) -> Infallible {
         loop {
             tokio::time::sleep(LEASE / 4).await;
-            drop(cache.send_round(id, self.envelopes(&SlotRequest::Renew), Duration::ZERO));
+            drop(transactor.send_round(id, self.envelopes(&SlotRequest::Renew), Duration::ZERO));
         }
     }
 }
@@ -111,21 +109,21 @@ impl From<SlotResponse> for Interruption {
 
 impl<'a, 'c> Attempt<'a, 'c> {
     pub(super) fn new(
-        cache: &'c ClusterHandle,
+        transactor: &'c Arc<Transactor>,
         messenger: &'a mut Messenger<'c>,
         leases: &'a Leases,
         mode: LockMode,
         is_local: bool,
     ) -> Self {
         Self {
-            cache,
+            transactor,
             messenger,
-            id: cache.shared.transactions.next_id(),
+            id: transactor.transactions.next_id(),
             leases,
             mode,
             is_local,
             values: Arc::default(),
-            permit: cache.shared.transient_memory.empty_permit(),
+            permit: transactor.context.transient_memory.empty_permit(),
             waited: Duration::ZERO,
         }
     }
@@ -140,11 +138,10 @@ impl<'a, 'c> Attempt<'a, 'c> {
 
     /// Locks all wanted keys that are not locked yet.
     pub(super) async fn acquire(&mut self, wanted: &WantedKeys) -> Result<(), Interruption> {
-        let shared = &self.cache.shared;
-        let contention = &shared.transactions.contention;
+        let contention = &self.transactor.transactions.contention;
         loop {
             let mut pending = self.pending(wanted.iter());
-            let now = shared.clock.wall();
+            let now = self.transactor.context.clock.wall();
             let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
             // Choose a slot whose locks to wait for in its queue, without first trying to get them
             // at once. If only one slot is left to lock, that costs no extra round trip. Otherwise
@@ -204,7 +201,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
     /// Returns the node to ask for each slot: the one that has granted its locks, if any has.
     async fn locate(&mut self, slots: &[Slot]) -> Vec<NodeId> {
         if self.is_local {
-            return vec![self.cache.shared.options.me; slots.len()];
+            return vec![self.transactor.context.options.me; slots.len()];
         }
         let mut nodes = self.messenger.locate(slots).await;
         let leases = lock(&self.leases.0);
@@ -215,7 +212,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
     }
 
     fn lock_request(&self, slot: Slot, keys: Vec<KeyRequest>) -> LockRequest {
-        let view = self.cache.shared.view.load();
+        let view = self.transactor.context.view.load();
         let has_copy = self.is_local || view.placement.holds(view.me, slot);
         let extends = lock(&self.leases.0).contains_key(&slot);
         LockRequest { mode: self.mode, extends, has_copy, keys }
@@ -235,7 +232,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let request = SlotRequest::Lock(self.lock_request(*slot, keys.clone()));
             Envelope { slot: *slot, node: *node, request }
         });
-        let round = self.cache.send_round(self.id, envelopes.collect(), Duration::ZERO);
+        let round = self.transactor.send_round(self.id, envelopes.collect(), Duration::ZERO);
         let responses = round.responses().await;
         let mut busy = None;
         let mut failure = None;
@@ -254,11 +251,11 @@ impl<'a, 'c> Attempt<'a, 'c> {
         slot: Slot,
         keys: Vec<KeyRequest>,
     ) -> Result<(), Interruption> {
-        let clock = &self.cache.shared.clock;
+        let clock = &self.transactor.context.clock;
         let node = self.locate(&[slot]).await[0];
         let request = self.lock_request(slot, keys.clone());
         let since = clock.now();
-        let response = self.cache.wait_for_lock(self.id, slot, node, request).await;
+        let response = self.transactor.wait_for_lock(self.id, slot, node, request).await;
         self.waited += clock.now().saturating_since(since);
         self.note_lock(slot, node, keys, response).map_err(|response| match response {
             SlotResponse::Busy => Interruption::Refused(errors::try_again(LOCKED)),
@@ -283,7 +280,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             SlotResponse::Values(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
-        let store = &self.cache.shared.store;
+        let store = &self.transactor.context.store;
         let values = Arc::make_mut(&mut self.values);
         for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {
             let base = Arc::new(BaseValue::new(store, slot, &key, stored));
@@ -300,7 +297,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         if envelopes.is_empty() {
             return Ok(());
         }
-        let responses = self.cache.send_round(self.id, envelopes, Duration::ZERO).responses().await;
+        let responses =
+            self.transactor.send_round(self.id, envelopes, Duration::ZERO).responses().await;
         // A release whose outcome is unknown may still arrive, and would then end the locks that
         // this attempt is granted next. So give up the attempt.
         if responses.contains(&SlotResponse::Unconfirmed) {
@@ -342,11 +340,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         // A command that needed a missing block may read the whole value, so the timeout must allow
         // for transferring all of it.
         let max_bytes = bases.iter().map(|base| base.bytes()).sum();
-        let round = self.cache.send_round(
-            self.id,
-            envelopes,
-            crate::cluster::state::transfer_time(max_bytes),
-        );
+        let round = self.transactor.send_round(self.id, envelopes, transfer_time(max_bytes));
         for (base, response) in bases.into_iter().zip(round.responses().await) {
             let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };
             for (number, block) in blocks {
@@ -359,6 +353,6 @@ impl<'a, 'c> Attempt<'a, 'c> {
     /// Discards the intents and releases the locks, without waiting for the answers.
     pub(super) fn abort(&self) {
         let envelopes = self.leases.envelopes(&SlotRequest::Abort);
-        drop(self.cache.send_round(self.id, envelopes, Duration::ZERO));
+        drop(self.transactor.send_round(self.id, envelopes, Duration::ZERO));
     }
 }

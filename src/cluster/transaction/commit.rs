@@ -11,14 +11,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::cluster::context::transfer_time;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::state::transfer_time;
+use crate::cluster::program::draft::SlotWrites;
 use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::types::{NodeId, Slot, WallMillis};
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
-use super::draft::SlotWrites;
 use super::rounds::Envelope;
 
 /// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
@@ -39,15 +39,17 @@ impl Attempt<'_, '_> {
         mut locks: BTreeMap<Slot, LockRequest>,
         now: WallMillis,
     ) -> Result<(), Interruption> {
-        let shared = &self.cache.shared;
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
-        let _room = shared.transient_memory.charge(2 * bytes);
+        let _room = self.transactor.context.transient_memory.charge(2 * bytes);
         // Choose the home. Prefer the slot with the largest writes, because the home stores its
         // intent last, so its writes wait in the ledger for the shortest time. Among similar sizes
         // prefer a slot on this node, which saves a round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
-            (writes.len() / HOME_SIZE_STEP, leases.get(*slot) == Some(&shared.options.me))
+            (
+                writes.len() / HOME_SIZE_STEP,
+                leases.get(*slot) == Some(&self.transactor.context.options.me),
+            )
         };
         let home = writes.iter().max_by_key(rank).map(|(slot, _)| *slot);
         let Some((home, own)) = home.and_then(|home| writes.remove_entry(&home)) else {
@@ -75,7 +77,11 @@ impl Attempt<'_, '_> {
             writes: own.view(now).encode(),
         };
         let envelope = Envelope { slot: home, node: home_node, request };
-        let round = self.cache.send_round(self.id, vec![envelope], shared.options.op_timeout / 2);
+        let round = self.transactor.send_round(
+            self.id,
+            vec![envelope],
+            self.transactor.context.options.op_timeout / 2,
+        );
         let response = round.responses().await.pop().unwrap_or(SlotResponse::Unconfirmed);
         self.messenger.note(home, home_node, &response);
         match response {
@@ -102,14 +108,17 @@ impl Attempt<'_, '_> {
     /// Sends the requests of one step of the transaction. Fails unless all of them succeed.
     async fn confirm(&mut self, envelopes: Vec<Envelope>) -> Result<(), Interruption> {
         let targets: Vec<(Slot, NodeId)> = envelopes.iter().map(|it| (it.slot, it.node)).collect();
-        let shared = &self.cache.shared;
-        let extra_time = shared.options.call_timeout;
-        let responses = self.cache.send_round(self.id, envelopes, extra_time).responses().await;
+        let extra_time = self.transactor.context.options.call_timeout;
+        let responses =
+            self.transactor.send_round(self.id, envelopes, extra_time).responses().await;
         let mut result = Ok(());
         for ((slot, node), response) in targets.into_iter().zip(responses) {
             self.messenger.note(slot, node, &response);
             if response == SlotResponse::Busy {
-                shared.transactions.contention.note_busy(slot, shared.clock.wall());
+                self.transactor
+                    .transactions
+                    .contention
+                    .note_busy(slot, self.transactor.context.clock.wall());
             }
             let is_done = matches!(response, SlotResponse::Done | SlotResponse::Values(_));
             if !is_done && !matches!(result, Err(Interruption::Refused(_))) {
@@ -121,9 +130,9 @@ impl Attempt<'_, '_> {
 
     /// Returns `Ok` if an unanswered commit turns out to have succeeded.
     async fn learn_outcome(&mut self, home: Slot, has_record: bool) -> Result<(), Interruption> {
-        let shared = &self.cache.shared;
-        let deadline = shared.clock.now() + shared.options.op_timeout;
-        while has_record && shared.clock.now() < deadline {
+        let deadline =
+            self.transactor.context.clock.now() + self.transactor.context.options.op_timeout;
+        while has_record && self.transactor.context.clock.now() < deadline {
             match self.messenger.resolve(self.id, home).await {
                 Some(true) => return Ok(()),
                 // Either the transaction has not committed, or the primaries have already applied
@@ -155,10 +164,10 @@ impl Attempt<'_, '_> {
         let mut slots: Vec<Slot> = written.iter().map(|envelope| envelope.slot).collect();
         let home_node = written.iter().find(|it| it.slot == home).map(|it| it.node);
         written.append(&mut read);
-        let round = self.cache.send_round(self.id, written, extra_time);
+        let round = self.transactor.send_round(self.id, written, extra_time);
         let Some(home_node) = home_node else { return };
         let mut responses = round.responses().await;
-        let clock = &self.cache.shared.clock;
+        let clock = &self.transactor.context.clock;
         let deadline = clock.now() + FAILOVER_TIMEOUT;
         for retry in 0.. {
             let mut done = responses.iter().map(|response| *response == SlotResponse::Done);
@@ -175,6 +184,6 @@ impl Attempt<'_, '_> {
             responses = self.messenger.broadcast(self.id, &slots, &SlotRequest::Finish).await;
         }
         let forget = Envelope { slot: home, node: home_node, request: SlotRequest::Forget };
-        drop(self.cache.send_round(self.id, vec![forget], Duration::ZERO));
+        drop(self.transactor.send_round(self.id, vec![forget], Duration::ZERO));
     }
 }

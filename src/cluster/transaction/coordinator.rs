@@ -7,9 +7,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use crate::cluster::coordinator::call::{ReplyOptions, error_reply};
-use crate::cluster::script::{CounterGuard, NODE_STOPPING, ScriptLimits, stop_error};
-use crate::cluster::{ClusterHandle, CommandOrder, Port};
+use crate::cluster::call::ordering::CommandOrder;
+use crate::cluster::call::plan::Port;
+use crate::cluster::call::standalone::run_standalone;
+use crate::cluster::call::{ReplyOptions, error_reply};
+use crate::cluster::executor::queue::LOCKED;
+use crate::cluster::locks::table::LEASE;
+use crate::cluster::program::Programs;
+use crate::cluster::program::base::BaseValue;
+use crate::cluster::program::draft::Source;
+use crate::cluster::program::history::{History, Record, as_scan};
+use crate::cluster::program::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
+use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING, ScriptLimits, stop_error};
+use crate::cluster::program::steps::{Program, WantedKeys, declared_keys, walks_values};
 use crate::command::OwnedCommand;
 use crate::command::transaction::has_script;
 use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
@@ -20,14 +30,9 @@ use crate::runtime::clock::within;
 use crate::script::Stop;
 use crate::types::{Blocks as _, Instant, Key, Slot, WallMillis};
 
-use super::attempt::{Attempt, Interruption, Leases, LockedValues, WantedKeys};
-use super::base::BaseValue;
-use super::draft::Source;
-use super::history::{History, Record, as_scan};
-use super::program::{Program, declared_keys, walks_values};
-use super::queue::LOCKED;
+use super::Transactor;
+use super::attempt::{Attempt, Interruption, Leases, LockedValues};
 use super::rounds::Messenger;
-use super::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
 
 /// The first pause before another attempt, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
@@ -57,7 +62,7 @@ pub(in crate::cluster) enum Failure {
 
 /// One program in flight.
 struct Coordinator<'c> {
-    cache: &'c ClusterHandle,
+    transactor: &'c Arc<Transactor>,
     program: Arc<Program>,
     scope: Scope,
     mode: LockMode,
@@ -135,14 +140,14 @@ impl Failure {
     }
 }
 
-impl ClusterHandle {
+impl Transactor {
     /// Runs a program over any keys as a transaction, and returns its reply.
     pub(in crate::cluster) async fn run_transaction(
-        &self,
+        self: &Arc<Self>,
         program: Program,
         order: &CommandOrder,
     ) -> OperationReply {
-        let deadline = self.shared.clock.now() + self.shared.transaction_timeout();
+        let deadline = self.context.clock.now() + self.transactions.transaction_timeout();
         let mut coordinator = Box::new(Coordinator::new(self, program, Scope::Cluster, deadline));
         let result = Box::pin(coordinator.run()).await;
         let program = &coordinator.program;
@@ -151,8 +156,8 @@ impl ClusterHandle {
     }
 
     /// Runs a program under locks in a slot of which this node is the primary.
-    pub(in crate::cluster) async fn run_locked(
-        &self,
+    pub(super) async fn run_locked(
+        self: &Arc<Self>,
         program: Program,
         slot: Slot,
         deadline: Instant,
@@ -162,19 +167,23 @@ impl ClusterHandle {
 }
 
 impl<'c> Coordinator<'c> {
-    fn new(cache: &'c ClusterHandle, program: Program, scope: Scope, deadline: Instant) -> Self {
-        let shared = &cache.shared;
+    fn new(
+        transactor: &'c Arc<Transactor>,
+        program: Program,
+        scope: Scope,
+        deadline: Instant,
+    ) -> Self {
         let (wanted, mode) = program.with_step(declared_keys);
         let is_script = program.with_step(|step| has_script(step.row, step.args));
         Self {
-            cache,
+            transactor,
             program: Arc::new(program),
             scope,
             mode,
             pace: if is_script { Pace::Brief } else { Pace::Plain },
-            limits: shared.script_limits(),
+            limits: transactor.programs.script_limits(),
             deadline,
-            random_seed: shared.scripts.next_seed(),
+            random_seed: transactor.programs.scripts.next_seed(),
             now: WallMillis(0),
             is_blind: !is_script && !wanted.values().any(|wants_value| *wants_value),
             is_heavy: false,
@@ -188,10 +197,9 @@ impl<'c> Coordinator<'c> {
     }
 
     async fn run(&mut self) -> Result<OperationReply, Failure> {
-        let shared = &self.cache.shared;
-        let _running = CounterGuard::on(shared.transactions.running());
-        let metrics = &shared.metrics.transactions;
-        let permit = within(self.time_left(), shared.transactions.permits.acquire()).await;
+        let _running = CounterGuard::on(self.transactor.transactions.running());
+        let metrics = &self.transactor.context.metrics.transactions;
+        let permit = within(self.time_left(), self.transactor.transactions.permits.acquire()).await;
         let result = match permit {
             Some(_permit) => self.run_to_end().await,
             None => Err(Interruption::Retry(LOCKED)),
@@ -203,7 +211,7 @@ impl<'c> Coordinator<'c> {
             }
             Err(Interruption::Unknown(why)) => {
                 metrics.unknown.increment(1);
-                shared.metrics.cluster.outcome_unknown.increment(1);
+                self.transactor.context.metrics.cluster.outcome_unknown.increment(1);
                 return Err(Failure::Error(errors::outcome_unknown(why)));
             }
             Err(Interruption::Retry(_)) if self.has_lost_slot() => return Err(Failure::NotPrimary),
@@ -219,18 +227,18 @@ impl<'c> Coordinator<'c> {
     }
 
     async fn run_to_end(&mut self) -> Result<OperationReply, Interruption> {
-        let mut messenger = Messenger::new(self.cache);
+        let mut messenger = Messenger::new(self.transactor);
         loop {
             let (completion, has_written) = self.run_attempts(&mut messenger).await?;
             self.has_written |= has_written;
-            self.cache.publish(completion.messages);
+            self.transactor.executor.publish(completion.messages);
             let Some(Checkpoint { records, next }) = completion.checkpoint else {
                 return Ok(OperationReply {
                     bytes: completion.reply.into(),
                     details: completion.details,
                 });
             };
-            self.cache.shared.metrics.transactions.splits.increment(u64::from(has_written));
+            self.transactor.context.metrics.transactions.splits.increment(u64::from(has_written));
             let history = Arc::make_mut(&mut self.history);
             for record in records {
                 history.push(record);
@@ -245,13 +253,13 @@ impl<'c> Coordinator<'c> {
     }
 
     fn time_left(&self) -> Duration {
-        self.deadline.saturating_since(self.cache.shared.clock.now())
+        self.deadline.saturating_since(self.transactor.context.clock.now())
     }
 
     /// Returns whether the program is confined to one slot, and this node is no longer that slot's
     /// primary.
     fn has_lost_slot(&self) -> bool {
-        matches!(self.scope, Scope::Slot(slot) if self.cache.shared.own_term(slot) == 0)
+        matches!(self.scope, Scope::Slot(slot) if self.transactor.context.own_term(slot) == 0)
     }
 
     /// Makes attempts until one commits, one fails without permitting a retry, or the time for
@@ -261,21 +269,20 @@ impl<'c> Coordinator<'c> {
         &mut self,
         messenger: &mut Messenger<'c>,
     ) -> Result<(Completion, bool), Interruption> {
-        let cache = self.cache;
-        let shared = &self.cache.shared;
+        let transactor = self.transactor;
         let mut pause = Duration::ZERO;
         let mut retries_until = None;
         loop {
             let leases = Leases::default();
-            let began = shared.clock.now();
+            let began = self.transactor.context.clock.now();
             let is_local = self.scope != Scope::Cluster;
-            let mut attempt = Attempt::new(cache, messenger, &leases, self.mode, is_local);
+            let mut attempt = Attempt::new(transactor, messenger, &leases, self.mode, is_local);
             let id = attempt.id;
             let until = self.limits.deadline;
             let result = tokio::select! {
                 biased;
                 result = self.run_attempt(&mut attempt) => result,
-                never = leases.keep(cache, id) => match never {},
+                never = leases.keep(transactor, id) => match never {},
             };
             self.waited += attempt.waited;
             if matches!(
@@ -285,19 +292,21 @@ impl<'c> Coordinator<'c> {
                 attempt.abort();
             }
             let Err(Interruption::Retry(_)) = result else { return result };
-            let now = shared.clock.now();
-            let retries_until = *retries_until.get_or_insert(now + shared.options.op_timeout);
+            let now = self.transactor.context.clock.now();
+            let retries_until =
+                *retries_until.get_or_insert(now + self.transactor.context.options.op_timeout);
             if now >= retries_until.min(self.deadline) || self.has_lost_slot() {
                 return result;
             }
-            shared.metrics.transactions.retries.increment(1);
+            self.transactor.context.metrics.transactions.retries.increment(1);
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
             pause = (pause * 2).clamp(PAUSES.0, PAUSES.1);
             // The duration of an interrupted attempt does not count towards the script's time
             // limit.
-            self.limits.deadline = until + shared.clock.now().saturating_since(began);
+            self.limits.deadline =
+                until + self.transactor.context.clock.now().saturating_since(began);
         }
     }
 
@@ -323,8 +332,7 @@ impl<'c> Coordinator<'c> {
     /// Runs the program without any stored value. Returns `None` if the program depends on a stored
     /// value, writes nothing, or would probably have to wait for a lock.
     fn run_blind(&self) -> Option<Completion> {
-        let shared = &self.cache.shared;
-        let now = self.cache.shared.clock.wall();
+        let now = self.transactor.context.clock.wall();
         let Self { random_seed, pace, scope, .. } = *self;
         let (Program { proto, reply_limit: room, .. }, history) = (&*self.program, &*self.history);
         let proto = *proto;
@@ -341,9 +349,11 @@ impl<'c> Coordinator<'c> {
             reply_limit: room,
         };
         let mut source = BlindSource(Arc::new(BaseValue::unknown()));
-        let result = self.program.with_step(|step| shared.run_program(step, &mut source, options));
+        let result = self
+            .program
+            .with_step(|step| self.transactor.programs.run_program(step, &mut source, options));
         let RunResult::Complete(completion) = result else { return None };
-        let is_busy = |slot: &Slot| shared.transactions.contention.is_busy(*slot, now);
+        let is_busy = |slot: &Slot| self.transactor.transactions.contention.is_busy(*slot, now);
         let is_blind = completion.reads.is_empty() && !completion.writes.is_empty();
         (is_blind && !completion.writes.keys().any(is_busy)).then_some(completion)
     }
@@ -354,23 +364,24 @@ impl<'c> Coordinator<'c> {
         &mut self,
         attempt: &mut Attempt<'_, 'c>,
     ) -> Result<Completion, Interruption> {
-        let shared = &self.cache.shared;
         let refused = |error: &str| Err(Interruption::Refused(error.to_owned()));
         loop {
             let waited = attempt.waited;
             attempt.acquire(&self.wanted).await?;
             self.limits.deadline += attempt.waited.saturating_sub(waited);
-            if !matches!(self.pace, Pace::Plain) && shared.clock.now() >= self.limits.deadline {
+            if !matches!(self.pace, Pace::Plain)
+                && self.transactor.context.clock.now() >= self.limits.deadline
+            {
                 return refused(stop_error(Stop::Time));
             }
-            let wall = shared.clock.wall();
+            let wall = self.transactor.context.clock.wall();
             if wall.saturating_since(self.now) > TIME_KEPT_MILLIS {
                 self.now = wall;
             }
             match self.run_once(attempt).await? {
                 RunResult::Complete(completion) => return Ok(completion),
                 RunResult::Incomplete(missing) => {
-                    shared.metrics.transactions.reruns.increment(1);
+                    self.transactor.context.metrics.transactions.reruns.increment(1);
                     let is_short = (1..=2).contains(&missing.keys.len());
                     self.short_runs = if is_short { self.short_runs + 1 } else { 0 };
                     if self.short_runs >= SHORT_RUNS_MAX && matches!(self.pace, Pace::Brief) {
@@ -395,19 +406,18 @@ impl<'c> Coordinator<'c> {
 
     /// Runs the program once on the locked values.
     async fn run_once(&mut self, attempt: &mut Attempt<'_, 'c>) -> Result<RunResult, Interruption> {
-        let shared = &self.cache.shared;
         let mut thread = None;
         if matches!(self.pace, Pace::Plain) && !self.is_heavy {
             let bytes: usize = attempt.values().values().map(|base| base.bytes()).sum();
             self.is_heavy = bytes > HEAVY_BYTES && self.program.with_step(walks_values);
         }
         if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
-            let since = shared.clock.now();
+            let since = self.transactor.context.clock.now();
             let may_use_spare = !self.is_heavy && !self.needs_main_thread;
-            let permit = shared.scripts.wait_for_turn(may_use_spare).await;
+            let permit = self.transactor.programs.scripts.wait_for_turn(may_use_spare).await;
             self.limits.is_on_spare = permit.is_spare();
             thread = Some(permit);
-            self.limits.deadline += shared.clock.now().saturating_since(since);
+            self.limits.deadline += self.transactor.context.clock.now().saturating_since(since);
         }
         if let Pace::Long(limits) = &mut self.pace {
             *limits = self.limits;
@@ -416,7 +426,7 @@ impl<'c> Coordinator<'c> {
         let history = Arc::clone(&self.history);
         let Self { now, random_seed, pace, scope, .. } = *self;
         let mut source = LockedSource { values: Arc::clone(attempt.values()), line: None };
-        let run = move |shared: &crate::cluster::ClusterState, source: &mut LockedSource| {
+        let run = move |programs: &Programs, source: &mut LockedSource| {
             let Program { proto, reply_limit: room, .. } = *program;
             let history = &history;
             let options = RunOptions {
@@ -430,14 +440,14 @@ impl<'c> Coordinator<'c> {
                 proto,
                 reply_limit: room,
             };
-            program.with_step(|step| shared.run_program(step, source, options))
+            program.with_step(|step| programs.run_program(step, source, options))
         };
         let Some(thread) = thread else {
-            let since = shared.clock.now();
-            let result = run(shared, &mut source);
+            let since = self.transactor.context.clock.now();
+            let result = run(&self.transactor.programs, &mut source);
             // Leases cannot be renewed while a program occupies this thread. So if this run of a
             // program without scripts was slow, further runs use the script thread.
-            let is_slow = shared.clock.now().saturating_since(since) > super::LEASE / 4;
+            let is_slow = self.transactor.context.clock.now().saturating_since(since) > LEASE / 4;
             self.is_heavy = is_slow && matches!(pace, Pace::Plain);
             return Ok(result);
         };
@@ -448,7 +458,8 @@ impl<'c> Coordinator<'c> {
         // thread of their own, which they lack in a simulation.
         let (requests, mut receiver) = tokio::sync::mpsc::channel(1);
         let (answers, values) = mpsc::sync_channel(1);
-        let waits = self.short_runs >= SHORT_RUNS_MAX && shared.scripts.has_own_thread();
+        let waits =
+            self.short_runs >= SHORT_RUNS_MAX && self.transactor.programs.scripts.has_own_thread();
         source.line = waits.then_some(KeyChannel { requests, values });
         let serve_keys = async {
             let answers = answers;
@@ -458,7 +469,7 @@ impl<'c> Coordinator<'c> {
                     answers.try_send(attempt.extend(key, wants_value).await);
             }
         };
-        let run = thread.run(shared, move |shared| run(shared, &mut source));
+        let run = thread.run(&self.transactor.programs, move |programs| run(programs, &mut source));
         tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(NODE_STOPPING))
     }
 
@@ -474,9 +485,10 @@ impl<'c> Coordinator<'c> {
             sent.extend(["count".into(), self.history.page_count(scan).to_string().into()]);
         }
         let options = ReplyOptions { proto, port: Port::Client, reply_limit: room };
-        let mut reply = self
-            .cache
-            .run_standalone(row, db, &sent, options, ClusterHandle::start_keyspace_command)
+        let mut reply =
+            run_standalone(&self.transactor.context, row, db, &sent, options, |call, out| {
+                self.transactor.keyspace.start_keyspace_command(call, out)
+            })
             .await;
         // These two errors are not passed to the script, which could not handle them: the command
         // may or may not have written.
@@ -492,7 +504,7 @@ impl<'c> Coordinator<'c> {
             let history = Arc::make_mut(&mut self.history);
             let mut portion = Vec::new();
             let mut encoder = Encoder::new(&mut portion, proto);
-            if history.begin_page(&self.cache.shared.store, db, &scan, &reply, &mut encoder) {
+            if history.begin_page(&self.transactor.context.store, db, &scan, &reply, &mut encoder) {
                 reply = portion.into();
             }
         }

@@ -8,19 +8,19 @@
 //! deletes the commit record.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::cluster::locks::ledger;
 use crate::hlc;
 use crate::metrics::level;
 use crate::peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 use crate::runtime::tasks::{self, lock};
 use crate::types::{Slot, SlotSet};
 
-use super::ledger;
 use super::rounds::Messenger;
+use super::{Transactions, Transactor};
 
 /// The age from which an orphan is reported. This age exceeds the duration of a failover of the
 /// orphan's home slot.
@@ -72,29 +72,26 @@ struct Survey {
     intents: usize,
 }
 
-impl ClusterState {
+impl Transactions {
     /// Returns the oldest orphan in the slots of which this node is the primary, if its age is at
     /// least `STALLED_AFTER`.
-    pub fn stalled_intent(&self) -> Option<StalledIntent> {
-        lock(&self.transactions.intent_recovery.0)
-            .oldest
-            .filter(|oldest| oldest.age >= STALLED_AFTER)
+    pub(in crate::cluster) fn stalled_intent(&self) -> Option<StalledIntent> {
+        lock(&self.intent_recovery.0).oldest.filter(|oldest| oldest.age >= STALLED_AFTER)
     }
 
     /// Ends the expired leases of a slot, and adds its orphans to the survey.
     fn survey(&self, slot: Slot, survey: &mut Survey) {
-        let now = self.clock.now();
-        let wall = self.clock.wall();
-        let mut shard = self.store.lock(slot);
+        let now = self.context.clock.now();
+        let wall = self.context.clock.wall();
+        let mut shard = self.context.store.lock(slot);
         let ids: Vec<TransactionId> =
             ledger::records(ledger::value(&shard, slot)).iter().map(|record| record.id).collect();
-        let leased: Vec<bool> =
-            self.transactions.with_locks(&self.store, &mut shard, slot, |locks| {
-                let expired = locks.release_expired(now);
-                self.metrics.transactions.leases_expired.increment(expired as u64);
-                survey.locked_keys += locks.locked_keys();
-                ids.iter().map(|id| locks.has_lease(*id)).collect()
-            });
+        let leased: Vec<bool> = self.key_locks.with_locks(&mut shard, slot, |locks| {
+            let expired = locks.release_expired(now);
+            self.context.metrics.transactions.leases_expired.increment(expired as u64);
+            survey.locked_keys += locks.locked_keys();
+            ids.iter().map(|id| locks.has_lease(*id)).collect()
+        });
         if !shard.header(slot).copy.is_primary() {
             return;
         }
@@ -118,52 +115,51 @@ impl ClusterState {
     }
 }
 
-impl ClusterHandle {
+impl Transactor {
     /// Ends expired leases, fails requests that have waited too long for a lock, and drops expired
     /// tickets (under which responses are kept until another node collects them). Then starts to
     /// resolve orphans. The ledgers of slots whose primary this node has just become are always
     /// found. With `searches_all`, ledgers that arrived through a repair are found too.
-    pub(in crate::cluster) fn maintain_transactions(&self, searches_all: bool) {
-        let shared = &self.shared;
-        let recovery = &shared.transactions.intent_recovery.0;
-        let revision = shared.ownership.reports().revision();
+    pub(in crate::cluster) fn maintain_transactions(self: &Arc<Self>, searches_all: bool) {
+        let recovery = &self.transactions.intent_recovery.0;
+        let revision = self.roles.reports().revision();
         let (mut slots, has_new_roles) = {
             let state = &mut *lock(recovery);
             (state.watched.clone(), std::mem::replace(&mut state.revision, revision) != revision)
         };
         if searches_all || has_new_roles {
-            slots.union_with(&shared.store.served_ledgers());
+            slots.union_with(&self.context.store.served_ledgers());
         }
-        for slot in shared.transactions.locks.slots() {
+        for slot in self.key_locks.table.slots() {
             slots.insert(slot);
         }
-        shared.transactions.tickets.expire(shared.clock.now(), shared.options.call_timeout);
+        self.key_locks.tickets.expire(self.context.clock.now(), self.context.options.call_timeout);
         let mut survey = Survey::default();
         for slot in slots.iter() {
-            shared.survey(slot, &mut survey);
-            self.drain(slot);
-            self.expire_waiters(slot);
+            self.transactions.survey(slot, &mut survey);
+            self.executor.drain(slot);
+            self.executor.expire_waiters(slot);
         }
-        let metrics = &shared.metrics.transactions;
+        let metrics = &self.context.metrics.transactions;
         metrics.locked_keys.set(level(survey.locked_keys));
         metrics.intents.set(level(survey.intents));
         metrics.orphan_age.set(survey.oldest.map_or(0.0, |oldest| oldest.age.as_secs_f64()));
-        shared.transactions.unacknowledged.remove_repaired(&shared.view.load());
+        self.key_locks.unacknowledged.remove_repaired(&self.context.view.load());
         let mut state = lock(recovery);
         (state.watched, state.oldest) = (survey.watched, survey.oldest);
         for (id, orphans) in survey.orphans {
             if !Rule::Recovery.is_broken() && state.resolving.insert(id) {
-                let cache = self.clone();
+                let transactor = Arc::clone(self);
                 tasks::spawn("recovery", async move {
-                    cache.resolve_orphans(id, orphans).await;
-                    lock(&cache.shared.transactions.intent_recovery.0).resolving.remove(&id);
+                    transactor.resolve_orphans(id, orphans).await;
+                    lock(&transactor.transactions.intent_recovery.0).resolving.remove(&id);
                 });
             }
         }
     }
 
     /// Makes one attempt to end a transaction. The next survey finds any records that remain.
-    async fn resolve_orphans(&self, id: TransactionId, orphans: Orphans) {
+    async fn resolve_orphans(self: &Arc<Self>, id: TransactionId, orphans: Orphans) {
         let Orphans { home, mut intents, participants } = orphans;
         let mut messenger = Messenger::new(self);
         let is_home = !participants.is_empty();
@@ -174,7 +170,7 @@ impl ClusterHandle {
         } else {
             messenger.resolve(id, home).await
         };
-        let metrics = &self.shared.metrics.transactions;
+        let metrics = &self.context.metrics.transactions;
         match outcome {
             None => {}
             Some(false) => {

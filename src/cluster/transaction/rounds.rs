@@ -6,13 +6,15 @@
 //! `Unconfirmed`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::ClusterHandle;
-use crate::cluster::coordinator::peer_call::ticket_of;
-use crate::cluster::state::transfer_time;
+use crate::cluster::context::transfer_time;
+use crate::cluster::executor::participant::PendingRound;
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::peer_calls::ticket_of;
 use crate::limits::{BUNDLE_MAX, FAILOVER_TIMEOUT};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::transaction::{
@@ -21,7 +23,7 @@ use crate::peer::wire::transaction::{
 use crate::peer::{Answer, Call};
 use crate::types::{NodeId, Slot};
 
-use super::participant::PendingRound;
+use super::Transactor;
 
 /// A request with its destination.
 pub(super) struct Envelope {
@@ -46,14 +48,14 @@ enum BatchCall {
 
 /// A round that was sent. Dropping it discards the responses, but does not cancel the requests.
 pub(super) struct RoundInFlight {
-    cache: ClusterHandle,
+    transactor: Arc<Transactor>,
     count: usize,
     calls: Vec<(NodeId, Vec<usize>, BatchCall)>,
 }
 
 /// Finds the primaries of slots for one transaction.
 pub(super) struct Messenger<'c> {
-    cache: &'c ClusterHandle,
+    transactor: &'c Arc<Transactor>,
     /// The nodes that a `NotPrimary` has named. Each gets the next request for its slot, even if it
     /// seems unresponsive.
     redirects: BTreeMap<Slot, NodeId>,
@@ -109,16 +111,16 @@ fn responses_of(answer: &Answer, count: usize) -> Vec<SlotResponse> {
     vec![failure; count]
 }
 
-impl ClusterHandle {
+impl Transactor {
     /// Sends a round. Each call may take `extra_time` longer than calls usually do.
     pub(super) fn send_round(
-        &self,
+        self: &Arc<Self>,
         id: TransactionId,
         envelopes: Vec<Envelope>,
         extra_time: Duration,
     ) -> RoundInFlight {
         let count = envelopes.len();
-        let me = self.shared.options.me;
+        let me = self.context.options.me;
         let mut batches = batches(envelopes);
         let extra_time = extra_time + transfer_time(batches.iter().map(|it| it.bytes).sum());
         // Run this node's batch last, so that the other nodes work in the meantime.
@@ -126,15 +128,20 @@ impl ClusterHandle {
         let send = |Batch { node, positions, requests, .. }| {
             let round = Round { id, requests };
             let call = if node == me {
-                BatchCall::Local(self.execute_round(&round))
+                BatchCall::Local(self.executor.execute_round(&round))
             } else {
-                let answers = self.shared.replication.answers_of(node);
-                let call = self.call(node, &Request::Round(round).encode(), false, extra_time);
+                let answers = self.links.answers_of(node);
+                let call =
+                    self.calls.call(node, &Request::Round(round).encode(), false, extra_time);
                 BatchCall::Remote { call, answers }
             };
             (node, positions, call)
         };
-        RoundInFlight { cache: self.clone(), count, calls: batches.into_iter().map(send).collect() }
+        RoundInFlight {
+            transactor: Arc::clone(self),
+            count,
+            calls: batches.into_iter().map(send).collect(),
+        }
     }
 
     /// Asks for locks, and waits in the slot's queue until they are granted or the wait fails.
@@ -145,36 +152,22 @@ impl ClusterHandle {
         node: NodeId,
         request: LockRequest,
     ) -> SlotResponse {
-        let mut answer = if node == self.shared.options.me {
-            match self.shared.try_lock(id, slot, &request) {
-                SlotResponse::Busy => Ok(self.park_lock(id, slot, request).await),
+        let mut answer = if node == self.context.options.me {
+            match self.executor.try_lock(id, slot, &request) {
+                SlotResponse::Busy => Ok(self.executor.park_lock(id, slot, request).await),
                 response => return response,
             }
         } else {
-            let answers = self.shared.replication.answers_of(node);
+            let answers = self.links.answers_of(node);
             let request = Request::WaitForLock { id, slot, request }.encode();
-            let answer = self.call(node, &request, false, transfer_time(request.len())).await;
-            self.note_call(node, answers, &answer);
+            let answer = self.calls.call(node, &request, false, transfer_time(request.len())).await;
+            self.calls.note_call(node, answers, &answer);
             answer
         };
         if let Some(ticket) = answer.as_deref().ok().and_then(ticket_of) {
-            answer = self.collect(node, ticket).await;
+            answer = self.calls.collect(node, ticket).await;
         }
         responses_of(&answer, 1).pop().unwrap_or(SlotResponse::Unconfirmed)
-    }
-
-    /// Answers another node's request for locks. If they cannot be granted at once, the request is
-    /// queued, and the answer may be a ticket with which that node collects the response later.
-    pub(in crate::cluster) fn serve_lock(
-        &self,
-        id: TransactionId,
-        slot: Slot,
-        request: LockRequest,
-    ) -> crate::peer::ServerAnswer {
-        match self.shared.try_lock(id, slot, &request) {
-            SlotResponse::Busy => self.serve_parked(|| self.park_lock(id, slot, request)),
-            response => crate::peer::ServerAnswer::Now(Response::Round(vec![response]).encode()),
-        }
     }
 }
 
@@ -184,10 +177,10 @@ impl RoundInFlight {
         let mut all = vec![SlotResponse::Unconfirmed; self.count];
         for (node, positions, call) in self.calls {
             let responses = match call {
-                BatchCall::Local(pending) => self.cache.confirm_round(pending).await,
+                BatchCall::Local(pending) => self.transactor.executor.confirm_round(pending).await,
                 BatchCall::Remote { call, answers } => {
                     let answer = call.await;
-                    self.cache.note_call(node, answers, &answer);
+                    self.transactor.calls.note_call(node, answers, &answer);
                     responses_of(&answer, positions.len())
                 }
             };
@@ -200,15 +193,15 @@ impl RoundInFlight {
 }
 
 impl<'c> Messenger<'c> {
-    pub(super) const fn new(cache: &'c ClusterHandle) -> Self {
-        Self { cache, redirects: BTreeMap::new() }
+    pub(super) const fn new(transactor: &'c Arc<Transactor>) -> Self {
+        Self { transactor, redirects: BTreeMap::new() }
     }
 
     /// Returns the node to ask for each slot. If a primary does not answer, this first asks the
     /// next replica to take over, as for any write.
     pub(super) async fn locate(&mut self, slots: &[Slot]) -> Vec<NodeId> {
-        let cache = self.cache;
-        let view = self.cache.view();
+        let transactor = self.transactor;
+        let view = self.transactor.context.view();
         let mut nodes = Vec::with_capacity(slots.len());
         let mut requests = Vec::new();
         for slot in slots {
@@ -216,18 +209,18 @@ impl<'c> Messenger<'c> {
                 nodes.push(node);
                 continue;
             }
-            let target = cache.route_to_primary(&view, *slot);
+            let target = transactor.roles.route_to_primary(&view, *slot);
             // If there is no node to route to, the request goes to this node, which answers
             // `NotPrimary`.
             let node = target.node.unwrap_or(view.me);
             if target.failover && !requests.contains(&node) {
                 requests.push(node);
                 if node == view.me {
-                    cache.failover(*slot, FAILOVER_TIMEOUT).await;
-                } else if cache.answers_ping(node).await {
+                    transactor.roles.failover(*slot, FAILOVER_TIMEOUT).await;
+                } else if transactor.calls.answers_ping(node).await {
                     let request = Request::Failover(*slot).encode();
                     // The result of the failover becomes visible in the answer to the next request.
-                    drop(cache.call(node, &request, true, Duration::ZERO).await);
+                    drop(transactor.calls.call(node, &request, true, Duration::ZERO).await);
                 }
             }
             nodes.push(node);
@@ -237,20 +230,21 @@ impl<'c> Messenger<'c> {
 
     /// Updates the hint for a slot's primary from the response of a node.
     pub(super) fn note(&mut self, slot: Slot, node: NodeId, response: &SlotResponse) {
-        let shared = &self.cache.shared;
         match response {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
-                shared.ownership.hints().set(slot, hint.node, hint.term);
+                self.transactor.roles.hints().set(slot, hint.node, hint.term);
                 // The named node is asked next even if it seems unresponsive, but not if it is
                 // gone.
-                if shared.view().standing(hint.node) != crate::cluster::Liveness::Gone {
+                if self.transactor.context.view().standing(hint.node) != Liveness::Gone {
                     self.redirects.insert(slot, hint.node);
                 }
             }
-            SlotResponse::NotPrimary(_) => shared.ownership.hints().clear_if(slot, node),
+            SlotResponse::NotPrimary(_) => self.transactor.roles.hints().clear_if(slot, node),
             SlotResponse::Unconfirmed => {}
-            _ if node != shared.options.me && shared.ownership.hints().node(slot) != Some(node) => {
-                shared.ownership.hints().set(slot, node, 0);
+            _ if node != self.transactor.context.options.me
+                && self.transactor.roles.hints().node(slot) != Some(node) =>
+            {
+                self.transactor.roles.hints().set(slot, node, 0);
             }
             _ => {}
         }
@@ -270,8 +264,8 @@ impl<'c> Messenger<'c> {
             request: request.clone(),
         };
         let envelopes = slots.iter().zip(&nodes).map(envelope).collect();
-        let extra_time = self.cache.shared.options.call_timeout;
-        let responses = self.cache.send_round(id, envelopes, extra_time).responses().await;
+        let extra_time = self.transactor.context.options.call_timeout;
+        let responses = self.transactor.send_round(id, envelopes, extra_time).responses().await;
         for ((slot, node), response) in slots.iter().zip(nodes).zip(&responses) {
             self.note(*slot, node, response);
         }

@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::call::operation_of;
+use crate::cluster::call::plan::Port;
+use crate::cluster::call::{CommandCall, operation_of};
+use crate::cluster::coordinator::multi::{Queued, Transaction};
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::tests::{FixedMembers, clock, node_by, table_of};
-use crate::cluster::{ClusterHandle, CommandCall, PeerService, Port, Queued, Transaction};
+use crate::cluster::serve::PeerService;
+use crate::cluster::state::ClusterHandle;
+use crate::cluster::tests::{FixedMembers, clock, node_with, table_of};
 use crate::command::Id;
 use crate::command::table::parse::resolve;
 use crate::config::AcksShortfall;
@@ -108,12 +111,13 @@ impl Cluster {
             let mut table = table_of(NodeId(*node), &members);
             table.level.current = 2;
             let table = Arc::new(table);
-            let mut shared = node_by(Arc::clone(&clock), Arc::clone(&table));
-            Arc::get_mut(&mut shared).unwrap().options.acks_shortfall = AcksShortfall::Error;
+            let shared = node_with(Arc::clone(&clock), Arc::clone(&table), |options| {
+                options.acks_shortfall = AcksShortfall::Error;
+            });
             shared.publish(table);
             for (other, _) in &members {
                 let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-                shared.ownership.reports().record(NodeId(*other), Some(report), false);
+                shared.roles.reports().record(NodeId(*other), Some(report), false);
             }
             let wire =
                 Arc::new(Wire { to, service: Mutex::default(), filter: Arc::clone(&filter) });
@@ -125,7 +129,7 @@ impl Cluster {
             tasks::spawn("upkeep", async move {
                 loop {
                     tokio::time::sleep(Duration::from_millis(100)).await;
-                    maintained.maintain_transactions(true);
+                    maintained.services.transactor.maintain_transactions(true);
                 }
             });
             cache
@@ -158,20 +162,25 @@ impl Cluster {
     fn set_copy(&self, node: usize, of: usize, copy: SlotCopy, counter: u16) {
         let slot = self.slot(of);
         let copy = copy.under(Term { counter, node: 0 });
-        self.nodes[node].shared.store.lock(slot).header_mut(slot).copy = copy;
+        self.nodes[node].shared.context.store.lock(slot).header_mut(slot).copy = copy;
     }
 
     fn set_primary(&self, node: usize, of: usize, counter: u16) {
         self.set_copy(node, of, SlotCopy::PRIMARY, counter);
         for cache in &self.nodes {
-            cache.shared.ownership.hints().set(self.slot(of), NodeId(node as u128), counter);
+            cache.shared.roles.hints().set(self.slot(of), NodeId(node as u128), counter);
         }
     }
 
     /// Replaces a primary by its replica. The old one comes back as a replica.
     fn fail_over(&self, primary: usize) {
         self.set_copy(primary, primary, SlotCopy::IN_SYNC, 1);
-        self.nodes[primary].shared.store.lock(self.slot(primary)).clear_slot(self.slot(primary));
+        self.nodes[primary]
+            .shared
+            .context
+            .store
+            .lock(self.slot(primary))
+            .clear_slot(self.slot(primary));
         self.set_primary(primary + TO_REPLICA, primary, 2);
     }
 
@@ -184,7 +193,7 @@ impl Cluster {
     fn heal(&self) {
         self.filter(|_, _, _| Fate::Delivered);
         for cache in &self.nodes {
-            cache.shared.replication.links().values().for_each(|link| link.health.record_answer());
+            cache.shared.links.links().values().for_each(|link| link.health.record_answer());
         }
     }
 
@@ -233,7 +242,7 @@ impl Cluster {
         let is_clean = |cache: &ClusterHandle| {
             let is_guarded =
                 |it: &crate::store::SlotHeader| it.is_guarded() && it.copy.is_primary();
-            cache.shared.store.slots_where(is_guarded).is_empty()
+            cache.shared.context.store.slots_where(is_guarded).is_empty()
         };
         self.values().await == expected.map(encoded) && self.nodes.iter().all(is_clean)
     }
@@ -393,7 +402,10 @@ async fn flush_beside_an_intent(db: u8, key_db: u8) -> Bytes {
     crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", &write, "2", "A", "B"])).await;
     let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
     let db = Db::new(db);
-    assert_eq!(cluster.nodes[PARTICIPANT].flush_locally(db, &slots, LONG).await, slots);
+    assert_eq!(
+        cluster.nodes[PARTICIPANT].services.keyspace.flush_locally(db, &slots, LONG).await,
+        slots
+    );
     // The replica has kept the ledger too.
     cluster.fail_over(PARTICIPANT);
     cluster.values().await;
@@ -418,7 +430,7 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
     crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"])).await;
     let participant = &cluster.nodes[PARTICIPANT];
     let slot = cluster.slot(PARTICIPANT);
-    assert_eq!(participant.shared.store.lock(slot).header(slot).keys(), 1);
+    assert_eq!(participant.shared.context.store.lock(slot).header(slot).keys(), 1);
 
     // Four times the memory of the node passes through the slot of the intent.
     let value = "v".repeat(4_000);
@@ -432,7 +444,7 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
             &order,
             participant.shared.wall(),
         );
-        drop(participant.execute_for_peer(&Envelope::new(
+        drop(participant.services.executor.execute_for_peer(&Envelope::new(
             call.row,
             operation_of(&call, slot),
             &NO_CONTEXT,
@@ -440,8 +452,8 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
         )));
     }
     let last = format!("\0{{{}}}999", cluster.keys[1]);
-    assert!(participant.shared.store.lock(slot).find(slot, last.as_bytes()).is_some());
-    assert!(participant.shared.store.lock(slot).header(slot).keys() < 500);
+    assert!(participant.shared.context.store.lock(slot).find(slot, last.as_bytes()).is_some());
+    assert!(participant.shared.context.store.lock(slot).header(slot).keys() < 500);
     cluster.values().await;
     let expected = "*2\r\n$5\r\nfirst\r\n$6\r\nsecond\r\n";
     assert_eq!(cluster.run(0, &["lrange", "B", "0", "-1"]).await, expected);
@@ -464,7 +476,7 @@ async fn an_intent_replaces_a_dead_entry_that_only_the_next_primary_has() {
     cluster.run(0, &["del", "B"]).await;
     let slot = cluster.slot(PARTICIPANT);
     let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
-    assert!(cluster.nodes[PARTICIPANT].shared.store.lock(slot).remove(
+    assert!(cluster.nodes[PARTICIPANT].shared.context.store.lock(slot).remove(
         slot,
         key.stored(),
         Version::MAX
@@ -508,7 +520,7 @@ async fn an_intent_outranks_an_unacknowledged_write_of_a_deposed_primary() {
         cluster.run(0, &["rpush", "B", &"x".repeat(first)]).await;
         let slot = cluster.slot(PARTICIPANT);
         let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
-        let store = |node: usize| cluster.nodes[node].shared.store.lock(slot);
+        let store = |node: usize| cluster.nodes[node].shared.context.store.lock(slot);
         let base = store(PARTICIPANT).find(slot, key.stored()).unwrap().version();
         let unacknowledged = RecordRef {
             key: key.stored(),
@@ -546,7 +558,7 @@ async fn an_intent_replaces_a_later_write_of_a_deposed_primary() {
     let slot = cluster.slot(PARTICIPANT);
     let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
     {
-        let mut shard = cluster.nodes[PARTICIPANT].shared.store.lock(slot);
+        let mut shard = cluster.nodes[PARTICIPANT].shared.context.store.lock(slot);
         let version = Version { term: 1, clock: shard.header(slot).newest_clock() + 1, origin: 9 };
         let body = BodyRef::String(b"unacknowledged");
         shard.merge(slot, RecordRef { key: key.stored(), version, expires_at: None, body });

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::usage::{MissCurve, PrefixCounts, PrefixReport, UsageQuery, UsageReport};
-use crate::peer::{Directory as _, ServerAnswer};
-use crate::runtime::tasks::Executor;
 use crate::store::CensusEntry;
 use crate::types::level::Feature;
 use crate::types::{FigureId, Figures, NodeId};
 use crate::usage::{DEPTH_MAX, LargestValues, PrefixTally, hot_keys};
+
+use super::{Usage, UsageCollector};
 
 /// How long a member may take to report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,16 +28,11 @@ fn counts_of(entry: &CensusEntry<'_>) -> PrefixCounts {
     }
 }
 
-impl ClusterState {
-    /// Sets the executor that builds usage reports, and the prefixes that have metrics.
-    pub(crate) fn configure_usage(&self, executor: Executor, listed: &[String]) {
-        self.usage.configure(executor, listed);
-    }
-
+impl Usage {
     /// Adds this node's operations per second as a primary, in total and in its busiest slot, to
     /// the figures that it sends to its peers. Adds nothing if that total is zero.
-    pub(crate) fn add_load(&self, figures: &mut Figures) {
-        let load = self.usage.load(self.clock.wall());
+    pub(in crate::cluster) fn add_load(&self, figures: &mut Figures) {
+        let load = self.recorder.load(self.context.clock.wall());
         if load.operations > 0 {
             figures.set(FigureId::KEY_OPERATIONS, load.operations);
             figures.set(FigureId::BUSIEST_SLOT_OPERATIONS, load.busiest_slot);
@@ -47,10 +42,10 @@ impl ClusterState {
     /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
     /// totals since the start. If there are such prefixes, it samples the store to estimate their
     /// keys and bytes.
-    pub(crate) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
-        let mut listed = self.usage.listed();
+    pub(in crate::cluster) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
+        let mut listed = self.recorder.listed();
         if !listed.is_empty() {
-            self.store.census(self.clock.wall(), &mut |entry| {
+            self.context.store.census(self.context.clock.wall(), &mut |entry| {
                 for (prefix, counts) in &mut listed {
                     if entry.name.starts_with(prefix.as_bytes()) {
                         counts.add(&counts_of(entry));
@@ -63,22 +58,26 @@ impl ClusterState {
     }
 
     fn prefix_report(&self, depth: u8) -> PrefixReport {
-        let now = self.clock.wall();
+        let now = self.context.clock.wall();
         let mut tally = PrefixTally::new(depth.clamp(1, DEPTH_MAX));
-        let operations = self.usage.operations(now);
+        let operations = self.recorder.operations(now);
         let window_millis = operations.millis();
         tally.add_window(&operations);
         drop(operations);
-        tally.add_window(&self.usage.evictions(now));
-        self.store.census(now, &mut |entry| {
+        tally.add_window(&self.recorder.evictions(now));
+        self.context.store.census(now, &mut |entry| {
             tally.add(entry.name, &counts_of(entry));
             u64::MAX
         });
         PrefixReport {
             window_millis,
-            limit_bytes: self.store.limit(),
+            limit_bytes: self.context.store.limit(),
             table: tally.into_reported(),
-            curve: if self.store.evicts() { self.usage.curve(now) } else { MissCurve::default() },
+            curve: if self.context.store.evicts() {
+                self.recorder.curve(now)
+            } else {
+                MissCurve::default()
+            },
         }
     }
 
@@ -88,35 +87,36 @@ impl ClusterState {
                 UsageReport::Prefixes(self.prefix_report(depth).into())
             }
             UsageQuery::HotKeys { count } => {
-                let now = self.clock.wall();
-                let window = self.usage.operations(now);
+                let now = self.context.clock.wall();
+                let window = self.recorder.operations(now);
                 let mut largest = LargestValues::new(count.into());
-                self.store.census(now, &mut |it| largest.offer(it.db, it.name, it.bytes));
+                self.context.store.census(now, &mut |it| largest.offer(it.db, it.name, it.bytes));
                 UsageReport::HotKeys(hot_keys(&window, largest, count.into()).into())
             }
         }
     }
 }
 
-impl ClusterHandle {
+impl UsageCollector {
     /// Builds this node's report; `None` if the node is stopping.
-    async fn own_usage(self, query: UsageQuery) -> Option<UsageReport> {
-        let shared = Arc::clone(&self.shared);
-        let executor = shared.usage.executor();
-        executor.run("usage", async move { shared.usage_report(query) }).await
+    async fn own_usage(self: Arc<Self>, query: UsageQuery) -> Option<UsageReport> {
+        let usage = Arc::clone(&self.usage);
+        let executor = usage.recorder.executor();
+        executor.run("usage", async move { usage.usage_report(query) }).await
     }
 
     /// Collects the reports of all live members, including this node. A peer's report is `None` if
     /// the peer sent none in time, or if the cluster level is too low to ask it.
-    pub(crate) async fn gather_usage(
-        self,
+    pub(in crate::cluster) async fn gather_usage(
+        self: Arc<Self>,
         query: UsageQuery,
     ) -> Vec<(NodeId, Option<UsageReport>)> {
-        let view = self.view();
-        let may_ask = Feature::UsageRequests.is_at(self.shared.level());
+        let view = self.context.view();
+        let may_ask = Feature::UsageRequests.is_at(self.context.level());
         let request = Request::Usage(query).encode();
         let ask = |node| {
-            let call = may_ask.then(|| self.peers.call(node, request.clone(), REPORT_TIMEOUT));
+            let call =
+                may_ask.then(|| self.calls.peers.call(node, request.clone(), REPORT_TIMEOUT));
             async move {
                 let Some(call) = call else { return (node, None) };
                 match call.await.as_deref().map(Response::decode) {
@@ -126,14 +126,14 @@ impl ClusterHandle {
             }
         };
         let calls: Vec<_> = view.peers().map(ask).collect();
-        let (mut reports, own) = join(join_all(calls), self.clone().own_usage(query)).await;
+        let (mut reports, own) = join(join_all(calls), Arc::clone(&self).own_usage(query)).await;
         reports.push((view.me, own));
         reports
     }
 
     /// Answers a peer's request for this node's report.
-    pub(in crate::cluster) fn serve_usage(&self, query: UsageQuery) -> ServerAnswer {
-        let report = self.clone().own_usage(query);
+    pub(in crate::cluster) fn serve_usage(self: &Arc<Self>, query: UsageQuery) -> ServerAnswer {
+        let report = Arc::clone(self).own_usage(query);
         ServerAnswer::Later(Box::pin(async move {
             report.await.map_or(Response::Unsupported, Response::Usage).encode()
         }))

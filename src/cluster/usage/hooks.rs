@@ -3,14 +3,15 @@
 //! is sampled, or if its key is *tracked*: in the subset of keys with which the hit ratio at other
 //! memory sizes is simulated.
 
-use crate::cluster::ClusterState;
-use crate::cluster::field_expiry::index::is_visible;
-use crate::cluster::primary::execute::Operation;
+use crate::cluster::call::operation::Operation;
+use crate::cluster::observers::field_expiry::is_visible;
 use crate::command::table::parse;
 use crate::command::{CommandSpec, Flags, Id, transaction};
 use crate::store::{KeyPlace, RemovedEntry, Shard};
 use crate::types::{Db, Draws, Key, Slot, WallMillis};
 use crate::usage::{Outcome, Sample, StoredValue, fingerprint};
+
+use super::Usage;
 
 /// The number of keys of one operation that are sampled at most. Their weights are raised to
 /// account for the other keys.
@@ -45,7 +46,7 @@ fn saturating_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-impl ClusterState {
+impl Usage {
     /// Reports an operation that has run, and whose reply has `reply_len` bytes.
     #[inline]
     pub(in crate::cluster) fn observe_operation(
@@ -62,8 +63,8 @@ impl ClusterState {
                     && run.args.get(1).is_some_and(|name| place.is_of(run.db, name))
         };
         let may_be_tracked =
-            place.filter(is_only_key).is_none_or(|it| self.usage.tracks(fingerprint(it.hash())));
-        if may_be_tracked || self.usage.operation_sampler().admits(draw, now) {
+            place.filter(is_only_key).is_none_or(|it| self.recorder.tracks(fingerprint(it.hash())));
+        if may_be_tracked || self.recorder.operation_sampler().admits(draw, now) {
             self.observe_keys(shard, &operation, reply_len, draw);
         }
     }
@@ -82,7 +83,7 @@ impl ClusterState {
             let steps = steps.filter(|step| !is_introspection(step.row));
             steps.flat_map(|step| parse::keys(step.row, step.args).map(move |name| (step, name)))
         };
-        let weight = self.usage.operation_sampler().offer(draw, now);
+        let weight = self.recorder.operation_sampler().offer(draw, now);
         let mut stride = 1;
         let mut bytes = 0;
         if weight.is_some() {
@@ -116,7 +117,7 @@ impl ClusterState {
         is_read: bool,
         now: WallMillis,
     ) {
-        let weight = self.usage.operation_sampler().offer(shard.draw(), now);
+        let weight = self.recorder.operation_sampler().offer(shard.draw(), now);
         let access =
             KeyAccess { slot, db: key.db(), name: key.name(), is_read, now, weight, bytes: None };
         self.observe_access(shard, access);
@@ -126,7 +127,7 @@ impl ClusterState {
         let KeyAccess { slot, db, name, is_read, now, weight, bytes } = access;
         let place = shard.place(slot, db, name);
         let fingerprint = fingerprint(place.hash());
-        let is_tracked = self.usage.tracks(fingerprint);
+        let is_tracked = self.recorder.tracks(fingerprint);
         if weight.is_none() && !is_tracked {
             return;
         }
@@ -144,20 +145,20 @@ impl ClusterState {
         let sample =
             Sample { at: now, db, slot, fingerprint, outcome, weight: weight.unwrap_or(0), bytes };
         if weight.is_some() {
-            self.usage.record(sample, name);
+            self.recorder.record(sample, name);
         }
         if is_tracked {
-            self.usage.simulate(&sample, value, shard.primary_capacity());
+            self.recorder.simulate(&sample, value, shard.primary_capacity());
         }
     }
 
     /// Reports an entry of a primary slot that is being evicted.
     pub(in crate::cluster) fn observe_eviction(&self, gone: &RemovedEntry<'_>, now: WallMillis) {
-        let hash = self.store.key_hash(gone.key);
+        let hash = self.context.store.key_hash(gone.key);
         // Mix in the version, so that a key that is evicted repeatedly is neither always sampled
         // nor always skipped.
         let draw = Draws::new(hash ^ gone.version.clock).draw();
-        if let Some(weight) = self.usage.eviction_sampler().offer(draw, now)
+        if let Some(weight) = self.recorder.eviction_sampler().offer(draw, now)
             && let Some((db, name)) = gone.key.split_first()
             && let Some(db) = Db::new(*db)
         {
@@ -170,12 +171,12 @@ impl ClusterState {
                 weight,
                 bytes: 0,
             };
-            self.usage.record(sample, name);
+            self.recorder.record(sample, name);
         }
     }
 
     /// Returns a measure of the recent operations on a key, for `OBJECT FREQ`.
     pub(in crate::cluster) fn frequency(&self, place: &KeyPlace, now: WallMillis) -> u8 {
-        self.usage.frequency(fingerprint(place.hash()), now)
+        self.recorder.frequency(fingerprint(place.hash()), now)
     }
 }

@@ -10,4 +10,29 @@ mod gather;
 mod hooks;
 mod recorder;
 
-pub(super) use recorder::UsageRecorder;
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::peer_calls::PeerCalls;
+
+use recorder::UsageRecorder;
+
+/// Samples this node's operations, and builds its usage reports.
+pub(super) struct Usage {
+    context: Arc<NodeContext>,
+
+    pub(super) recorder: UsageRecorder,
+}
+
+impl Usage {
+    pub(super) fn new(context: &Arc<NodeContext>) -> Arc<Self> {
+        Arc::new(Self { context: Arc::clone(context), recorder: UsageRecorder::default() })
+    }
+}
+
+/// Collects the usage reports of all members.
+pub(super) struct UsageCollector {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) usage: Arc<Usage>,
+}

@@ -102,7 +102,7 @@ impl Default for UsageRecorder {
 
 impl UsageRecorder {
     /// Sets the executor of reports, and the prefixes that have metrics.
-    pub(super) fn configure(&self, executor: Executor, listed: &[String]) {
+    pub(in crate::cluster) fn configure(&self, executor: Executor, listed: &[String]) {
         *lock(&self.executor) = executor;
         let mut listed = listed.to_vec();
         listed.sort();

@@ -6,7 +6,7 @@
 //! peer.
 //!
 //! `own` has this node's summary and the leases on it. `peers` has the summaries that this node
-//! holds. `cluster/summaries` makes the calls.
+//! holds. `cluster/publisher` makes the calls.
 
 mod own;
 mod peers;

@@ -3,8 +3,8 @@
 //!
 //! The sources are read as text (`source`), without comments, string literals and test modules. The
 //! checks therefore match names as they are written, and do not resolve them as a compiler does.
-//! `calls` finds cycles of calls. `proof` shows that each check fails on a small input that breaks
-//! its rule.
+//! `calls` finds cycles of calls, and `cluster` has the layers inside that module. `proof` shows
+//! that each check fails on a small input that breaks its rule.
 
 #![expect(
     clippy::unwrap_used,
@@ -21,6 +21,7 @@ use chickadee::config::settings::SETTINGS;
 use source::{Source, is_word, word_positions};
 
 mod calls;
+mod cluster;
 mod proof;
 mod source;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::ClusterState;
-use crate::cluster::ownership::reports::PeerReport;
+use crate::cluster::ownership::Ownership;
+use crate::cluster::roles::reports::PeerReport;
 use crate::cluster::view::View;
 use crate::peer::wire::message::SlotReport;
 use crate::store::SlotHeader;
@@ -11,7 +11,7 @@ use crate::types::{NodeId, SlotSet};
 
 use super::{Plan, PlanInput, plan};
 
-impl ClusterState {
+impl Ownership {
     /// Plans this node's next syncs and role changes from these slot reports.
     ///
     /// The plan has no syncs and no promotions while this node loads a snapshot or checks whether
@@ -25,30 +25,30 @@ impl ClusterState {
         peers: &BTreeMap<NodeId, PeerReport>,
         unreachable: &BTreeSet<NodeId>,
     ) -> Plan {
-        let mut stored = self.store.slots_where(SlotHeader::has_entries);
+        let mut stored = self.context.store.slots_where(SlotHeader::has_entries);
         stored.union_with(&own.kept_slots);
         let mut plan = plan(&PlanInput {
             view,
             own,
             peers,
             unreachable,
-            asking: &self.ownership.pending_handovers.slots(),
-            syncing: &self.recovery.syncs().in_progress(),
+            asking: &self.pending_handovers.slots(),
+            syncing: &self.roles.syncs().in_progress(),
             stored: &stored,
-            lagging: &self.lagging(view),
+            lagging: &self.replication.lagging(view),
         });
         let is_undecided =
-            self.recovery.warm_restart().is_loading() || self.recovery.warm_restart().is_pending();
+            self.roles.warm_restart().is_loading() || self.roles.warm_restart().is_pending();
         if is_undecided {
             plan.syncs.clear();
         }
-        if self.ownership.declines_custody(&self.figures, view, view.me) {
+        if self.roles.declines_custody(view, view.me) {
             for slots in plan.syncs.values_mut() {
                 *slots = slots.iter().filter(|slot| !view.has_custody(*slot)).collect();
             }
             plan.syncs.retain(|_, slots| !slots.is_empty());
         }
-        if is_undecided || self.recovery.warm_restart().awaits_others(view, self.clock.now()) {
+        if is_undecided || self.roles.warm_restart().awaits_others(view, self.context.clock.now()) {
             plan.promotes = SlotSet::new();
         }
         plan

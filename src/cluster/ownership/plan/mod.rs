@@ -4,17 +4,20 @@
 //! only causes a delay of one round, and never the loss of a slot.
 
 mod input;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::recovery::warm_restart::LOADING;
-use crate::cluster::view::{Liveness, Placed, View};
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::roles::reports::{PeerReport, any_sees_more_members};
+use crate::cluster::roles::warm_restart::LOADING;
+use crate::cluster::view::{Placed, View};
 use crate::peer::wire::message::SlotReport;
 use crate::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
 
 use super::progress::Progress;
-use super::reports::{PeerReport, any_sees_more_members};
 
 /// The input of a plan.
 pub(in crate::cluster) struct PlanInput<'a> {
@@ -274,6 +277,3 @@ fn is_under_replicated(summary: &ReportSummary<'_>, slot: Slot) -> bool {
         .count();
     copies < usize::from(view.table.facts.replicas)
 }
-
-#[cfg(test)]
-mod tests;

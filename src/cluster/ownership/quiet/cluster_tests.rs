@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::cluster::ownership::fence::FenceReason;
+use crate::cluster::context::MemberPort;
+use crate::cluster::roles::fence::FenceReason;
+use crate::cluster::serve::PeerService;
+use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, table_of};
-use crate::cluster::{ClusterHandle, ClusterState, MemberPort, PeerService};
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::runtime::tasks::TaskGroup;
@@ -69,9 +71,9 @@ impl Fleet {
         for slot in view.placement.slots_of(view.me).iter() {
             let is_first = view.placement.replica_set(slot).next() == Some(view.me);
             let copy = if is_first { SlotCopy::PRIMARY } else { SlotCopy::IN_SYNC };
-            shared.store.lock(slot).header_mut(slot).copy = copy;
+            shared.context.store.lock(slot).header_mut(slot).copy = copy;
         }
-        shared.ownership.reports.changed();
+        shared.roles.reports().changed();
         // The handle given to `PeerService` makes no calls in these tests, so it gets an empty
         // network.
         let detached = cache_beside(Arc::clone(&shared), &MemoryNetwork::new());
@@ -118,14 +120,14 @@ async fn all_nodes_learn_of_changed_reports_and_figures_within_a_round() {
     first.tell(figures);
     sleep(Duration::from_millis(1_100)).await;
     for other in others {
-        assert_eq!(other.figures.figure(NodeId(0), FigureId::MINORITY), Some(1));
+        assert_eq!(other.roles.figures.figure(NodeId(0), FigureId::MINORITY), Some(1));
     }
     assert_eq!(fleet.quiet_nodes(), 7);
 
-    first.ownership.reports.changed();
+    first.roles.reports().changed();
     sleep(Duration::from_millis(1_100)).await;
     for other in others {
-        assert!(first.ownership.reports.is_current(other.ownership.reports.known(NodeId(0))));
+        assert!(first.roles.reports().is_current(other.roles.reports().known(NodeId(0))));
     }
     sleep(Duration::from_secs(5)).await;
     assert_eq!(fleet.calls_per_second().await, 2);
@@ -135,7 +137,7 @@ async fn all_nodes_learn_of_changed_reports_and_figures_within_a_round() {
 async fn a_fenced_node_of_a_quiet_cluster_claims_its_slots_again() {
     let fleet = Fleet::start(5, 2).await;
     let roles = fleet.nodes[0].primary_slots();
-    fleet.nodes[0].fence_off(FenceReason::Late);
+    fleet.nodes[0].roles.fence_off(FenceReason::Late);
     sleep(Duration::from_millis(100)).await;
     assert_eq!(fleet.quiet_nodes(), 0);
     sleep(Duration::from_millis(700)).await;
@@ -150,7 +152,7 @@ async fn all_nodes_notice_a_member_that_falls_silent() {
     (1..9).for_each(|other| fleet.network.cut(NodeId(0), NodeId(other)));
     sleep(Duration::from_secs(2)).await;
     for other in &fleet.nodes[1..] {
-        assert!(!other.replication.is_answering(&other.view(), NodeId(0)));
+        assert!(!other.links.is_answering(&other.view(), NodeId(0)));
     }
     (1..9).for_each(|other| fleet.network.heal(NodeId(0), NodeId(other)));
     sleep(Duration::from_secs(8)).await;

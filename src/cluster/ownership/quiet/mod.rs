@@ -14,24 +14,22 @@
 
 #[cfg(test)]
 mod cluster_tests;
-mod schedule;
+pub(in crate::cluster) mod schedule;
 
 use std::collections::BTreeMap;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
+use crate::cluster::roles::reports::PeerReport;
 use crate::cluster::view::View;
-use crate::cluster::{ClusterHandle, ClusterState};
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, RoundNotice, SlotReport};
 use crate::runtime::tasks::lock;
 use crate::types::level::Feature;
 use crate::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
 
-use super::Ownership;
-use super::reports::PeerReport;
-pub(super) use schedule::RoundSchedule;
+use super::{Ownership, Reconciler};
 use schedule::{Revisions, RoundKind, RoundStart};
 
 /// The requests of a round.
@@ -47,22 +45,20 @@ impl Ownership {
     pub(in crate::cluster) fn is_quiet(&self) -> bool {
         lock(&self.schedule).is_quiet()
     }
-}
 
-impl ClusterState {
     /// Handles the notice in a peer's request for this node's slot report.
     pub(in crate::cluster) fn handle_notice(&self, from: NodeId, notice: Option<RoundNotice>) {
         match notice {
             Some(RoundNotice::Alarm) => {
                 // An alarm starts a round at once only if this node was running quiet rounds. If
                 // every alarm did, nodes that all raise alarms would run rounds without a pause.
-                let was_quiet = lock(&self.ownership.schedule).handle_alarm();
+                let was_quiet = lock(&self.schedule).handle_alarm();
                 if was_quiet {
-                    self.ownership.request_round();
+                    self.roles.request_round();
                 }
             }
             Some(RoundNotice::Figures(figures)) => {
-                self.figures.record(from, *figures, self.clock.now());
+                self.roles.figures.record(from, *figures, self.context.clock.now());
             }
             None => {}
         }
@@ -71,21 +67,20 @@ impl ClusterState {
     /// Chooses the scope of the round that begins.
     pub(super) fn choose_scope(&self, is_requested: bool) -> RoundScope {
         let revisions = self.revisions();
-        let view = self.view();
+        let view = self.context.view();
         let mut peers: Vec<NodeId> = view.peers().collect();
         peers.sort_unstable();
         let start = RoundStart {
-            now: self.clock.now(),
+            now: self.context.clock.now(),
             me: view.me,
             peers: &peers,
             revisions: self.has_no_problem(&view).then_some(revisions),
-            figures: self.figures.own_changes(),
+            figures: self.roles.figures.own_changes(),
             is_requested,
         };
-        let kind = lock(&self.ownership.schedule).begin(&start);
-        let figures = || {
-            RoundNotice::Figures(Box::new(self.figures.own_figures(&self.ownership, &self.options)))
-        };
+        let kind = lock(&self.schedule).begin(&start);
+        let figures =
+            || RoundNotice::Figures(Box::new(self.roles.figures.own_figures(&self.roles)));
         match kind {
             RoundKind::Alarm => RoundScope { sample: None, notice: Some(RoundNotice::Alarm) },
             RoundKind::Full { sends_figures } => {
@@ -99,24 +94,27 @@ impl ClusterState {
 
     /// Records the end of a full round. `is_idle` says whether its plan was empty.
     pub(super) fn end_full_round(&self, is_idle: bool) {
-        let warm_restart = self.recovery.warm_restart();
+        let warm_restart = self.roles.warm_restart();
         let is_settled = is_idle
-            && !self.ownership.has_pending_handovers()
-            && self.recovery.syncs().in_progress().is_empty()
+            && !self.has_pending_handovers()
+            && self.roles.syncs().in_progress().is_empty()
             && warm_restart.until() == 0
             && !warm_restart.is_pending()
-            && is_settled(&self.view(), &self.own_report(), &self.ownership.reports.peers());
-        lock(&self.ownership.schedule).end(is_settled);
+            && is_settled(
+                &self.context.view(),
+                &self.roles.own_report(),
+                &self.roles.reports().peers(),
+            );
+        lock(&self.schedule).end(is_settled);
     }
 
     fn revisions(&self) -> Revisions {
-        let ownership = &self.ownership;
-        let view = *ownership.views.borrow();
+        let view = self.roles.published_views();
         Revisions {
             view,
-            own_report: ownership.reports.revision(),
-            peer_reports: ownership.reports.peer_changes(),
-            under_replicated: ownership.progress().under_replicated,
+            own_report: self.roles.reports().revision(),
+            peer_reports: self.roles.reports().peer_changes(),
+            under_replicated: self.progress().under_replicated,
         }
     }
 
@@ -125,42 +123,42 @@ impl ClusterState {
     fn has_no_problem(&self, view: &View) -> bool {
         Feature::QuietRounds.is_at(view.table.level.current)
             && self.clocks.agree()
-            && self.replication.unresponsive(view).is_empty()
-            && self.lagging(view).is_empty()
+            && self.links.unresponsive(view).is_empty()
+            && self.replication.lagging(view).is_empty()
     }
 }
 
-impl ClusterHandle {
+impl Reconciler {
     /// Runs a quiet round, and requests a full one if a member did not answer, its report has
     /// changed, or the clocks disagree. Returns the number of members that did not answer.
     pub(super) async fn quiet_round(&self, asked: &[NodeId], notice: Option<RoundNotice>) -> usize {
-        let shared = &self.shared;
-        let reports = &shared.ownership.reports;
-        let view = self.view();
+        let reports = self.roles.reports();
+        let view = self.context.view();
         let changes = reports.peer_changes();
-        let timeout = REPORT_TIMEOUT * shared.ownership.timeout_stretch();
-        let asked_at = shared.clock.wall();
+        let timeout = REPORT_TIMEOUT * self.ownership.timeout_stretch();
+        let asked_at = self.context.clock.wall();
         let ask = |&node: &NodeId| {
             let request = Request::SlotReport {
                 known: reports.known(node),
                 heard: view.live_fingerprint(),
                 notice: Trailer(notice.clone()),
             };
-            let call = self.peers.call(node, request.encode(), timeout);
+            let call = self.calls.peers.call(node, request.encode(), timeout);
             async move { (node, call.await) }
         };
         let mut calls: FuturesUnordered<_> = asked.iter().map(ask).collect();
         let mut late = 0;
         while let Some((node, answer)) = calls.next().await {
             late += usize::from(answer.is_err());
-            shared.store_report(&view, node, &answer, asked_at);
+            self.ownership.store_report(&view, node, &answer, asked_at);
         }
-        let is_confirmed = late == 0 && reports.peer_changes() == changes && shared.clocks.agree();
-        lock(&shared.ownership.schedule).end(is_confirmed);
+        let is_confirmed =
+            late == 0 && reports.peer_changes() == changes && self.ownership.clocks.agree();
+        lock(&self.ownership.schedule).end(is_confirmed);
         if is_confirmed {
-            shared.set_clock(&view);
+            self.ownership.set_clock(&view);
         } else {
-            shared.ownership.request_round();
+            self.roles.request_round();
         }
         late
     }

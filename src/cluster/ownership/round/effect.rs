@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::cluster::link::ToDrive;
 use crate::cluster::ownership::attempt::ClaimAttempt;
 use crate::cluster::ownership::plan::Plan;
-use crate::cluster::ownership::reports::PeerReport;
-use crate::cluster::replication::link::ToDrive;
+use crate::cluster::roles::reports::PeerReport;
 use crate::membership::service::MemberTable;
 use crate::peer::Answer;
 use crate::peer::wire::message::{CopyDescription, Terms};

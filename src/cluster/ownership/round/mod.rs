@@ -22,8 +22,10 @@
 //! loses a slot.
 
 mod claim;
-pub(super) mod effect;
+pub(in crate::cluster) mod effect;
 mod ping;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,14 +34,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::replication::link::ToDrive;
+use crate::cluster::link::ToDrive;
+use crate::cluster::roles::reports::{PeerReport, any_sees_more_members};
 use crate::cluster::view::View;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
 use crate::peer::Answer;
 use crate::peer::wire::message::{Request, Response, RoundNotice, Terms};
 use crate::types::{Generation, NodeId, Phase, Slot, SlotSet, Trailer, WallMillis};
 
-use super::reports::{PeerReport, any_sees_more_members};
 use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
 use ping::PingState;
@@ -471,6 +473,3 @@ impl Round {
         self.is_idle &= unresponsive.iter().all(|node| self.unreachable.contains(node));
     }
 }
-
-#[cfg(test)]
-mod tests;

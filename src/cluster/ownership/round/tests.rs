@@ -1,11 +1,13 @@
 //! Runs the rounds of three nodes against each other, without a network. The other nodes' real code
 //! answers each request, and a seed determines the order of delivery.
 
-use crate::cluster::ClusterState;
+use std::sync::Arc;
+
 use crate::cluster::ownership::attempt::ClaimAttempt;
 use crate::cluster::ownership::round_effects::{
     begin_round, compare_copies, differing_slots, run_effects,
 };
+use crate::cluster::state::ClusterState;
 use crate::cluster::tests::{clock, node_by, table_of};
 use crate::peer::CallError;
 use crate::peer::wire::message::{CopyDescription, SlotHandover, SlotReport};
@@ -70,8 +72,10 @@ impl Simulation {
         for (node, (shared, _)) in &sim.nodes {
             let view = shared.view();
             let held = Slot::all().filter(|slot| view.placement.holds(*node, *slot));
-            held.for_each(|slot| shared.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC);
-            shared.ownership.reports.changed();
+            held.for_each(|slot| {
+                shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC
+            });
+            shared.roles.reports().changed();
         }
         sim
     }
@@ -83,7 +87,7 @@ impl Simulation {
     /// Returns the nodes that consider themselves the primary of a slot.
     fn primaries(&self, slot: Slot) -> Vec<NodeId> {
         let is_primary =
-            |shared: &ClusterState| shared.store.lock(slot).header(slot).copy.is_primary();
+            |shared: &ClusterState| shared.context.store.lock(slot).header(slot).copy.is_primary();
         self.nodes.iter().filter(|(_, (it, _))| is_primary(it)).map(|(node, _)| *node).collect()
     }
 
@@ -93,7 +97,7 @@ impl Simulation {
         let act = match round {
             Some(running) if running.is_over() => return *round = None,
             Some(running) => running.poll(),
-            None => return *round = Some(begin_round(shared, None)),
+            None => return *round = Some(begin_round(&shared.ownership, None)),
         };
         let from = node;
         match act {
@@ -107,13 +111,13 @@ impl Simulation {
                 let slots = slots.into_iter().collect();
                 let round = round.as_mut().expect("a round is in progress");
                 round.handle_pulled(&slots);
-                run_effects(&shared, round);
+                run_effects(&shared.ownership, round);
             }
             Some(Action::Sync(_, slots)) => {
                 for slot in slots.iter() {
-                    shared.store.lock(slot).header_mut(slot).copy.synced(1);
+                    shared.context.store.lock(slot).header_mut(slot).copy.synced(1);
                 }
-                shared.ownership.reports.changed();
+                shared.roles.reports().changed();
             }
             Some(Action::AskHandover { of, slots, .. }) => {
                 let attempt = shared.ownership.attempt();
@@ -133,15 +137,15 @@ impl Simulation {
             Message::Answer { to, from, about, answer } => {
                 if let Some((shared, Some(round))) = self.nodes.get_mut(&to) {
                     round.handle_answer(from, about, answer);
-                    run_effects(shared, round);
+                    run_effects(&shared.ownership, round);
                 }
             }
             Message::AskHandover { of, from, slots, attempt } => {
                 let Some((shared, _)) = self.nodes.get(&of) else { return };
                 // This test runs no repair, so clear the dirty slots by hand.
-                let link = shared.replication.link(from).expect("the peer has a link");
+                let link = shared.links.link(from).expect("the peer has a link");
                 slots.iter().for_each(|slot| link.dirty_slots().clear(slot));
-                let given = shared.hand_over(&shared.view(), from, &slots);
+                let given = shared.ownership.hand_over(&shared.view(), from, &slots);
                 self.in_flight.push(Message::HandedOver {
                     to: from,
                     from: of,
@@ -153,7 +157,7 @@ impl Simulation {
             Message::HandedOver { to, from, slots, mut attempt, given } => {
                 let Some((shared, _)) = self.nodes.get(&to) else { return };
                 if shared.ownership.pending_handovers.contains(&slots) {
-                    shared.accept(from, &given, &mut attempt);
+                    shared.ownership.accept(from, &given, &mut attempt);
                 }
                 shared.ownership.pending_handovers.end(&slots);
             }
@@ -188,12 +192,10 @@ impl Simulation {
 /// Returns a node's answer to a request.
 fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
-        Request::SlotReport { known, heard, .. } => shared.answer_report(known, heard),
-        Request::Terms { slots, claims } => Response::Terms(shared.ownership.describe_copies(
-            &shared.store,
-            &slots,
-            claims.as_deref(),
-        )),
+        Request::SlotReport { known, heard, .. } => shared.ownership.answer_report(known, heard),
+        Request::Terms { slots, claims } => {
+            Response::Terms(shared.ownership.describe_copies(&slots, claims.as_deref()))
+        }
         other => panic!("nobody asks {other:?}"),
     }
     .encode()
@@ -216,9 +218,9 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
         let set = |sim: &Simulation, copy: SlotCopy| {
             let shared = sim.of(NodeId(0));
             for slot in &slots {
-                shared.store.lock(*slot).header_mut(*slot).copy = copy.clone();
+                shared.context.store.lock(*slot).header_mut(*slot).copy = copy.clone();
             }
-            shared.ownership.reports.changed();
+            shared.roles.reports().changed();
         };
         set(&sim, SlotCopy::default());
         for step in 0..600 {
@@ -242,9 +244,9 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
         // The second member of the replica set is the primary, and the first member asks for the
         // role.
         for slot in &slots {
-            sim.of(NodeId(1)).store.lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
+            sim.of(NodeId(1)).store().lock(*slot).header_mut(*slot).copy = SlotCopy::PRIMARY;
         }
-        sim.of(NodeId(1)).ownership.reports.changed();
+        sim.of(NodeId(1)).roles.reports().changed();
         let is_given = |sim: &Simulation| {
             sim.in_flight.iter().any(
                 |message| matches!(message, Message::HandedOver { given, .. } if !given.is_empty()),
@@ -270,15 +272,15 @@ fn a_member_that_answers_anything_while_it_is_pinged_is_reachable() {
         let sim = Simulation::new(0);
         let other = NodeId(1);
         let shared = sim.of(NodeId(0));
-        let link = shared.replication.link(other).expect("the peer has a link");
-        let mut round = begin_round(shared, None);
+        let link = shared.links.link(other).expect("the peer has a link");
+        let mut round = begin_round(&shared.ownership, None);
         round.answers.insert(other, link.health.answers());
         round.step = Step::Pings([(other, PingState::new(0, true))].into());
         if has_answered {
             link.health.record_answer();
         }
         round.handle_answer(other, Subject::Presence, Err(CallError::TimedOut));
-        run_effects(shared, &mut round);
+        run_effects(&shared.ownership, &mut round);
         assert_eq!(round.reachable().contains(&other), has_answered);
     }
 }
@@ -301,9 +303,9 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
     };
     let mut claim = Claim::new(shared.ownership.attempt(), claimed, SlotSet::new());
     let copies = claim.handle_terms(&[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());
-    claim.handle_comparisons(&compare_copies(shared, &copies));
+    claim.handle_comparisons(&compare_copies(&shared.ownership, &copies));
     let (node, digests) = claim.next_source().expect("copies differ");
-    let differing = differing_slots(shared, &digests);
+    let differing = differing_slots(&shared.ownership, &digests);
     assert_eq!(differing, slots[..2]);
     let Action::Pull { lone, .. } = claim.pull(node, differing) else { panic!("it is a pull") };
     assert!(!lone.contains(slots[0]) && lone.contains(slots[1]));
@@ -317,13 +319,13 @@ fn a_new_node_asks_other_joiners_only_while_a_slot_has_no_primary() {
     let shared = node_by(clock(), Arc::clone(&table));
     shared.publish(table);
     let asked = || {
-        let mut round = begin_round(&shared, None);
+        let mut round = begin_round(&shared.ownership, None);
         std::iter::from_fn(|| round.poll()).filter(|it| matches!(it, Action::Ask { .. })).count()
     };
     assert_eq!(asked(), 1);
     for (primary, count) in [(SlotSet::full(), 1), (SlotSet::onward(Slot::LAST), 11)] {
         let report = SlotReport { primary, ..SlotReport::default() };
-        shared.ownership.reports.record(NodeId(1), Some(report), false);
+        shared.roles.reports().record(NodeId(1), Some(report), false);
         assert_eq!(asked(), count);
     }
 }

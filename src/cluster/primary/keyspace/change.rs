@@ -1,6 +1,6 @@
 //! Edits a collection in place, and records the edits for the replicas.
 
-use crate::cluster::field_expiry::index::is_visible;
+use crate::cluster::observers::field_expiry::is_visible;
 use crate::collections;
 use crate::command::CommandError;
 use crate::peer::wire::replication::ReplicationOp;

@@ -5,21 +5,18 @@
 //! operation runs again after eviction, provided that `may_repeat` is set. The submodule `change`
 //! edits collections, and `event` names the keyspace events.
 
-mod change;
+pub(in crate::cluster) mod change;
 mod event;
 
 use std::borrow::Cow;
 
-use change::ChangeOutcome;
-pub(in crate::cluster) use change::SpliceRecorder;
-
-use crate::cluster::ClusterState;
-use crate::cluster::coordinator::call::proto_of;
+use crate::cluster::call::operation::{Operation, ReplyTo};
+use crate::cluster::call::proto_of;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::field_expiry::index::is_visible;
-use crate::cluster::recovery::watermarks;
-use crate::cluster::replication::group::Group;
-use crate::cluster::transaction::snapshot_read::ledger_age;
+use crate::cluster::link::group::Group;
+use crate::cluster::locks::snapshot_read::ledger_age;
+use crate::cluster::observers::field_expiry::is_visible;
+use crate::cluster::roles::watermarks;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
@@ -37,7 +34,8 @@ use crate::types::{
     Version, WallMillis, WriterTag,
 };
 
-use super::execute::{Operation, ReplyTo};
+use super::Primary;
+use change::ChangeOutcome;
 
 /// The size of the smallest value whose edits are replicated as deltas. A *delta* has only the
 /// changed bytes, and applies to one version of the value, its *base version*. Smaller values are
@@ -58,7 +56,7 @@ pub(in crate::cluster) enum MemoryShortage {
 
 /// One slot of one database under its shard lock.
 pub(in crate::cluster) struct SlotKeyspace<'a> {
-    shared: &'a ClusterState,
+    primary: &'a Primary,
     shard: &'a mut Shard,
     /// The store location of the first key, if that was already computed.
     first_key: Option<&'a KeyPlace>,
@@ -97,38 +95,33 @@ impl<'a> SlotKeyspace<'a> {
     /// [`Self::enable_replication`] is called.
     #[inline]
     pub(in crate::cluster) fn new(
-        shared: &'a ClusterState,
+        primary: &'a Primary,
         shard: &'a mut Shard,
         operation: Operation<'a, '_>,
     ) -> Self {
         let Operation { run, now, place, .. } = operation;
         let db = run.db;
         let command = operation.row.id;
-        Self { first_key: place, db, command, ..Self::of_slot(shared, shard, run.slot, now) }
+        Self { first_key: place, db, command, ..Self::of_slot(primary, shard, run.slot, now) }
     }
 
     /// Creates the keyspace for the writes of a committed transaction. `now` is the transaction's
     /// time.
     pub(in crate::cluster) fn for_transaction(
-        shared: &'a ClusterState,
+        primary: &'a Primary,
         shard: &'a mut Shard,
         slot: Slot,
         now: WallMillis,
     ) -> Self {
         // The transaction's time may be in the past, but the versions of its writes must not be.
-        shard.clock_mut().tick(shared.clock.wall(), 0);
-        Self { is_committed: true, ..Self::of_slot(shared, shard, slot, now) }
+        shard.clock_mut().tick(primary.context.clock.wall(), 0);
+        Self { is_committed: true, ..Self::of_slot(primary, shard, slot, now) }
     }
 
     #[inline]
-    fn of_slot(
-        shared: &'a ClusterState,
-        shard: &'a mut Shard,
-        slot: Slot,
-        now: WallMillis,
-    ) -> Self {
+    fn of_slot(primary: &'a Primary, shard: &'a mut Shard, slot: Slot, now: WallMillis) -> Self {
         Self {
-            shared,
+            primary,
             first_key: None,
             slot,
             db: Db::default(),
@@ -175,7 +168,7 @@ impl<'a> SlotKeyspace<'a> {
         run: &SlotOperation<'_>,
         ReplyTo { out, grows, .. }: ReplyTo<'_>,
     ) {
-        let max_value = self.shared.options.max_value();
+        let max_value = self.primary.context.options.max_value();
         let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
         let room = usize::try_from(run.reply_limit).unwrap_or(usize::MAX).min(longest);
         let mut reply = Encoder::within(out, proto_of(run), room);
@@ -203,19 +196,20 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Wakes clients that are blocked on a key, unless its write was skipped after a shortage.
     fn wake_blocked(&self, name: &[u8]) {
-        if self.shared.waits.has_waiters() && self.shortage.is_none() {
+        if self.primary.observers.waits.has_waiters() && self.shortage.is_none() {
             let there = self.live(name).and_then(EntryRef::kind);
             // After `XGROUP DESTROY`, report the stream as missing, so that all consumers of the
             // destroyed group wake up.
             let there = there.filter(|_| self.command != Id::XGroupDestroy);
             let is_taken = blocking::awaited_kind(self.command.row()).is_some();
-            self.shared.waits.key_changed(self.place(name).stored(), there, is_taken);
+            self.primary.observers.waits.key_changed(self.place(name).stored(), there, is_taken);
         }
     }
 
     /// Reports that the current command has written a value.
     fn notify_written(&self, name: &[u8]) {
-        if self.shared.events.are_wanted() || self.shared.waits.has_waiters() {
+        if self.primary.observers.events.are_wanted() || self.primary.observers.waits.has_waiters()
+        {
             match event::of_write(self.command) {
                 Some(event) => self.notify(event, name),
                 // `XREADGROUP` has no keyspace event, but must wake the group's next consumer.
@@ -228,13 +222,13 @@ impl<'a> SlotKeyspace<'a> {
     /// Reports an expired value before a write replaces it. The background sweep, which normally
     /// reports expiries, will no longer find it, and clients may still cache it.
     fn notify_if_expired(&self, name: &[u8]) {
-        if self.shared.events.are_wanted()
+        if self.primary.observers.events.are_wanted()
             && let Some(entry) = self.look(name)
             && !entry.is_tombstone()
             && !is_visible(entry, self.now)
         {
             match entry.expires_at().filter(|_| entry.is_expired(self.now)) {
-                Some(at) => self.shared.events.note_expired(self.slot, entry.key(), at),
+                Some(at) => self.primary.observers.events.note_expired(self.slot, entry.key(), at),
                 // A hash whose last field has expired.
                 None => self.note_event(Event::Del, name),
             }
@@ -243,8 +237,8 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Records a keyspace event, unless its write was skipped after a shortage.
     fn note_event(&self, event: Event, name: &[u8]) {
-        if self.shared.events.are_wanted() && self.shortage.is_none() {
-            self.shared.events.note_by(self.writer, event, self.place(name).stored());
+        if self.primary.observers.events.are_wanted() && self.shortage.is_none() {
+            self.primary.observers.events.note_by(self.writer, event, self.place(name).stored());
         }
     }
 
@@ -326,7 +320,7 @@ impl<'a> SlotKeyspace<'a> {
         let db = self.db;
         let now = self.now;
         let own = self.term;
-        let origin = self.shared.options.me.tag();
+        let origin = self.primary.context.options.me.tag();
         move |shard, stored| {
             let header = shard.header(slot);
             let floor = header.floor(db);
@@ -391,7 +385,7 @@ impl<'a> SlotKeyspace<'a> {
     /// better than refusing the operation. It may also do so if `is_light`, which means that the
     /// edit writes no bytes of the value.
     fn may_exceed_limit(&self, is_light: bool, bytes: usize) -> bool {
-        let store = &self.shared.store;
+        let store = &self.primary.context.store;
         // These commands remove their source key under the same lock, so they need no additional
         // memory in the end.
         let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move);
@@ -416,14 +410,14 @@ impl<'a> SlotKeyspace<'a> {
         if self.may_repeat && !self.wrote {
             self.shortage = Some(MemoryShortage::Store(bytes));
         } else {
-            self.shared.metrics.store.refused.increment(1);
+            self.primary.context.metrics.store.refused.increment(1);
         }
         CommandError::OutOfMemory
     }
 
     /// Reserves the transient memory that a large record needs until it is replicated.
     fn reserve_transient(&mut self, bytes: usize) -> Result<(), CommandError> {
-        let transient_memory = &self.shared.transient_memory;
+        let transient_memory = &self.primary.context.transient_memory;
         let has_room = match &mut self.permit {
             Some(room) => room.grow(bytes),
             room => transient_memory.reserve_if_large(bytes).map(|taken| *room = taken).is_ok(),
@@ -464,7 +458,7 @@ impl<'a> SlotKeyspace<'a> {
         replicas
             .map(|link| link.node)
             .chain(followers.iter().copied())
-            .all(|node| self.shared.ownership.reports().is_in_sync(node, self.slot))
+            .all(|node| self.primary.roles.reports().is_in_sync(node, self.slot))
     }
 }
 
@@ -474,11 +468,11 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn max_value_size(&self) -> usize {
-        self.shared.options.max_value()
+        self.primary.context.options.max_value()
     }
 
     fn cluster_level(&self) -> u16 {
-        self.shared.view.load().table.level.current
+        self.primary.context.view.load().table.level.current
     }
 
     fn begins(&mut self, command: Id) {
@@ -486,7 +480,7 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn announce(&mut self, name: &[u8]) {
-        if self.shared.events.are_wanted()
+        if self.primary.observers.events.are_wanted()
             && let Some(event) = event::of_write(self.command)
         {
             self.note_event(event, name);
@@ -502,11 +496,11 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn ledger_age(&self) -> Option<u64> {
-        ledger_age(&self.shared.options, self.shard, self.slot, self.now)
+        ledger_age(&self.primary.context.options, self.shard, self.slot, self.now)
     }
 
     fn is_full(&self) -> bool {
-        self.written > self.shared.transient_memory.limit()
+        self.written > self.primary.context.transient_memory.limit()
     }
 
     fn seen(&self, name: &[u8]) -> WatchedState {
@@ -516,7 +510,7 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn stayed_missing(&self, name: &[u8], before: Version, after: Version) -> bool {
-        self.shared.missed_deletions.explain(self.place(name).hash(), before, after)
+        self.primary.missed_deletions.explain(self.place(name).hash(), before, after)
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -532,12 +526,12 @@ impl Keyspace for SlotKeyspace<'_> {
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
         let entry = self.live(name)?;
         let bytes = entry.charged() + self.shard.table_share(self.slot);
-        let frequency = self.shared.frequency(&self.place(name), self.now);
+        let frequency = self.primary.usage.frequency(&self.place(name), self.now);
         Some(EntryStats { uses: entry.uses().saturating_add(frequency), bytes })
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
-        let events = &self.shared.events;
+        let events = &self.primary.observers.events;
         let is_new_expiry = events.are_wanted()
             && expires_at.is_some()
             && event::reports_expiry(self.command)
@@ -597,11 +591,11 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn ends_in_part(&mut self, name: &[u8], at: WallMillis) {
-        self.shared.ends.schedule(self.place(name).stored(), at);
+        self.primary.observers.ends.schedule(self.place(name).stored(), at);
     }
 
     fn seed(&self) -> u64 {
-        self.shared.store.hash_seed()
+        self.primary.context.store.hash_seed()
     }
 
     fn random(&mut self) -> u64 {
@@ -659,15 +653,15 @@ impl Keyspace for SlotKeyspace<'_> {
         let is_swept = is_kept && !was_live && self.command == Id::HDel;
         let is_alone = || self.view.is_some_and(|view| view.table.members.len() == 1);
         if self.leaves_tombstones() && !(is_swept && is_alone()) {
-            if found.is_none() && !self.shared.store.has_room_for_tombstones() {
-                self.shared.metrics.store.refused.increment(1);
+            if found.is_none() && !self.primary.context.store.has_room_for_tombstones() {
+                self.primary.context.metrics.store.refused.increment(1);
                 return Err(CommandError::TooManyTombstones);
             }
             let before = found.map_or(Version::ZERO, EntryRef::version);
             self.write(name, BodyRef::Tombstone, None);
             if !was_live && self.shortage.is_none() {
                 let after = self.seen(name).version;
-                self.shared.missed_deletions.record(self.place(name).hash(), before, after);
+                self.primary.missed_deletions.record(self.place(name).hash(), before, after);
             }
         } else if is_kept {
             self.notify_if_expired(name);

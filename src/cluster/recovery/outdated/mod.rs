@@ -10,17 +10,20 @@
 //! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes do
 //! not become the primary of the slots for which this node reports the newest copy.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cluster::ClusterState;
-use crate::cluster::ownership::reports::PeerReport;
+use crate::cluster::roles::reports::PeerReport;
+use crate::cluster::roles::warm_restart::{LOADING, UNKNOWN_CLOCK};
 use crate::hlc;
 use crate::limits::{FORMER_MEMBERS_WAIT_MAX, TOMBSTONE_AGE_MIN};
 use crate::peer::wire::message::SlotReport;
 use crate::types::{NodeId, Slot, WallMillis};
 
-use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
+use super::Recovery;
 
 /// The timing of an outdated snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -100,28 +103,31 @@ impl Evidence<'_> {
     }
 }
 
-impl ClusterState {
+impl Recovery {
     /// Judges an outdated snapshot from the last round's reports; `None` if that is not possible
     /// yet.
-    pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
-        let view = self.view();
+    pub(in crate::cluster) fn judge_outdated(
+        &self,
+        snapshot: OutdatedSnapshot,
+    ) -> Option<SnapshotFate> {
+        let view = self.context.view();
         let facts = &view.table.facts;
         let wait = facts.tombstone_grace.min(FORMER_MEMBERS_WAIT_MAX).max(facts.ring_grace);
         let evidence = Evidence {
             taken_at: hlc::wall_of(snapshot.clock),
-            now: self.clock.wall(),
+            now: self.context.clock.wall(),
             tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
-            former: self.recovery.warm_restart.former_members(),
+            former: self.roles.warm_restart().former_members(),
             present: &view.peers().collect(),
-            peers: &self.ownership.reports().peers(),
-            is_overdue: self.recovery.warm_restart.has_run_for(wait, self.clock.now()),
+            peers: &self.roles.reports().peers(),
+            is_overdue: self.roles.warm_restart().has_run_for(wait, self.context.clock.now()),
         };
         evidence.fate()
     }
 
     /// Waits until an outdated snapshot can be judged.
-    pub async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
-        let mut rounds = self.ownership.completed_rounds();
+    pub(in crate::cluster) async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
+        let mut rounds = self.roles.completed_rounds();
         loop {
             rounds.changed().await.expect("the sender is a field of self");
             if let Some(fate) = self.judge_outdated(snapshot) {
@@ -131,22 +137,19 @@ impl ClusterState {
     }
 
     /// Carries out the decision on the outdated snapshot that was loaded.
-    pub fn settle_outdated(&self, fate: SnapshotFate) {
+    pub(in crate::cluster) fn settle_outdated(&self, fate: SnapshotFate) {
         if fate == SnapshotFate::Usable {
-            self.recovery.warm_restart.accept_outdated();
+            self.roles.warm_restart().accept_outdated();
         } else {
             for slot in Slot::all() {
-                let mut shard = self.store.lock(slot);
+                let mut shard = self.context.store.lock(slot);
                 if !shard.header(slot).copy.is_in_sync() {
-                    self.ownership.drop_copy(&mut shard, slot);
+                    self.roles.drop_copy(&mut shard, slot);
                 }
             }
-            self.recovery.warm_restart.reject_outdated();
+            self.roles.warm_restart().reject_outdated();
         }
-        self.ownership.reports().changed();
-        self.ownership.request_round();
+        self.roles.reports().changed();
+        self.roles.request_round();
     }
 }
-
-#[cfg(test)]
-mod tests;

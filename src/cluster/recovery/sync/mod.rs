@@ -21,6 +21,11 @@
 //! - If they still differ after two attempts, the source sends the whole slot, and a repair
 //!   follows.
 
+#[cfg(test)]
+mod golden;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,25 +36,23 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::cluster::compression::sync_items;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::replication::group::{Group, is_large};
-use crate::cluster::replication::link::Link;
-use crate::cluster::view::Liveness;
-use crate::cluster::{ClusterHandle, ClusterState};
+use crate::cluster::link::Link;
+use crate::cluster::link::group::{Group, is_large};
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::replication::compression::sync_items;
+use crate::cluster::roles::watermarks;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::metrics::GaugeGuard;
-use crate::metrics::Metrics;
+use crate::metrics::{GaugeGuard, Metrics};
 use crate::peer::wire::message::{ApplyOutcome, PrimaryHint};
 use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::peer::{BulkMessage, BulkStream, CallError, Caller};
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::store::SlotHeader;
-use crate::store::Store;
+use crate::store::{SlotHeader, Store};
 use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 
 use super::chunked::TransferPurpose;
-use super::watermarks;
+use super::{CopyTransfer, Recovery};
 
 /// The age of a message's oldest data at which the message is sent, even if it is not full. This
 /// limit is needed because the target aborts the stream if it receives a message whose data was
@@ -108,48 +111,48 @@ enum SyncScope {
     Tombstones(u64),
 }
 
-impl ClusterHandle {
+impl CopyTransfer {
     /// Syncs `slots` from `source`. Returns when each slot is in sync, declined or given up.
     pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
-        let mut left = self.shared.recovery.syncs.begin(&slots);
-        let metrics = &self.shared.metrics.cluster;
-        let admission = &self.shared.recovery.admission;
-        let turn = admission.receive(source, &self.shared.rng).await;
+        let mut left = self.roles.syncs().begin(&slots);
+        let metrics = &self.context.metrics.cluster;
+        let admission = &self.recovery.admission;
+        let turn = admission.receive(source, &self.context.rng).await;
         let in_flight = GaugeGuard::new(&metrics.sync_receiving);
         let result = self.receive(source, &mut left).await;
         admission.record(source, result.is_ok());
-        admission.keep_only(|node| self.view().standing(node) != Liveness::Gone);
+        admission.keep_only(|node| self.context.view().standing(node) != Liveness::Gone);
         match result {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
                 metrics.sync_received_failed.increment(1);
-                tracing::warn!(node = %self.shared.name(source), slots = left.len(), %error, "sync was interrupted");
+                tracing::warn!(node = %self.context.name(source), slots = left.len(), %error, "sync was interrupted");
             }
         }
         drop((turn, in_flight));
-        left.iter().for_each(|slot| self.shared.recovery.syncs.end(slot, false));
-        self.shared.ownership.request_round();
+        left.iter().for_each(|slot| self.roles.syncs().end(slot, false));
+        self.roles.request_round();
     }
 
     /// Receives a sync, and removes each slot from `left` when its sync has ended.
     async fn receive(&self, source: NodeId, left: &mut SlotSet) -> Result<(), CallError> {
-        let shared = &self.shared;
         let mut refusals = Refusals::new();
-        let mut stream = self.peers.open_bulk(source, shared.options.op_timeout).await?;
+        let mut stream =
+            self.calls.peers.open_bulk(source, self.context.options.op_timeout).await?;
         self.send_to_source(
             &stream,
-            &SyncRequest { slots: left.clone(), existing: shared.existing_copies(left) },
+            &SyncRequest { slots: left.clone(), existing: self.recovery.existing_copies(left) },
         )
         .await?;
         while let Some(message) = stream.incoming.recv().await {
             let message = sync_items(source, message?)?;
             let had_slots = !left.is_empty();
-            shared.guard_custody(message.len(), left);
+            self.roles.guard_custody(message.len(), left);
             if had_slots && left.is_empty() {
                 return Ok(());
             }
-            shared.receive_sync(source, &message, left, &mut refusals)?;
-            self.evict_after_replication();
+            self.recovery.receive_sync(source, &message, left, &mut refusals)?;
+            self.evictor.evict_after_replication();
         }
         if !refusals.is_empty() {
             self.send_to_source(&stream, &refusals).await?;
@@ -163,31 +166,35 @@ impl ClusterHandle {
         payload: &impl Serialize,
     ) -> Result<(), CallError> {
         let bytes = postcard::to_stdvec(payload).map_err(|_| CallError::not_understood())?.into();
-        let message = BulkMessage { read_at: self.shared.clock.now(), bytes };
+        let message = BulkMessage { read_at: self.context.clock.now(), bytes };
         on.outgoing.send(message).await.map_err(|_| CallError::Lost)
     }
 
     /// Serves a sync that a peer asked for.
-    pub(in crate::cluster) fn serve_sync(&self, from: Caller, stream: BulkStream) {
-        let cache = self.clone();
+    pub(in crate::cluster) fn serve_sync(self: &Arc<Self>, from: Caller, stream: BulkStream) {
+        let transfer = Arc::clone(self);
         tasks::spawn("sync source", async move {
-            let metrics = &cache.shared.metrics.cluster;
+            let metrics = &transfer.context.metrics.cluster;
             let _in_flight = GaugeGuard::new(&metrics.sync_sending);
-            match cache.send_slots(from.node, stream).await {
+            match transfer.send_slots(from.node, stream).await {
                 Ok(()) => metrics.sync_sent.increment(1),
                 Err(error) => {
                     metrics.sync_sent_failed.increment(1);
-                    tracing::warn!(node = %cache.shared.name(from.node), %error, "sync to a peer was interrupted");
+                    tracing::warn!(node = %transfer.context.name(from.node), %error, "sync to a peer was interrupted");
                 }
             }
         });
     }
 
-    async fn send_slots(&self, target: NodeId, stream: BulkStream) -> Result<(), CallError> {
+    async fn send_slots(
+        self: &Arc<Self>,
+        target: NodeId,
+        stream: BulkStream,
+    ) -> Result<(), CallError> {
         let BulkStream { outgoing, mut incoming } = stream;
         let Some(first) = incoming.recv().await else { return Ok(()) };
         let request: SyncRequest = decode(&first?)?;
-        let turn = self.shared.recovery.admission.send().await;
+        let turn = self.recovery.admission.send().await;
         let mut sender = SyncSender::new(self, target, outgoing);
         for slot in request.slots.iter() {
             self.send_slot(target, slot, request.existing.get(&slot), &mut sender).await?;
@@ -197,26 +204,25 @@ impl ClusterHandle {
         drop((turn, sender));
         let Some(last) = incoming.recv().await else { return Ok(()) };
         for (slot, (term, primary)) in decode::<Refusals>(&last?)? {
-            self.shared.deposed(slot, term, primary);
+            self.roles.deposed(slot, term, primary);
         }
         Ok(())
     }
 
     /// Sends one slot: registers the target as a follower, and scans the slot.
     async fn send_slot(
-        &self,
+        self: &Arc<Self>,
         target: NodeId,
         slot: Slot,
         had: Option<&ExistingCopy>,
         sender: &mut SyncSender<'_>,
     ) -> Result<(), CallError> {
-        let shared = &self.shared;
         sender.mark_read_time();
         let (part, term, losses, link) = {
-            let mut shard = shared.store.lock(slot);
+            let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
             let term = header.copy.term();
-            let link = shared.replication.link(target).filter(|_| header.copy.is_primary());
+            let link = self.links.link(target).filter(|_| header.copy.is_primary());
             let Some(link) = link else {
                 sender.put(&declined(slot, term));
                 return Ok(());
@@ -256,21 +262,20 @@ impl ClusterHandle {
     /// `None` if one of those writes was already lost, if this node is no longer the primary under
     /// `term`, or if it has stopped replicating the slot to the target.
     fn close_slot(
-        &self,
+        self: &Arc<Self>,
         link: Arc<Link>,
         slot: Slot,
         part: SyncScope,
         term: Term,
         losses: u64,
     ) -> Option<BoxFuture<'static, Group>> {
-        let shared = &self.shared;
         let target = link.node;
         let drops = link.drops();
-        let wall = shared.clock.wall();
-        let mut shard = shared.store.lock(slot);
+        let wall = self.context.clock.wall();
+        let mut shard = self.context.store.lock(slot);
         let as_of = shard.clock_mut().last(wall);
         let header = shard.header_mut(slot);
-        if !shared.is_source(header, slot, term, target) || link.losses() != losses {
+        if !self.recovery.is_source(header, slot, term, target) || link.losses() != losses {
             return None;
         }
         if let SyncScope::AllThenRepair(until) = part {
@@ -288,11 +293,16 @@ impl ClusterHandle {
         let writes = header.copy.writes();
         let op = ReplicationOp::Synced { as_of, forgotten, writes };
         let synced = Group::of(&Item { slot, term, op });
-        let ends = link.ends(&[shared.store.shard_index(slot)]);
-        let shared = Arc::clone(shared);
+        let ends = link.ends(&[self.context.store.shard_index(slot)]);
+        let transfer = Arc::clone(self);
         Some(Box::pin(async move {
             let is_synced = link.drain(&ends, drops).await
-                && shared.is_source(shared.store.lock(slot).header(slot), slot, term, target);
+                && transfer.recovery.is_source(
+                    transfer.context.store.lock(slot).header(slot),
+                    slot,
+                    term,
+                    target,
+                );
             if is_synced { synced } else { declined(slot, term) }
         }))
     }
@@ -308,7 +318,7 @@ fn declined(slot: Slot, term: Term) -> Group {
 
 /// Collects items into messages and sends them at the configured pace.
 struct SyncSender<'a> {
-    cache: &'a ClusterHandle,
+    transfer: &'a Arc<CopyTransfer>,
     target: NodeId,
     outgoing: mpsc::Sender<BulkMessage>,
     /// The time at which the oldest data in the buffer was read.
@@ -321,10 +331,14 @@ struct SyncSender<'a> {
 }
 
 impl<'a> SyncSender<'a> {
-    fn new(cache: &'a ClusterHandle, target: NodeId, outgoing: mpsc::Sender<BulkMessage>) -> Self {
-        let read_at = cache.shared.clock.now();
+    fn new(
+        transfer: &'a Arc<CopyTransfer>,
+        target: NodeId,
+        outgoing: mpsc::Sender<BulkMessage>,
+    ) -> Self {
+        let read_at = transfer.context.clock.now();
         Self {
-            cache,
+            transfer,
             target,
             outgoing,
             read_at,
@@ -370,8 +384,8 @@ impl<'a> SyncSender<'a> {
         while let Some(hash) = from {
             self.mark_read_time();
             from = walk_step(
-                &self.cache.shared.store,
-                &self.cache.shared.metrics,
+                &self.transfer.context.store,
+                &self.transfer.context.metrics,
                 WalkPosition { slot, from: hash, part },
                 term,
                 &mut self.buffer,
@@ -382,21 +396,21 @@ impl<'a> SyncSender<'a> {
         if !large.is_empty() {
             self.send_all_ends().await?;
         }
-        let has_arrived = self.cache.send_large(link, slot, large, TransferPurpose::Sync).await;
+        let has_arrived = self.transfer.send_large(link, slot, large, TransferPurpose::Sync).await;
         self.mark_read_time();
         Ok(has_arrived)
     }
 
     fn mark_read_time(&mut self) {
         if self.buffer.is_empty() {
-            self.read_at = self.cache.shared.clock.now();
+            self.read_at = self.transfer.context.clock.now();
         }
     }
 
     /// Sends the buffer if it is full or old. Otherwise yields to other tasks every few steps.
     async fn end_step(&mut self) -> Result<(), CallError> {
         self.put_ready_ends();
-        let age = self.cache.shared.clock.now().saturating_since(self.read_at);
+        let age = self.transfer.context.clock.now().saturating_since(self.read_at);
         let is_old = !self.buffer.is_empty() && age >= MESSAGE_AGE_MAX;
         if is_old || self.buffer.len() >= SYNC_MESSAGE_BYTES {
             self.steps = 0;
@@ -415,10 +429,11 @@ impl<'a> SyncSender<'a> {
             return Ok(());
         }
         let bytes = self.buffer.len();
-        let message = self.cache.shared.sync_message(self.target, std::mem::take(&mut self.buffer));
+        let message =
+            self.transfer.replication.sync_message(self.target, std::mem::take(&mut self.buffer));
         let message = BulkMessage { read_at: self.read_at, bytes: message };
         self.outgoing.send(message).await.map_err(|_| CallError::Lost)?;
-        self.cache.pace(bytes).await;
+        self.transfer.pace(bytes).await;
         Ok(())
     }
 }
@@ -432,22 +447,22 @@ struct WalkPosition {
     part: SyncScope,
 }
 
-impl ClusterState {
+impl Recovery {
     /// Returns whether this node still replicates the slot to `target` under `term`. Replication
     /// can end during a sync even if the term stays the same: if the target answers an earlier
     /// write by saying that it does not hold the slot, this node stops sending it writes.
     fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
-        let follows =
-            header.followers.contains(&target) || self.view.load().placement.holds(target, slot);
+        let follows = header.followers.contains(&target)
+            || self.context.view.load().placement.holds(target, slot);
         follows && header.copy.is_primary() && header.copy.term() == term
     }
 
     /// Describes this node's existing copies of the slots that it requests.
     fn existing_copies(&self, slots: &SlotSet) -> BTreeMap<Slot, ExistingCopy> {
-        let synced = self.store.slots_where(SlotHeader::has_entries).intersection(slots);
+        let synced = self.context.store.slots_where(SlotHeader::has_entries).intersection(slots);
         let had = synced.iter().filter_map(|slot| {
-            let may_try = self.recovery.syncs.may_try(slot);
-            let mut shard = self.store.lock(slot);
+            let may_try = self.roles.syncs().may_try(slot);
+            let mut shard = self.context.store.lock(slot);
             let header = shard.header(slot);
             let digest = header.digest();
             let as_of = header.copy.as_of();
@@ -459,8 +474,8 @@ impl ClusterState {
             }
             // Drop a copy from an outdated snapshot. Otherwise it would count as in sync after the
             // sync, and contain deleted keys until the repair.
-            if self.recovery.warm_restart.is_outdated() && !header.copy.is_in_sync() {
-                self.ownership.drop_copy(&mut shard, slot);
+            if self.roles.warm_restart().is_outdated() && !header.copy.is_in_sync() {
+                self.roles.drop_copy(&mut shard, slot);
                 return None;
             }
             // Only a stale copy can have writes that the source never saw. A copy from before a
@@ -488,7 +503,8 @@ impl ClusterState {
             }
             keys += u64::from(matches!(op, ReplicationOp::Record(_)));
             let mut outcome = ApplyOutcome::InSync;
-            self.apply(source, self.clock.wall(), &group, &mut |applied| outcome = applied);
+            self.replication
+                .apply(source, self.context.clock.wall(), &group, &mut |applied| outcome = applied);
             let is_synced = match (op, outcome) {
                 (ReplicationOp::Declined, _) => false,
                 (_, ApplyOutcome::Deposed { term, primary }) => {
@@ -499,11 +515,11 @@ impl ClusterState {
                 _ => continue,
             };
             left.remove(slot);
-            self.recovery.syncs.end(slot, is_synced);
+            self.roles.syncs().end(slot, is_synced);
         }
-        self.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
-        self.metrics.cluster.sync_keys_received.increment(keys);
-        self.metrics.store.writes_sync.increment(keys);
+        self.context.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
+        self.context.metrics.cluster.sync_keys_received.increment(keys);
+        self.context.metrics.store.writes_sync.increment(keys);
         Ok(())
     }
 }
@@ -539,8 +555,3 @@ fn walk_step(
     metrics.cluster.sync_keys_sent.increment(keys);
     next
 }
-
-#[cfg(test)]
-mod golden;
-#[cfg(test)]
-mod tests;

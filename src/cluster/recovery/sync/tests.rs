@@ -1,7 +1,10 @@
 //! Tests of a sync between two nodes, and of its steps.
 
-use crate::cluster::recovery::active_syncs::TRIES_MAX;
-use crate::cluster::replication::link::OutgoingGroup;
+use std::sync::Arc;
+
+use crate::cluster::link::OutgoingGroup;
+use crate::cluster::roles::active_syncs::TRIES_MAX;
+use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::cluster::tests::{cache_beside, clock, node, node_by, put, table, table_of};
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{Serve, ServerAnswer};
@@ -24,7 +27,7 @@ impl Serve for Source {
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
-        self.0.serve_sync(from, stream);
+        self.0.services.transfer.serve_sync(from, stream);
     }
 }
 
@@ -36,7 +39,7 @@ fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
         shared.publish(members);
         shared
     });
-    source.store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::PRIMARY.under(TERM);
+    source.context.store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::PRIMARY.under(TERM);
     put(&source, SLOT, b"\0key", Version { term: 3, clock: 9, origin: 0 });
     let network = MemoryNetwork::new();
     let serve = Arc::new(Source(cache_beside(Arc::clone(&source), &network)));
@@ -45,30 +48,31 @@ fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
 }
 
 fn copy(at: &ClusterState) -> SlotCopy {
-    at.store.lock(SLOT).header(SLOT).copy.clone()
+    at.context.store.lock(SLOT).header(SLOT).copy.clone()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
     for (has_arrived, is_fenced) in [(true, false), (false, false), (true, true)] {
         let (source, target) = source_and_target();
-        let link = source.replication.link(TARGET).unwrap();
+        let link = source.links.link(TARGET).unwrap();
         let group = Group::of(&Item { slot: SLOT, term: TERM, op: ReplicationOp::Primary });
-        let queue = source.store.shard_index(SLOT);
+        let queue = source.context.store.shard_index(SLOT);
         link.push(queue, OutgoingGroup::unawaited(SLOT, &group));
-        let mut sync = Box::pin(target.sync_from(SOURCE, [SLOT].into_iter().collect()));
+        let mut sync =
+            Box::pin(target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()));
         assert!(within(Duration::from_mins(1), &mut sync).await.is_none());
-        assert!(target.shared.store.lock(SLOT).find(SLOT, b"\0key").is_some());
+        assert!(target.shared.context.store.lock(SLOT).find(SLOT, b"\0key").is_some());
         assert!(!copy(&target.shared).is_in_sync());
 
         let message = link.take(&mut vec![queue], &mut Vec::new()).unwrap();
         if is_fenced {
-            source.store.lock(SLOT).header_mut(SLOT).copy.fence();
+            source.context.store.lock(SLOT).header_mut(SLOT).copy.fence();
         }
         link.end(&message, has_arrived.then_some(&[]));
         sync.await;
         assert_eq!(copy(&target.shared).is_in_sync(), has_arrived && !is_fenced);
-        assert!(target.shared.recovery.syncs.in_progress().is_empty());
+        assert!(target.shared.roles.syncs().in_progress().is_empty());
     }
 }
 
@@ -79,10 +83,10 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
 async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     let (source, target) = source_and_target();
     let higher = Term { counter: 4, node: 2 };
-    target.shared.store.lock(SLOT).header_mut(SLOT).copy.catch_up_with(higher);
-    let _woken_by_the_members = source.ownership.round_requested().now_or_never();
-    target.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
-    assert!(within(Duration::from_secs(1), source.ownership.round_requested()).await.is_some());
+    target.shared.context.store.lock(SLOT).header_mut(SLOT).copy.catch_up_with(higher);
+    let _woken_by_the_members = source.roles.round_requested().now_or_never();
+    target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
+    assert!(within(Duration::from_secs(1), source.roles.round_requested()).await.is_some());
     assert!(!copy(&target.shared).is_in_sync());
     assert!(copy(&source).is_stale() && copy(&source).term() == higher);
 }
@@ -99,13 +103,13 @@ fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     }
     let kept = slots[0];
     let stale = slots[1];
-    shared.store.lock(kept).header_mut(kept).copy.keep_from_before(5);
+    shared.context.store.lock(kept).header_mut(kept).copy.keep_from_before(5);
     let mut copy = SlotCopy::PRIMARY;
     copy.synced(5);
     copy.follow(Term { counter: 2, node: 2 }, None, None);
-    shared.store.lock(stale).header_mut(stale).copy = copy;
+    shared.context.store.lock(stale).header_mut(stale).copy = copy;
     let slots = slots.into_iter().collect();
-    let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.existing_copies(&slots)).collect();
+    let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.recovery.existing_copies(&slots)).collect();
     let had = tries.last().expect("the range of tries is not empty");
     assert!(matches!(had[&kept], ExistingCopy::Something { as_of: u64::MAX }));
     assert!(
@@ -122,7 +126,7 @@ async fn a_message_is_sent_before_it_is_too_old() {
     let shared = node_by(Arc::clone(&clock), table(&[(0, Phase::Active)]));
     let cache = cache_beside(shared, &MemoryNetwork::new());
     let (outgoing, mut sent) = mpsc::channel(1);
-    let mut sender = SyncSender::new(&cache, NodeId(1), outgoing);
+    let mut sender = SyncSender::new(&cache.services.transfer, NodeId(1), outgoing);
     clock.skip(MESSAGE_AGE_MAX);
     sender.end_step().await.unwrap();
     assert!(sent.try_recv().is_err(), "there is nothing to send");

@@ -1,0 +1,165 @@
+//! A client's command as the cluster layer receives it, and the result of starting it.
+
+pub(super) mod bundle;
+pub(super) mod operation;
+pub(super) mod ordering;
+pub(super) mod outcome;
+pub(super) mod owned_call;
+pub(super) mod plan;
+pub(super) mod standalone;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::link::quorum::PendingWrite;
+use crate::command::CommandSpec;
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::raw::Args;
+use crate::resp::{Encoder, Proto};
+use crate::runtime::tasks::BoxFuture;
+use crate::store::KeyPlace;
+use crate::types::{Db, Slot, WallMillis};
+
+use bundle::{BundlePosition, Bundles};
+use ordering::CommandOrder;
+use plan::Port;
+
+/// A command of a client.
+#[derive(Clone, Copy)]
+pub struct CommandCall<'a> {
+    /// Its entry in the command table.
+    pub row: &'static CommandSpec,
+    /// Its name and arguments.
+    pub args: &'a [&'a [u8]],
+    /// The database of the connection.
+    pub db: Db,
+    /// The protocol of the connection.
+    pub proto: Proto,
+    /// The port of the connection.
+    pub port: Port,
+    /// The size limit of the reply, in bytes, from the client's output limit. A longer reply is not
+    /// built.
+    pub reply_limit: usize,
+    /// The time at which it runs, if it runs immediately. Many commands share one clock reading.
+    pub now: WallMillis,
+    /// The in-flight commands of the connection.
+    pub order: &'a Arc<CommandOrder>,
+    /// The store location of its first key, if that was already computed.
+    pub place: Option<&'a KeyPlace>,
+    /// The connection's bundles for other nodes; `None` disables bundling. The caller must send
+    /// them before it awaits a reply.
+    pub bundles: Option<&'a Bundles>,
+    /// Whether a cluster client may be redirected to another node.
+    pub may_redirect: bool,
+}
+
+impl<'a> CommandCall<'a> {
+    /// Creates a call that comes from no connection: RESP2, with no limit on the reply's size.
+    pub fn standalone(
+        row: &'static CommandSpec,
+        args: &'a [&'a [u8]],
+        order: &'a Arc<CommandOrder>,
+        now: WallMillis,
+    ) -> Self {
+        let db = Db::default();
+        let proto = Proto::Resp2;
+        let port = Port::Client;
+        let room = usize::MAX;
+        let place = None;
+        let bundles = None;
+        let may_redirect = false;
+        Self {
+            row,
+            args,
+            db,
+            proto,
+            port,
+            reply_limit: room,
+            now,
+            order,
+            place,
+            bundles,
+            may_redirect,
+        }
+    }
+
+    /// Ends the command with an error reply.
+    pub(crate) fn refuse<R>(&self, text: &str, out: &mut Vec<u8>) -> StartResult<R> {
+        Encoder::new(out, self.proto).error(text);
+        StartResult::Done
+    }
+}
+
+/// The settings of a connection that shape the reply of a command which runs standalone, outside
+/// the connection's command order.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplyOptions {
+    pub(super) proto: Proto,
+    pub(super) port: Port,
+    /// The size limit of the reply, in bytes.
+    pub(super) reply_limit: usize,
+}
+
+/// The result of starting a command. `R` is the form of a reply that arrives later.
+pub enum StartResult<R = Bytes> {
+    /// Done: the reply was appended.
+    Done,
+    /// The reply was appended, but may be sent only after replicas have acknowledged the write.
+    Written(PendingWrite),
+    /// In flight: the future returns the encoded reply.
+    Waiting(BoxFuture<'static, R>),
+    /// Added to a bundle: [`NodeContext::send_bundles`] returns the future of the replies.
+    Bundled(BundlePosition),
+}
+
+impl<R: 'static> StartResult<R> {
+    /// Changes the form of a reply that arrives later.
+    pub(crate) fn convert<T: From<R>>(self) -> StartResult<T> {
+        match self {
+            Self::Done => StartResult::Done,
+            Self::Written(awaited) => StartResult::Written(awaited),
+            Self::Waiting(reply) => {
+                StartResult::Waiting(Box::pin(async move { reply.await.into() }))
+            }
+            Self::Bundled(position) => StartResult::Bundled(position),
+        }
+    }
+}
+
+/// Builds the operation for a command whose keys are all in `slot`.
+#[inline]
+pub(super) fn operation_of<'a>(call: &CommandCall<'a>, slot: Slot) -> SlotOperation<'a> {
+    SlotOperation {
+        command: call.row.id.wire(),
+        db: call.db,
+        resp3: call.proto == Proto::Resp3,
+        failover: false,
+        term: 0,
+        slot,
+        reply_limit: call.reply_limit as u64,
+        args: Args::Borrowed(call.args),
+    }
+}
+
+pub(super) const fn proto_of(run: &SlotOperation<'_>) -> Proto {
+    if run.resp3 { Proto::Resp3 } else { Proto::Resp2 }
+}
+
+/// Returns the encoded null array.
+pub(super) fn null_reply(proto: Proto) -> Bytes {
+    let mut out = Vec::new();
+    Encoder::new(&mut out, proto).null_array();
+    out.into()
+}
+
+pub(super) fn error_reply(proto: Proto, text: &str) -> Bytes {
+    let mut out = Vec::new();
+    Encoder::new(&mut out, proto).error(text);
+    out.into()
+}
+
+/// Returns the total size of a command's arguments, in bytes.
+pub(super) fn args_len(args: &[&[u8]]) -> usize {
+    args.iter().map(|arg| arg.len()).sum()
+}

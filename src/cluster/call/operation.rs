@@ -1,0 +1,84 @@
+//! An operation as a primary receives it, and the result of executing it.
+
+use crate::cluster::link::quorum::PendingWrite;
+use crate::command::CommandSpec;
+use crate::peer::wire::message::{PrimaryHint, SlotOperation};
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use crate::resp::GrowthCheck;
+use crate::store::KeyPlace;
+use crate::types::WallMillis;
+
+/// The result of an operation at this node.
+pub(in crate::cluster) enum ExecutionResult {
+    /// Done; the reply was appended.
+    Done,
+    /// Applied, and the reply appended; it may be sent once the replicas have answered.
+    Waiting(PendingWrite),
+    /// Not executed: this node is not the slot's primary.
+    NotPrimary(Option<PrimaryHint>),
+    /// Not executed: other commands hold the transient memory that it needs.
+    MemoryBusy,
+    /// Not executed: a script that must run on a script thread. It is too slow for a shard thread,
+    /// or it had to restart too often: scripts run without the shard lock, and restart if a key
+    /// that they have read changes.
+    Long,
+    /// Not executed: it has to wait in the slot's queue for key locks. Either a transaction holds
+    /// its keys, or it would take an item for which a blocked client has been woken.
+    Locked,
+}
+
+/// An operation that this node is to execute.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct Operation<'o, 'a> {
+    pub(in crate::cluster) row: &'o CommandSpec,
+    pub(in crate::cluster) run: &'o SlotOperation<'a>,
+    pub(in crate::cluster) context: &'o OperationContext,
+    /// The time at which it runs.
+    pub(in crate::cluster) now: WallMillis,
+    /// The store location of its first key, if that was already computed.
+    pub(in crate::cluster) place: Option<&'o KeyPlace>,
+}
+
+/// The destination of a reply.
+pub(in crate::cluster) struct ReplyTo<'a> {
+    pub(in crate::cluster) out: &'a mut Vec<u8>,
+    /// Called for permission before a long reply grows.
+    pub(in crate::cluster) grows: Option<GrowthCheck<'a>>,
+    /// The place for the reply's details, if the caller needs them.
+    pub(in crate::cluster) details: Option<&'a mut ReplyDetails>,
+}
+
+impl<'a> ReplyTo<'a> {
+    /// Creates a destination for a reply and its details.
+    pub(in crate::cluster) const fn detailed(
+        out: &'a mut Vec<u8>,
+        details: &'a mut ReplyDetails,
+    ) -> Self {
+        Self { out, grows: None, details: Some(details) }
+    }
+
+    /// Appends an encoded reply, and stores its details.
+    pub(in crate::cluster) fn append(&mut self, bytes: &[u8], details: ReplyDetails) {
+        self.out.extend_from_slice(bytes);
+        if let Some(place) = &mut self.details {
+            **place = details;
+        }
+    }
+
+    /// Like [`Self::append`], for a complete reply.
+    pub(in crate::cluster) fn put(&mut self, reply: OperationReply) {
+        self.append(&reply.bytes, reply.details);
+    }
+
+    /// Reborrows the destination.
+    pub(in crate::cluster) fn reborrow(&mut self) -> ReplyTo<'_> {
+        let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
+        ReplyTo { out: self.out, grows, details: self.details.as_deref_mut() }
+    }
+}
+
+impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
+    fn from(out: &'a mut Vec<u8>) -> Self {
+        Self { out, grows: None, details: None }
+    }
+}

@@ -1,0 +1,106 @@
+//! Decides how a program runs: a command, a script, or the commands of a `MULTI`.
+//!
+//! The decision depends only on the program's keys, the client's port and the cluster level.
+//! `dispatch::start` carries it out.
+
+use crate::ring::slot_of;
+use crate::types::Slot;
+use crate::types::level::Feature;
+
+/// The port on which a command arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// Commands on the whole keyspace, such as `DBSIZE` and `SCAN`, cover the whole cluster.
+    Client,
+    /// Commands on the whole keyspace cover this node only: cluster clients ask every node.
+    Cluster,
+}
+
+/// The slots of a program's keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum KeySpan {
+    /// No key ties the program to a slot.
+    Unbound,
+    OneSlot(Slot),
+    /// The named keys are in this slot, but patterns may select others, as in `SORT`.
+    Patterns(Slot),
+    ManySlots,
+}
+
+impl KeySpan {
+    /// Returns the span with these keys added.
+    pub(in crate::cluster) fn with_keys<'k>(
+        mut self,
+        names: impl IntoIterator<Item = &'k [u8]>,
+    ) -> Self {
+        for name in names {
+            match self {
+                Self::Unbound => self = Self::OneSlot(slot_of(name)),
+                Self::OneSlot(slot) | Self::Patterns(slot) if slot == slot_of(name) => {}
+                Self::OneSlot(_) | Self::Patterns(_) | Self::ManySlots => return Self::ManySlots,
+            }
+        }
+        self
+    }
+
+    /// Returns the span of a program that also reads keys which it does not name.
+    pub(in crate::cluster) const fn with_patterns(self) -> Self {
+        if let Self::OneSlot(slot) = self { Self::Patterns(slot) } else { self }
+    }
+}
+
+/// The way in which a program runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Plan {
+    /// As one operation at the primary of this slot.
+    OneSlot(Slot),
+    /// As a transaction under key locks.
+    Locked,
+    /// Without atomicity across slots, because the cluster level has no key locks.
+    LevelOne,
+    /// Not at all: the cluster port allows only one slot.
+    CrossSlot,
+}
+
+/// Returns how a program runs in a cluster at `level`.
+pub(in crate::cluster) const fn plan(keys: KeySpan, port: Port, level: u16) -> Plan {
+    let has_locks = Feature::Transactions.is_at(level);
+    match (keys, port) {
+        (KeySpan::ManySlots, Port::Cluster) => Plan::CrossSlot,
+        (KeySpan::Patterns(_), Port::Client) | (KeySpan::ManySlots | KeySpan::Unbound, _)
+            if has_locks =>
+        {
+            Plan::Locked
+        }
+        (KeySpan::OneSlot(slot) | KeySpan::Patterns(slot), _) => Plan::OneSlot(slot),
+        (KeySpan::ManySlots | KeySpan::Unbound, _) => Plan::LevelOne,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_plan_follows_from_the_keys_the_port_and_the_level() {
+        let span =
+            |names: &[&str]| KeySpan::Unbound.with_keys(names.iter().map(|it| it.as_bytes()));
+        let one = span(&["a", "{a}b"]);
+        let many = span(&["a", "b", "a"]);
+        let at_slot = Plan::OneSlot(slot_of(b"a"));
+        for (keys, port, at_first_level, later) in [
+            (one, Port::Client, at_slot, at_slot),
+            (one, Port::Cluster, at_slot, at_slot),
+            (one.with_patterns(), Port::Client, at_slot, Plan::Locked),
+            (one.with_patterns(), Port::Cluster, at_slot, at_slot),
+            (many, Port::Client, Plan::LevelOne, Plan::Locked),
+            (many, Port::Cluster, Plan::CrossSlot, Plan::CrossSlot),
+            (many.with_patterns(), Port::Cluster, Plan::CrossSlot, Plan::CrossSlot),
+            (span(&[]), Port::Client, Plan::LevelOne, Plan::Locked),
+            (span(&[]), Port::Cluster, Plan::LevelOne, Plan::Locked),
+        ] {
+            let plans = [1, 2, 3].map(|level| plan(keys, port, level));
+            assert_eq!(plans, [at_first_level, later, later], "{keys:?} {port:?}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The settings and the services that every subsystem of the cluster layer uses.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+
+use crate::cluster::transient_memory::TransientMemory;
+use crate::cluster::view::View;
+use crate::config::{Acks, AcksShortfall};
+use crate::limits::{LANE_PAYLOAD_MAX, TRANSFER_RATE_MIN};
+use crate::membership::service::{MemberInfo, Members};
+use crate::metrics::Metrics;
+use crate::peer::Caller;
+use crate::peer::wire::member::{MemberAnswer, MemberRequest};
+use crate::peer::wire::message::PrimaryHint;
+use crate::runtime::clock::SharedClock;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::BoxFuture;
+use crate::store::Store;
+use crate::types::level::Feature;
+use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Slot, Term, WallMillis};
+
+/// The settings of the cluster layer, fixed at startup.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    /// This node.
+    pub me: NodeId,
+    /// The generation of the current run.
+    pub generation: Generation,
+    /// The other members at the time of the last shutdown; empty for a new node.
+    pub former: BTreeSet<NodeId>,
+    /// How many copies must have applied a write before the client gets its reply.
+    pub acks: Acks,
+    /// The policy for writes when too few copies are available.
+    pub acks_shortfall: AcksShortfall,
+    /// How long one call to a peer may take.
+    pub call_timeout: Duration,
+    /// How long one command may take.
+    pub op_timeout: Duration,
+    /// Bytes per second that a sync may send; 0 for unlimited.
+    pub sync_rate: ByteSize,
+    /// The time between two periodic repairs of all slots.
+    pub repair_interval: Duration,
+    /// The largest value that a command may build, in bytes.
+    pub max_value: ByteSize,
+    /// How long a script may take.
+    pub script_time: Duration,
+    /// The classes of keyspace events that are published to clients.
+    pub notices: Notices,
+}
+
+impl ClusterOptions {
+    /// Returns the size limit of a value, in bytes.
+    pub(super) fn max_value(&self) -> usize {
+        usize::try_from(self.max_value.0).unwrap_or(usize::MAX)
+    }
+}
+
+/// The operations of the membership service that the cluster layer uses.
+pub trait MemberPort: Send + Sync + 'static {
+    /// Announces the node's phase.
+    fn announce(&self, phase: Phase) -> BoxFuture<'_, ()>;
+
+    /// Answers a peer's message about membership.
+    fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer>;
+}
+
+impl MemberPort for Members {
+    fn announce(&self, phase: Phase) -> BoxFuture<'_, ()> {
+        Box::pin(self.set_phase(phase))
+    }
+
+    fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
+        Self::serve(self, from, request)
+    }
+}
+
+/// The services that every subsystem uses.
+pub(super) struct NodeContext {
+    pub(super) options: ClusterOptions,
+    pub(super) store: Arc<Store>,
+    pub(super) clock: SharedClock,
+    pub(super) rng: Randomness,
+    pub(super) metrics: Metrics,
+    /// The members and the placement.
+    pub(super) view: ArcSwap<View>,
+    pub(super) transient_memory: Arc<TransientMemory>,
+}
+
+impl NodeContext {
+    /// Returns the current view.
+    pub(super) fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    /// Returns a member's name, for logs.
+    pub(super) fn name(&self, node: NodeId) -> String {
+        self.view.load().table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
+    }
+
+    /// Returns the node's wall-clock time.
+    pub(super) fn wall(&self) -> WallMillis {
+        self.clock.wall()
+    }
+
+    /// Returns a hint that names this node as the primary under `term`.
+    pub(super) fn own_hint(&self, term: Term) -> PrimaryHint {
+        let node = self.options.me;
+        PrimaryHint { node, term: term.counter, peer: self.view.load().peer_address(node) }
+    }
+
+    /// Returns the counter of the term under which this node is the primary of a slot, or 0 if it
+    /// is not the primary.
+    pub(super) fn own_term(&self, slot: Slot) -> u16 {
+        let shard = self.store.lock(slot);
+        let header = shard.header(slot);
+        if header.copy.is_primary() { header.copy.term().counter } else { 0 }
+    }
+
+    /// Returns the timeout of an operation that sends `bytes` bytes.
+    pub(super) fn op_timeout_for(&self, bytes: usize) -> Duration {
+        self.options.op_timeout + transfer_time(bytes)
+    }
+
+    /// Returns the cluster level.
+    pub(super) fn level(&self) -> u16 {
+        self.view.load().table.level.current
+    }
+
+    /// Returns whether the cluster level is high enough for transactions over several slots.
+    pub(super) fn has_transactions(&self) -> bool {
+        Feature::Transactions.is_at(self.view.load().table.level.current)
+    }
+}
+
+/// Returns the time to add to a timeout for a payload of `bytes` bytes. It is zero for a payload
+/// that is small enough to be sent in a lane, rather than on a stream of its own.
+pub(super) fn transfer_time(bytes: usize) -> Duration {
+    if bytes <= LANE_PAYLOAD_MAX {
+        return Duration::ZERO;
+    }
+    let micros = (bytes as u64).saturating_mul(1_000_000) / TRANSFER_RATE_MIN;
+    Duration::from_micros(micros)
+}

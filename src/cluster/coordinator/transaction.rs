@@ -1,0 +1,51 @@
+//! Starts a program as a transaction, in the order of its connection.
+
+use std::sync::Arc;
+
+use crate::cluster::call::ordering::{CommandOutcome, Effect};
+use crate::cluster::call::{CommandCall, StartResult, operation_of};
+use crate::cluster::program::steps::Program;
+use crate::command::Runs;
+use crate::command::table::parse::keys;
+use crate::peer::wire::operation::{OperationContext, ReplyForm};
+use crate::ring::slot_of;
+use crate::types::Slot;
+
+use super::Coordinator;
+
+impl Coordinator {
+    /// Starts a program as a transaction. A single command runs after the earlier commands of its
+    /// connection on the same slots, and before the later ones. The connection itself orders
+    /// scripts and `EXEC`.
+    pub(in crate::cluster) fn start_transaction<R: ReplyForm>(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+    ) -> StartResult<R> {
+        if let Some(bundles) = call.bundles {
+            self.send_open(bundles);
+        }
+        let mut slots: Vec<Slot> = Vec::new();
+        if !matches!(call.row.runs, Runs::Script | Runs::Transaction) {
+            slots.extend(keys(call.row, call.args).map(slot_of));
+        }
+        slots.sort_unstable();
+        slots.dedup();
+        let mut places: Vec<_> = slots.iter().map(|slot| call.order.join(*slot, None)).collect();
+        let program = Program::of(call.row, &operation_of(call, Slot::from_hash(0)), context);
+        let coordinator = Arc::clone(self);
+        let order = Arc::clone(call.order);
+        StartResult::Waiting(Box::pin(async move {
+            for place in &places {
+                // The connection's later commands on these slots are not sent until this command
+                // has ended, so none can overtake it. `false` says that no node has run it yet.
+                place.wait_for_turn(Effect::Changes, false).await;
+            }
+            let reply = coordinator.transactor.run_transaction(program, &order).await;
+            for place in &mut places {
+                place.set_outcome(CommandOutcome::Served);
+            }
+            reply.into()
+        }))
+    }
+}

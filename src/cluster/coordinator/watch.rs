@@ -1,0 +1,110 @@
+//! `WATCH`: keys that must not have changed when a transaction runs.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::call::plan::Port;
+use crate::cluster::call::{ReplyOptions, error_reply};
+use crate::command::{Id, WatchedState, transaction};
+use crate::limits::READ_AHEAD_MAX;
+use crate::resp::{Proto, errors};
+use crate::ring::slot_of;
+use crate::runtime::tasks::BoxFuture;
+use crate::types::{Db, Slot};
+
+use super::Coordinator;
+
+/// A key that a client watches.
+#[derive(Clone, Debug)]
+pub struct WatchedKey {
+    /// Its database.
+    pub db: Db,
+    /// Its name.
+    pub key: Bytes,
+    /// Its state at the time of `WATCH`.
+    pub seen: WatchedState,
+}
+
+impl Coordinator {
+    /// Reads the current state of keys for `WATCH`. The error is the encoded reply to send to the
+    /// client.
+    pub(in crate::cluster) fn watch(
+        self: &Arc<Self>,
+        port: Port,
+        db: Db,
+        proto: Proto,
+        names: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>> {
+        let coordinator = Arc::clone(self);
+        Box::pin(async move {
+            let slots = names.iter().map(|name| slot_of(name));
+            if port == Port::Cluster && !are_equal(slots) {
+                return Err(error_reply(proto, errors::CROSSSLOT));
+            }
+            let mut watched = Vec::with_capacity(names.len());
+            for key in names {
+                let args = [Bytes::from_static(b"watch"), key.clone()];
+                let reply = coordinator
+                    .run_at(
+                        Id::Watch,
+                        slot_of(&key),
+                        db,
+                        &args,
+                        ReplyOptions { proto, port, reply_limit: 0 },
+                    )
+                    .await;
+                watched.push(WatchedKey {
+                    db,
+                    seen: WatchedState::from_reply(&reply).ok_or(reply)?,
+                    key,
+                });
+                if watched.len().is_multiple_of(READ_AHEAD_MAX) {
+                    // Local keys are answered at once, so yield to the other tasks of this thread.
+                    tokio::task::yield_now().await;
+                }
+            }
+            Ok(watched)
+        })
+    }
+
+    /// Updates `seen` for the watched keys that were missing and have stayed missing. A deletion or
+    /// flush can change the version of a missing key, which fails the `WATCH` check although the
+    /// client could observe no change.
+    ///
+    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: all watched
+    /// keys that were missing have stayed missing, and the version of at least one of them has
+    /// changed.
+    pub(in crate::cluster) async fn renew_missing(
+        self: &Arc<Self>,
+        watched: &mut [WatchedKey],
+        port: Port,
+    ) -> bool {
+        let mut is_renewed = false;
+        for WatchedKey { db, key, seen } in watched.iter_mut().filter(|it| !it.seen.is_live) {
+            let earlier = Bytes::copy_from_slice(&seen.to_bytes());
+            let args = [Bytes::from_static(b"watch"), key.clone(), earlier];
+            let options = ReplyOptions { proto: Proto::Resp2, port, reply_limit: 0 };
+            let reply = self.run_at(Id::Watch, slot_of(key), *db, &args, options).await;
+            let Some(now) = WatchedState::from_reply(&reply) else { return false };
+            is_renewed |= std::mem::replace(seen, now) != now;
+        }
+        is_renewed
+    }
+}
+
+/// Returns the first arguments of the operation that runs a transaction in one slot. They make the
+/// primary check that the watched keys are unchanged. The caller appends the commands.
+pub(in crate::cluster) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
+    let mut args = transaction::begin();
+    for WatchedKey { db, key, seen } in watched {
+        transaction::put_watch(&mut args, *db, key.clone(), Some(*seen));
+    }
+    args
+}
+
+/// Returns whether all slots are the same.
+pub(in crate::cluster) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
+    let first = slots.next();
+    slots.all(|slot| Some(slot) == first)
+}

@@ -1,0 +1,321 @@
+//! `EXEC`: the commands that a client has queued since `MULTI`.
+//!
+//! The commands normally run as one *piece*: a sequence of commands that executes atomically. A
+//! piece within one slot is one operation at that slot's primary, and any other piece is a
+//! transaction under key locks.
+//!
+//! A command that no lock can cover, such as `KEYS` or `FLUSHDB`, ends the current piece and runs
+//! alone. In a `MULTI` without `WATCH`, a piece over several slots also ends when it grows too
+//! large, so that bulk loads work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::call::ordering::CommandOrder;
+use crate::cluster::call::outcome::run_to_reply;
+use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
+use crate::cluster::call::standalone::run_standalone;
+use crate::cluster::call::{CommandCall, ReplyOptions, args_len, error_reply};
+use crate::cluster::coordinator::multi::{Queued, Transaction, is_message, splits};
+use crate::cluster::coordinator::watch::{WatchedKey, watches};
+use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::command::table::parse::{keys, reads_other_keys};
+use crate::command::{Id, OwnedCommand, Runs, transaction};
+use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
+use crate::peer::wire::operation::{OperationContext, OperationOutcome, OperationReply};
+use crate::resp::{Encoder, Proto, elements, errors, is_null};
+use crate::runtime::tasks::BoxFuture;
+use crate::script::Sha;
+
+use super::Dispatcher;
+
+/// In a `MULTI` without `WATCH`, a piece over several slots ends once the size of its arguments
+/// reaches the transient memory limit divided by this number.
+const WORKSPACE_PART: usize = 4;
+
+/// The maximum number of times that a piece is sent again because a deletion changed the version of
+/// a watched key that did not exist.
+const RENEWALS_MAX: usize = 3;
+
+/// Commands that run as one.
+struct Piece {
+    /// The arguments of an `EXEC` operation.
+    args: Vec<Bytes>,
+    /// The watched keys. The arguments begin with the commands that compare them.
+    watched: Vec<WatchedKey>,
+    /// The positions of its commands in the transaction.
+    positions: Vec<usize>,
+    span: KeySpan,
+    /// The contexts of its commands, combined.
+    context: OperationContext,
+    keys: usize,
+    bytes: usize,
+    /// The scripts whose full source is already among the arguments.
+    spelled: BTreeSet<Sha>,
+    /// The commands that publish, with their positions. They run after the piece.
+    messages: Vec<(usize, OwnedCommand)>,
+}
+
+/// One `EXEC` in flight.
+struct Execution {
+    dispatcher: Arc<Dispatcher>,
+    proto: Proto,
+    port: Port,
+    reply_limit: usize,
+    order: Arc<CommandOrder>,
+    /// The contexts of the commands that have one, by position.
+    contexts: BTreeMap<usize, OperationContext>,
+    /// Whether each script runs alone, outside any piece.
+    scripts_split: bool,
+    replies: Vec<Bytes>,
+    /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.
+    has_begun: bool,
+}
+
+impl Dispatcher {
+    /// Runs a transaction, and returns the whole reply.
+    pub(in crate::cluster) fn transact(
+        self: &Arc<Self>,
+        transaction: Transaction,
+    ) -> BoxFuture<'static, Bytes> {
+        self.transact_with(transaction, BTreeMap::new())
+    }
+
+    /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
+    pub(in crate::cluster) fn transact_with(
+        self: &Arc<Self>,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        let is_restricted = contexts.values().any(OperationContext::is_restricted);
+        self.run_multi(transaction, is_restricted, |whole| self.transact_in_pieces(whole, contexts))
+    }
+
+    fn transact_in_pieces(
+        self: &Arc<Self>,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        // If nothing in the transaction names a key, a piece has no slot and runs under key locks,
+        // which a script on the cluster port must not use. In that case each script runs alone,
+        // outside any piece, and determines its slot when it runs.
+        let scripts_split =
+            transaction.port == Port::Cluster && transaction.key_span() == KeySpan::Unbound;
+        let Transaction { commands, watched, proto, port, reply_limit, order } = transaction;
+        let replies = vec![Bytes::new(); commands.len()];
+        let mut execution = Execution {
+            dispatcher: Arc::clone(self),
+            proto,
+            port,
+            reply_limit,
+            order,
+            contexts,
+            scripts_split,
+            replies,
+            has_begun: false,
+        };
+        Box::pin(async move {
+            match execution.run(commands, &watched).await {
+                Ok(()) => execution.reply(),
+                Err(whole) => whole,
+            }
+        })
+    }
+}
+
+impl Piece {
+    fn new(watched: &[WatchedKey]) -> Self {
+        Self {
+            args: watches(watched),
+            watched: watched.to_vec(),
+            positions: Vec::new(),
+            span: KeySpan::Unbound.with_keys(watched.iter().map(|watched| &*watched.key)),
+            context: OperationContext::default(),
+            keys: watched.len(),
+            bytes: 0,
+            spelled: BTreeSet::new(),
+            messages: Vec::new(),
+        }
+    }
+
+    fn push(&mut self, position: usize, command: OwnedCommand, context: Option<&OperationContext>) {
+        let OwnedCommand { row, db, args } = command;
+        self.context.writer = self.context.writer.or_else(|| context?.writer);
+        if row.runs == Runs::Script {
+            let rights = context.and_then(|context| context.rights_of(0));
+            self.context.rights.push(rights.map(Bytes::copy_from_slice));
+        }
+        let borrowed: smallvec::SmallVec<[&[u8]; 8]> = args.iter().map(|arg| &**arg).collect();
+        for name in keys(row, &borrowed) {
+            self.span = self.span.with_keys([name]);
+            self.keys += 1;
+        }
+        if reads_other_keys(row, &borrowed) {
+            self.span = self.span.with_patterns();
+        }
+        self.bytes += args_len(&borrowed);
+        drop(borrowed);
+        self.positions.push(position);
+        transaction::put(&mut self.args, row, db, args.into_iter());
+    }
+}
+
+impl Execution {
+    /// Runs all commands. An `Err` is the complete reply to `EXEC`, which replaces the array of
+    /// replies. It is returned only if no earlier piece has run.
+    async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
+        let bytes_max = self.dispatcher.context.transient_memory.limit() / WORKSPACE_PART;
+        let mut piece = Piece::new(watched);
+        for (position, command) in commands.into_iter().enumerate() {
+            let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
+            if is_full && self.is_spread(&piece) && watched.is_empty() && command.row().is_some() {
+                self.dispatcher.context.metrics.transactions.splits.increment(1);
+                self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
+            }
+            let context = self.contexts.get(&position);
+            match command {
+                Queued::Done(reply) => self.replies[position] = reply,
+                Queued::Command { row, db, args } if is_message(row) => {
+                    piece.messages.push((position, OwnedCommand { row, db, args }));
+                }
+                Queued::Command { row, db, mut args }
+                    if row.runs == Runs::Script && !self.scripts_split =>
+                {
+                    match self
+                        .dispatcher
+                        .catalog
+                        .expand_script(row, &mut args, &mut piece.spelled)
+                        .await
+                    {
+                        Ok(row) => piece.push(position, OwnedCommand { row, db, args }, context),
+                        Err(error) => self.replies[position] = error_reply(self.proto, error),
+                    }
+                }
+                Queued::Command { row, db, args } if splits(row) => {
+                    self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
+                    self.run_alone(position, OwnedCommand { row, db, args }).await;
+                    self.has_begun = true;
+                }
+                Queued::Command { row, db, args } => {
+                    piece.push(position, OwnedCommand { row, db, args }, context);
+                }
+            }
+            if (position + 1).is_multiple_of(READ_AHEAD_MAX * READ_AHEAD_MAX) {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.run_piece(piece).await
+    }
+
+    /// Returns whether a piece has keys, and they make it a transaction under key locks.
+    fn is_spread(&self, piece: &Piece) -> bool {
+        piece.keys > 0
+            && plan(piece.span, self.port, self.dispatcher.context.level()) == Plan::Locked
+    }
+
+    async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
+        if piece.keys > 0 || !piece.positions.is_empty() {
+            let reply = self.reply_with_renewals(&mut piece).await;
+            match elements(&reply.bytes).filter(|_| !is_null(&reply.bytes)) {
+                Some(replies) => {
+                    self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
+                    for (position, reply) in piece.positions.iter().zip(replies) {
+                        self.replies[*position] = reply;
+                    }
+                }
+                None if !self.has_begun => return Err(reply.bytes),
+                None => {
+                    let error = self.error_of_part(reply);
+                    let messages = piece.messages.iter().map(|(position, ..)| position);
+                    for position in piece.positions.iter().chain(messages) {
+                        self.replies[*position] = error.clone();
+                    }
+                    return Ok(());
+                }
+            }
+            self.has_begun = true;
+        }
+        for (position, message) in piece.messages {
+            self.run_alone(position, message).await;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::reply_of`], but repeats a piece whose `WATCH` check failed although a watched
+    /// key was missing and has stayed missing. A deletion or a flush can change the version of such
+    /// a key, which the check takes for a change.
+    async fn reply_with_renewals(&self, piece: &mut Piece) -> OperationReply {
+        if piece.watched.iter().any(|watched| !watched.seen.is_live) {
+            let commands = piece.args[watches(&piece.watched).len()..].to_vec();
+            for _ in 0..RENEWALS_MAX {
+                let reply = self.reply_of(piece).await;
+                if !is_null(&reply.bytes)
+                    || !self
+                        .dispatcher
+                        .coordinator
+                        .renew_missing(&mut piece.watched, self.port)
+                        .await
+                {
+                    return reply;
+                }
+                piece.args = watches(&piece.watched);
+                piece.args.extend_from_slice(&commands);
+            }
+        }
+        self.reply_of(piece).await
+    }
+
+    /// Runs the commands of a piece, and returns their replies as an array.
+    async fn reply_of(&self, piece: &mut Piece) -> OperationReply {
+        let Self { dispatcher, proto, port, reply_limit, order, .. } = self;
+        let row = Id::Exec.row();
+        let proto = *proto;
+        let port = *port;
+        let reply_limit = *reply_limit;
+        if !dispatcher.context.transient_memory.has_capacity(piece.bytes) {
+            let error = error_reply(proto, &errors::try_again(MEMORY_BUSY));
+            return OperationReply::new(OperationOutcome::NotExecuted, error);
+        }
+        let reply = run_to_reply(&dispatcher.context, proto, |out, details| {
+            // A program that has to wait keeps a copy, so these arguments are freed at once.
+            let args = std::mem::take(&mut piece.args);
+            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            let alone = CommandCall::standalone(row, &args, order, dispatcher.context.wall());
+            let call = CommandCall { proto, port, reply_limit, ..alone };
+            dispatcher.start_planned(piece.span, &call, &piece.context, out, details)
+        });
+        reply.await
+    }
+
+    /// Runs a command that is part of no piece.
+    async fn run_alone(&mut self, position: usize, OwnedCommand { row, db, args }: OwnedCommand) {
+        let context = self.contexts.remove(&position).unwrap_or_default();
+        let start = |call: &CommandCall<'_>, out: &mut Vec<u8>| {
+            self.dispatcher.start_with(call, &context, out)
+        };
+        let options =
+            ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.reply_limit };
+        let reply = run_standalone(&self.dispatcher.context, row, db, &args, options, start).await;
+        self.reply_limit = self.reply_limit.saturating_sub(reply.len());
+        self.replies[position] = self.error_of_part(reply.into());
+    }
+
+    /// Replaces a `TRYAGAIN` with an error that clients do not retry. A client's retry of the whole
+    /// transaction would repeat those of its commands that have already run.
+    fn error_of_part(&self, reply: OperationReply) -> Bytes {
+        if reply.details.outcome != OperationOutcome::NotExecuted {
+            return reply.bytes;
+        }
+        let error = String::from_utf8_lossy(reply.bytes.get(1..).unwrap_or_default());
+        error_reply(self.proto, &errors::after_writes(error.trim_end()))
+    }
+
+    fn reply(&self) -> Bytes {
+        let mut out = Vec::with_capacity(self.replies.iter().map(Bytes::len).sum::<usize>() + 16);
+        Encoder::new(&mut out, self.proto).array(self.replies.len());
+        self.replies.iter().for_each(|reply| out.extend_from_slice(reply));
+        out.into()
+    }
+}

@@ -1,0 +1,35 @@
+//! The entry point of a client's command: chooses how it runs.
+//!
+//! `start` dispatches by the command table, and carries out the plan of `call::plan`. `exec` runs a
+//! `MULTI`, and `blocking` a command such as `BLPOP`.
+
+mod blocking;
+mod exec;
+mod start;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::coordinator::Coordinator;
+use crate::cluster::keyspace::KeyspaceCommands;
+use crate::cluster::level_one::LevelOne;
+use crate::cluster::links::Links;
+use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::publisher::Publisher;
+use crate::cluster::roles::Roles;
+use crate::cluster::script::ScriptCatalog;
+
+/// Chooses how each command of this thread's clients runs.
+pub(super) struct Dispatcher {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) observers: Arc<Observers>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) publisher: Arc<Publisher>,
+    pub(super) keyspace: Arc<KeyspaceCommands>,
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) catalog: Arc<ScriptCatalog>,
+    pub(super) level_one: Arc<LevelOne>,
+}

@@ -1,0 +1,398 @@
+//! Dispatches a client's command by the kind of execution that the command table specifies, and
+//! carries out the plan for its keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::cluster::call::operation::ReplyTo;
+use crate::cluster::call::outcome::run_to_reply;
+use crate::cluster::call::owned_call::OwnedCall;
+use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
+use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
+use crate::cluster::coordinator::multi::Transaction;
+use crate::cluster::level_one::StartFn;
+use crate::cluster::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
+use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::command::table::parse::{keys, only_key, reads_other_keys};
+use crate::command::table::spec::Group;
+use crate::command::transaction::has_script;
+use crate::command::{Id, Runs, blocking};
+use crate::limits::READ_AHEAD_MAX;
+use crate::peer::wire::operation::{
+    NO_CONTEXT, OperationContext, OperationOutcome, OperationReply, ReplyDetails, ReplyForm,
+};
+use crate::resp::errors;
+use crate::ring::slot_of;
+use crate::runtime::tasks::BoxFuture;
+use crate::store::{Access, KeyPlace};
+use crate::types::{Db, Slot};
+
+use super::Dispatcher;
+
+/// The interval at which a waiting command checks for free memory.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl Dispatcher {
+    /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
+    /// `StartResult` says.
+    pub(in crate::cluster) fn start(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        self.start_with(call, &NO_CONTEXT, out)
+    }
+
+    /// Checks that a command may start now. The error is the text of its reply.
+    #[inline]
+    fn admit(&self, call: &CommandCall<'_>) -> Result<(), String> {
+        call.row.check_level(|| self.context.level())?;
+        if !self.context.transient_memory.has_capacity(args_len(call.args)) {
+            return Err(errors::try_again(MEMORY_BUSY));
+        }
+        let may_join_bundle = matches!(call.row.runs, Runs::Slot | Runs::FanOut(_));
+        if let Some(bundles) = call.bundles.filter(|_| !may_join_bundle) {
+            // This command cannot join a bundle. Send the open bundles first, so that its requests
+            // do not overtake the earlier commands in them.
+            self.coordinator.send_open(bundles);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::start`], for a command with a context.
+    pub(in crate::cluster) fn start_with(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        if let Err(error) = self.admit(call) {
+            return call.refuse(&error, out);
+        }
+        if let Some(kind) = blocking::awaited_kind(call.row) {
+            return self.start_blocking(call, context, kind, Self::resolve_slot, out);
+        }
+        match call.row.runs {
+            Runs::Slot => self.resolve_slot(call, context, out),
+            Runs::FanOut(merge) => self.coordinator.start_fan_out(call, context, merge, out),
+            Runs::Keyspace if call.row.id == Id::DelMatch => {
+                self.coordinator.start_delete_match(call, out)
+            }
+            Runs::Keyspace => self.keyspace.start_keyspace_command(call, out),
+            Runs::Nodes
+                if call.row.name.starts_with("function") && call.row.id != Id::FunctionKill =>
+            {
+                self.catalog.start_function_subcommand(call)
+            }
+            Runs::Nodes if call.row.group == Group::Scripting => {
+                self.catalog.start_script_subcommand(call, out)
+            }
+            Runs::Nodes => self.publisher.start_on_all_nodes(call, out),
+            Runs::Script => {
+                self.resolve_source(call, context, out, &mut ReplyDetails::default()).convert()
+            }
+            Runs::Connection | Runs::Node | Runs::Transaction => {
+                call.refuse("ERR BUG: command does not run on keys", out)
+            }
+        }
+    }
+
+    /// Returns [`Self::start_with`] as a value.
+    pub(in crate::cluster) fn start_fn(self: &Arc<Self>) -> StartFn {
+        let dispatcher = Arc::clone(self);
+        Arc::new(move |call, context, out| dispatcher.start_with(call, context, out))
+    }
+
+    /// Starts a command on keys that does not fan out. One with a single key needs no plan.
+    fn resolve_slot(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
+            let place = call.place.filter(|place| place.is_of(call.db, name));
+            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
+            return self.coordinator.route_operation(call, context, slot, out.into());
+        }
+        let mut span = KeySpan::Unbound.with_keys(keys(call.row, call.args));
+        if span == KeySpan::Unbound {
+            // Without keys any slot will do: the command's handler reports the bad arguments.
+            span = KeySpan::OneSlot(slot_of(b""));
+        }
+        if reads_other_keys(call.row, call.args) {
+            span = span.with_patterns();
+        }
+        self.start_planned(span, call, context, out, &mut ReplyDetails::default())
+    }
+
+    /// Starts a program in the way that [`plan`] chooses for its keys. The program is a command, a
+    /// script with its source, or an `EXEC` with the commands that run as one.
+    #[inline(never)]
+    pub(super) fn start_planned<R: ReplyForm>(
+        self: &Arc<Self>,
+        span: KeySpan,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<R> {
+        // The plan for one slot is the same at every level, which saves reading the level.
+        let level = if matches!(span, KeySpan::OneSlot(_)) { 0 } else { self.context.level() };
+        match plan(span, call.port, level) {
+            Plan::OneSlot(slot) if has_script(call.row, call.args) => {
+                let from = out.len();
+                let started = self.coordinator.route_operation(
+                    call,
+                    context,
+                    slot,
+                    ReplyTo::detailed(out, details),
+                );
+                if let StartResult::Waiting(first) = started {
+                    return self.await_one_slot(first, OwnedCall::of(call, context));
+                }
+                if !self.must_widen(details, call.port) {
+                    return started.convert();
+                }
+                out.truncate(from);
+                self.start_planned(KeySpan::ManySlots, call, context, out, details)
+            }
+            Plan::OneSlot(slot) => self.coordinator.route_operation(
+                call,
+                context,
+                slot,
+                ReplyTo::detailed(out, details),
+            ),
+            Plan::Locked => self.coordinator.start_transaction(call, context),
+            Plan::LevelOne if call.row.runs == Runs::Script => {
+                let dispatcher = Arc::clone(self);
+                let owned = OwnedCall::of(call, context);
+                StartResult::Waiting(Box::pin(async move {
+                    dispatcher.level_one.run_by_command(owned, dispatcher.start_fn()).await.into()
+                }))
+            }
+            Plan::LevelOne if let Some(started) = self.level_one.start_gathered(call) => {
+                started.convert()
+            }
+            Plan::LevelOne | Plan::CrossSlot => call.refuse(errors::CROSSSLOT, out),
+        }
+    }
+
+    /// Runs a whole `MULTI` in the way that [`plan`] chooses. With key locks, that is `in_pieces`,
+    /// which plans each piece again. `is_restricted` says whether a script has limited rights.
+    pub(super) fn run_multi(
+        self: &Arc<Self>,
+        transaction: Transaction,
+        is_restricted: bool,
+        in_pieces: impl FnOnce(Transaction) -> BoxFuture<'static, Bytes>,
+    ) -> BoxFuture<'static, Bytes> {
+        // Keys in one slot do not tie a `MULTI` to it: it may have commands on all keys or nodes.
+        let is_spread =
+            transaction.port == Port::Cluster && transaction.key_span() == KeySpan::ManySlots;
+        let span = if is_spread { KeySpan::ManySlots } else { KeySpan::Unbound };
+        let error = match plan(span, transaction.port, self.context.level()) {
+            Plan::OneSlot(_) | Plan::Locked => return in_pieces(transaction),
+            Plan::LevelOne if is_restricted => "NOPERM this cluster level cannot limit a script",
+            Plan::LevelOne => return self.level_one.transact_by_slot(transaction, self.start_fn()),
+            Plan::CrossSlot => errors::CROSSSLOT,
+        };
+        Box::pin(std::future::ready(error_reply(transaction.proto, error)))
+    }
+
+    /// Returns whether a script has turned out to need several slots, and may have them.
+    fn must_widen(&self, details: &ReplyDetails, port: Port) -> bool {
+        details.outcome == OperationOutcome::NeedsManySlots
+            && plan(KeySpan::ManySlots, port, self.context.level()) != Plan::CrossSlot
+    }
+
+    /// Waits for a script's run at one slot, and starts it again if it needs several.
+    fn await_one_slot<R: ReplyForm>(
+        self: &Arc<Self>,
+        first: BoxFuture<'static, OperationReply>,
+        owned: OwnedCall,
+    ) -> StartResult<R> {
+        let dispatcher = Arc::clone(self);
+        StartResult::Waiting(Box::pin(async move {
+            let reply = first.await;
+            if !dispatcher.must_widen(&reply.details, owned.port) {
+                return reply.into();
+            }
+            Box::pin(dispatcher.resume_script(owned, ScriptProbe::Keys(KeySpan::ManySlots)))
+                .await
+                .into()
+        }))
+    }
+
+    /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
+    /// appended to `out`, its details are stored in `details`.
+    pub(in crate::cluster) fn start_script(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        if let Err(error) = self.admit(call) {
+            ReplyTo::detailed(out, details).put(error_reply(call.proto, &error).into());
+            return StartResult::Done;
+        }
+        self.resolve_source(call, context, out, details)
+    }
+
+    /// Finds the source of a script, and starts the script.
+    #[inline(never)]
+    fn resolve_source(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        match self.catalog.known_source(call) {
+            Err(error) => call.refuse(error, out),
+            Ok(SourceLookup::Inline(text)) => {
+                self.start_with_source(call, context, text, out, details)
+            }
+            Ok(SourceLookup::Cached(text)) => {
+                self.start_with_source(call, context, &text, out, details)
+            }
+            Ok(SourceLookup::Missing) => {
+                let dispatcher = Arc::clone(self);
+                let owned = OwnedCall::of(call, context);
+                StartResult::Waiting(Box::pin(async move {
+                    let args = owned.command.borrowed_args();
+                    let text = match dispatcher.catalog.find_source(owned.command.row, &args).await
+                    {
+                        Ok(text) => text,
+                        Err(error) => return error_reply(owned.proto, error).into(),
+                    };
+                    let call = owned.call(&args, &dispatcher.context);
+                    let reply = run_to_reply(&dispatcher.context, owned.proto, |out, details| {
+                        dispatcher.start_with_source(&call, &owned.context, &text, out, details)
+                    });
+                    reply.await
+                }))
+            }
+        }
+    }
+
+    /// Finds the keys of a script whose source is `text`, and starts the script.
+    fn start_with_source(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        text: &[u8],
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
+        if let Some(place) = args.get_mut(1) {
+            *place = text;
+        }
+        let call = CommandCall { row: row_with_text(call.row), args: &args, place: None, ..*call };
+        if let Some(probe) = self.catalog.probe_briefly(&call, context) {
+            return self.start_probed(probe, &call, context, out, details);
+        }
+        let dispatcher = Arc::clone(self);
+        let owned = OwnedCall::of(&call, context);
+        StartResult::Waiting(Box::pin(async move {
+            let probe = dispatcher.catalog.probe_on_thread(&owned).await;
+            dispatcher.resume_script(owned, probe).await
+        }))
+    }
+
+    fn start_probed(
+        self: &Arc<Self>,
+        probe: ScriptProbe,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        let span = match probe {
+            ScriptProbe::Keys(span) => span,
+            ScriptProbe::Ended(reply) if self.must_widen(&reply.details, call.port) => {
+                KeySpan::ManySlots
+            }
+            ScriptProbe::Ended(reply) => {
+                ReplyTo::detailed(out, details).put(reply);
+                return StartResult::Done;
+            }
+        };
+        self.start_planned(span, call, context, out, details)
+    }
+
+    /// Like [`Self::start_probed`], for a script that has waited. Returns its reply.
+    async fn resume_script(
+        self: &Arc<Self>,
+        owned: OwnedCall,
+        probe: ScriptProbe,
+    ) -> OperationReply {
+        let reply = run_to_reply(&self.context, owned.proto, move |out, details| {
+            let args = owned.command.borrowed_args();
+            self.start_probed(
+                probe,
+                &owned.call(&args, &self.context),
+                &owned.context,
+                out,
+                details,
+            )
+        });
+        reply.await
+    }
+
+    /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has
+    /// each command's first key, if any; the store locations of these keys are appended to
+    /// `places`. See [`Store::warm`].
+    ///
+    /// [`Store::warm`]: crate::store::Store::warm
+    pub(in crate::cluster) fn warm<'k>(
+        &self,
+        (db, access): (Db, Access),
+        names: impl Iterator<Item = Option<&'k [u8]>>,
+        places: &mut Vec<Option<KeyPlace>>,
+    ) {
+        let store = &self.context.store;
+        places.extend(names.map(|name| name.map(|name| store.place(db, name))));
+        // A key is prefetched only if its slot's last known primary is this node.
+        let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
+        let mut count = 0;
+        for place in places.iter().flatten().take(READ_AHEAD_MAX) {
+            // Branchless: the processor cannot predict which node is a slot's primary.
+            own[count] = place.spot();
+            count += usize::from(self.roles.hints().is_own(place.slot()));
+        }
+        if count > 0 {
+            store.warm(own[..count].iter().copied(), access);
+        }
+    }
+
+    /// Returns whether any command holds transient memory.
+    pub(in crate::cluster) fn is_busy(&self) -> bool {
+        !self.context.transient_memory.is_empty()
+    }
+
+    /// Returns a future that waits until there is memory for a command, or until the command's
+    /// timeout. Returns `None` if the memory is available now.
+    pub(in crate::cluster) fn wait_for_memory(
+        self: &Arc<Self>,
+        args: &[&[u8]],
+    ) -> Option<BoxFuture<'static, ()>> {
+        let bytes = args_len(args);
+        if self.context.transient_memory.has_capacity(bytes) {
+            return None;
+        }
+        let dispatcher = Arc::clone(self);
+        let deadline = dispatcher.context.clock.now() + dispatcher.context.op_timeout_for(bytes);
+        Some(Box::pin(async move {
+            while !dispatcher.context.transient_memory.has_capacity(bytes)
+                && dispatcher.context.clock.now() < deadline
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }))
+    }
+}

@@ -1,0 +1,270 @@
+//! Applies the writes of a draft at the primary of their slot.
+
+use crate::cluster::call::operation::ExecutionResult;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::locks::ledger;
+use crate::cluster::locks::table::Access;
+use crate::cluster::observers::field_expiry::is_visible;
+use crate::cluster::primary::keyspace::SlotKeyspace;
+use crate::cluster::view::View;
+use crate::command::{CommandError, CommandSpec, Keyspace, WatchedState, table};
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{
+    Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
+};
+use crate::resp::errors;
+use crate::store::{EntryRef, Shard};
+use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, WallMillis};
+
+use super::SlotExecutor;
+
+/// The most blocks that a collection gains at once. It gains that many when it outgrows a single
+/// block. A splice is invalid if its block lies further than that beyond the collection's end.
+const BLOCKS_AHEAD_MAX: usize = 8;
+/// Bytes that an entry takes apart from its key and value, at most.
+const ENTRY_OVERHEAD: usize = 160;
+
+/// The change that a write makes to the slot's ledger.
+#[derive(Clone, Copy)]
+pub(super) enum LedgerUpdate<'a> {
+    Keep,
+    /// An encoded ledger; `None` if the ledger has no intent or commit record left.
+    Replace(Option<&'a [u8]>),
+}
+
+/// Returns the bytes that writes add to the store, roughly.
+fn room_for(writes: &Writes<'_>) -> usize {
+    let keys = writes.keys.iter().map(|written| written.key.0.len() + ENTRY_OVERHEAD);
+    writes.effects.0.len() + keys.sum::<usize>()
+}
+
+/// Returns whether a transaction's changes (*effects*) to a key can be applied to its current
+/// value. Effects that modify the value need exactly the version that the transaction read
+/// (`base`). Effects that replace it only need the key to have no newer version.
+pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> bool {
+    let entry = shard.find(slot, written.key.0);
+    if written.needs_base {
+        entry.is_some_and(|entry| entry.version() == written.base && !entry.is_tombstone())
+    } else {
+        entry.is_none_or(|entry| entry.version() <= written.base)
+    }
+}
+
+/// Applies the effects on the keys for which `is_included` is set.
+fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool]) {
+    for Effect { key, command, change } in writes.effects() {
+        let written = writes.keys.get(key as usize).zip(is_included.get(key as usize));
+        let Some((written, true)) = written else { continue };
+        let key = written.key.0.split_first().and_then(|(db, name)| Some((Db::new(*db)?, name)));
+        let (Some((db, name)), Some(row)) = (key, table::by_number(command)) else { continue };
+        keyspace.select(db);
+        keyspace.begins(row.id);
+        match apply_change(keyspace, name, change) {
+            // `TooManyTombstones` only refuses the deletion of a key that is already absent. The
+            // transaction is complete without that tombstone.
+            Ok(()) | Err(CommandError::TooManyTombstones) => {}
+            Err(error) => tracing::error!(%error, "a write of a transaction was not applied"),
+        }
+    }
+}
+
+fn apply_change(
+    keyspace: &mut dyn Keyspace,
+    name: &[u8],
+    change: Change<'_>,
+) -> Result<(), CommandError> {
+    const DAMAGED: CommandError = CommandError::Refused("ERR the write is damaged");
+    match change {
+        Change::Set { value: Raw(value), expires_at } => keyspace.set(name, value, expires_at),
+        Change::Put { kind, blocks: Raw(blocks), expires_at } => {
+            let value = Kind::numbered(kind).zip(BlocksRef::encoded(blocks)).ok_or(DAMAGED)?;
+            keyspace.put(name, value, expires_at)?;
+        }
+        Change::Splice { kind, splices: Raw(splices) } => {
+            let kind = Kind::numbered(kind).ok_or(DAMAGED)?;
+            let mut is_whole = true;
+            keyspace.change(name, kind, &mut |blocks| is_whole = splice(blocks, splices))?;
+            is_whole.then_some(()).ok_or(DAMAGED)?;
+        }
+        Change::Overwrite { at, part: Raw(part), expires_at } => {
+            let fits = (at as usize).saturating_add(part.len()) <= keyspace.max_value_size();
+            fits.then_some(()).ok_or(DAMAGED)?;
+            keyspace.overwrite(name, (at as usize, part), expires_at)?;
+        }
+        Change::Expire(expires_at) => drop(keyspace.expire(name, expires_at)?),
+        Change::FieldExpiry(at) => keyspace.ends_in_part(name, at),
+        Change::Announce => keyspace.announce(name),
+        Change::Remove => drop(keyspace.remove(name)?),
+    }
+    Ok(())
+}
+
+/// Applies encoded splices to a stored collection. Returns `false` if they do not fit it.
+fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
+    // No stored collection has an empty first block, so an empty one means that the collection to
+    // be changed does not exist.
+    !blocks.view().block(0).is_empty()
+        && Splices(splices).iter().all(|splice| {
+            let view = blocks.view();
+            let splice = splice.ok().filter(|splice| {
+                splice.block <= view.count() + BLOCKS_AHEAD_MAX
+                    && splice.at <= view.block(splice.block).len() + 1
+            });
+            splice.map(|splice| blocks.splice(splice)).is_some()
+        })
+}
+
+impl SlotExecutor {
+    /// Fails with the error for the client if too few copies or too little memory are available for
+    /// the writes. Evicts entries to make space for the writes, so the caller must hold no shard
+    /// lock.
+    pub(super) fn admit(
+        &self,
+        slot: Slot,
+        writes: &Writes<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Result<(), &'static str> {
+        if let Some(refusal) = self.replication.refusal(slot) {
+            return Err(refusal);
+        }
+        let keys = writes.keys.iter().map(|written| written.key.0);
+        if writes.needs_memory
+            && !self.primary.free_memory_for_keys(slot, keys, room_for(writes), to_drive)
+        {
+            self.context.metrics.store.refused.increment(1);
+            return Err(errors::OOM);
+        }
+        Ok(())
+    }
+
+    /// Updates the ledger and applies writes, as one group, which each replica applies atomically.
+    /// This function never refuses a write for lack of memory. Returns the acknowledgements to wait
+    /// for.
+    pub(super) fn write_group(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        ledger: LedgerUpdate<'_>,
+        writes: Option<(&Writes<'_>, &[bool])>,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        let mut bytes = writes.map_or(0, |(writes, _)| room_for(writes));
+        if let LedgerUpdate::Replace(ledger) = ledger {
+            bytes += ledger.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;
+        }
+        let now = writes.map_or_else(|| self.context.clock.wall(), |(writes, _)| writes.now);
+        let view = self.context.view.load();
+        let mut keyspace = self.keyspace_for_group(&view, shard, slot, now, bytes);
+        if let Some((writes, is_included)) = writes {
+            apply(&mut keyspace, writes, is_included);
+        }
+        if let LedgerUpdate::Replace(ledger) = ledger {
+            keyspace.write_ledger(ledger);
+        }
+        let group = keyspace.end()?;
+        self.context.metrics.store.writes_client.increment(u64::from(writes.is_some()));
+        self.replication.queue_write(&view, shard, slot, &group, to_drive)
+    }
+
+    /// Stores `record` in the ledger, with `writes` as its intent. Returns the acknowledgements to
+    /// wait for.
+    ///
+    /// An intent that modifies a value applies only to the version that it names. But a deposed
+    /// primary may hold a later, unacknowledged version, which a repair or a failover would put in
+    /// its place. So the same group gives each such value a version of the current term, which no
+    /// write of an earlier primary can replace. Where the intent replaces a value, it names a
+    /// version above all such writes.
+    pub(super) fn write_intent(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        record: LedgerRecord<'_>,
+        mut writes: Writes<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        let term = shard.header(slot).copy.term().counter;
+        let stored = ledger::value(shard, slot).map(<[u8]>::to_vec);
+        let bytes = stored.as_ref().map_or(0, Vec::len) + room_for(&writes) + ENTRY_OVERHEAD;
+        let view = self.context.view.load();
+        let mut keyspace =
+            self.keyspace_for_group(&view, shard, slot, self.context.clock.wall(), bytes);
+        for written in &mut writes.keys {
+            written.base = if written.needs_base {
+                keyspace.renew_version(written.key.0).unwrap_or(written.base)
+            } else {
+                written.base.max(Version { term, clock: record.clock, origin: 0 })
+            };
+        }
+        let intent = writes.encode();
+        let mut records = ledger::records(stored.as_deref());
+        records.retain(|other| other.id != record.id);
+        records.push(LedgerRecord { intent: Some(Raw(&intent)), ..record });
+        keyspace.write_ledger(Some(&encode_ledger(&records)));
+        let group = keyspace.end()?;
+        self.replication.queue_write(&view, shard, slot, &group, to_drive)
+    }
+
+    /// Returns a keyspace for about `bytes` of writes that are replicated and cannot be refused.
+    fn keyspace_for_group<'k>(
+        &'k self,
+        view: &'k View,
+        shard: &'k mut Shard,
+        slot: Slot,
+        now: WallMillis,
+        bytes: usize,
+    ) -> SlotKeyspace<'k> {
+        let mut keyspace = SlotKeyspace::for_transaction(&self.primary, shard, slot, now);
+        keyspace.enable_replication(view, bytes);
+        keyspace.permit = self.context.transient_memory.charge(bytes);
+        keyspace
+    }
+
+    /// Commits a single-slot draft that was built without key locks. Returns `None` if anything
+    /// that the draft read has changed, and the error for the client if the writes are refused. If
+    /// this node may not run the operation, or its keys are locked, nothing is written and the
+    /// `ExecutionResult` says why.
+    pub(super) fn commit_unlocked(
+        &self,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+        reads: &[(Key, WatchedState)],
+        writes: Option<&Writes<'_>>,
+        now: WallMillis,
+    ) -> Option<Result<ExecutionResult, &'static str>> {
+        let mut to_drive = ToDrive::new();
+        let mut commit = || {
+            let slot = run.slot;
+            if let Some(Err(error)) = writes.map(|it| self.admit(slot, it, &mut to_drive)) {
+                return Some(Err(error));
+            }
+            let mut shard = self.context.store.lock(slot);
+            let written = writes.iter().flat_map(|writes| &writes.keys);
+            let written = written.map(|it| (it.key.0.get(1..).unwrap_or_default(), Access::Write));
+            let keys = reads.iter().map(|(key, _)| (key.name(), Access::Read)).chain(written);
+            if let Some(obstacle) = self.primary.obstacle_for(&mut shard, row, run, || keys) {
+                return Some(Ok(obstacle));
+            }
+            let is_unchanged = |(key, seen): &(Key, WatchedState)| {
+                let entry = shard.find(slot, key.stored());
+                entry.map_or(Version::ZERO, EntryRef::version) == seen.version
+                    && entry.is_some_and(|entry| is_visible(entry, now)) == seen.is_live
+            };
+            if !reads.iter().all(is_unchanged) {
+                return None;
+            }
+            let awaited = writes.and_then(|writes| {
+                let all = smallvec::SmallVec::<[bool; 16]>::from_elem(true, writes.keys.len());
+                let writes = Some((writes, all.as_slice()));
+                self.write_group(&mut shard, slot, LedgerUpdate::Keep, writes, &mut to_drive)
+            });
+            Some(Ok(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)))
+        };
+        let executed = commit();
+        if !to_drive.is_empty() {
+            self.replicator.drive(to_drive);
+        }
+        executed
+    }
+}

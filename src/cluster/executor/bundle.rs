@@ -1,0 +1,179 @@
+//! Executes a bundle: several operations that another node sent in one call.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::cluster::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
+use crate::cluster::call::operation::{ExecutionResult, Operation};
+use crate::cluster::call::outcome::unknown_outcome;
+use crate::cluster::call::proto_of;
+use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
+use crate::cluster::primary::execute::Disposition;
+use crate::cluster::transient_memory::MemoryPermit;
+use crate::command::table::parse;
+use crate::limits::READ_AHEAD_MAX;
+use crate::peer::ServerAnswer;
+use crate::peer::wire::bundle::{parts, put};
+use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE};
+use crate::peer::wire::message::{HEAD_MAX, Response};
+use crate::peer::wire::operation::ReplyDetails;
+use crate::resp::Proto;
+use crate::store::{Access, KeyPlace};
+use crate::types::{Slot, WallMillis};
+
+use super::SlotExecutor;
+
+/// The answer to a bundle, under construction.
+#[derive(Default)]
+struct BundleAnswer {
+    /// The encoded answer, after space reserved for its header.
+    out: Vec<u8>,
+    /// The transient memory of long replies. Each reply has its own permit. One permit for all
+    /// replies could grow without bound, because a permit may exceed the node's limit of transient
+    /// memory as long as all other permits together hold little.
+    permits: Vec<MemoryPermit>,
+    /// Writes that await acknowledgements.
+    written: Vec<PendingWrite>,
+    /// For each write in `written`, its position in the bundle and the protocol of its reply.
+    numbers: Vec<(usize, Proto)>,
+    /// Slots in which a command found its keys locked and could not wait in the slot's queue for
+    /// key locks, because no ticket could be issued. Later commands of the bundle on such a slot
+    /// are refused too, so that they do not overtake that command.
+    refused: Vec<Slot>,
+}
+
+impl SlotExecutor {
+    /// Executes the operations of a bundle.
+    pub(in crate::cluster) fn execute_bundle(self: &Arc<Self>, bundle: &[u8]) -> ServerAnswer {
+        let store = &self.context.store;
+        let mut out = Vec::with_capacity(INITIAL_CAPACITY.max(2 * bundle.len()));
+        out.resize(HEAD_MAX, 0);
+        let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
+        let mut runs = parts(bundle).peekable();
+        let mut number = 0;
+        let mut next: SmallVec<[Option<Envelope<'_>>; READ_AHEAD_MAX]> = SmallVec::new();
+        let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
+        let place = |one: &Option<Envelope<'_>>| {
+            let Envelope { row, run, .. } = one.as_ref()?;
+            Some(store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
+        };
+        while runs.peek().is_some() {
+            next.clear();
+            next.extend(runs.by_ref().take(READ_AHEAD_MAX).map(Envelope::of_part));
+            places.clear();
+            places.extend(next.iter().map(place));
+            let writes = next.iter().flatten().filter(|one| one.row.is_write()).count();
+            answering.written.reserve(writes);
+            answering.numbers.reserve(writes);
+            store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
+            let now = self.context.clock.wall();
+            for (one, place) in next.iter().zip(&places) {
+                self.execute_part(number, now, one.as_ref(), place.as_ref(), &mut answering);
+                number += 1;
+            }
+        }
+        self.primary.peer_operations.add(number);
+        answering.into_answer(self)
+    }
+
+    fn execute_part(
+        self: &Arc<Self>,
+        number: usize,
+        now: WallMillis,
+        one: Option<&Envelope<'_>>,
+        place: Option<&KeyPlace>,
+        answering: &mut BundleAnswer,
+    ) {
+        let BundleAnswer { out, permits, written, numbers, refused } = answering;
+        let mut permit = None;
+        put(out, |out| {
+            let Some(envelope) = one.filter(|one| may_be_bundled(one.row)) else {
+                out.push(RESPONSE);
+                return out.extend_from_slice(&Response::Unsupported.encode());
+            };
+            let start = out.len();
+            out.push(REPLY);
+            let Envelope { row, run, context, .. } = envelope;
+            let operation = Operation { row, run, context, now, place };
+            let executed = if refused.contains(&run.slot) {
+                ExecutionResult::MemoryBusy
+            } else if envelope.wants_details() {
+                let mut details = ReplyDetails::default();
+                let executed =
+                    self.execute_proxied(operation, out, Some(&mut details), &mut permit);
+                envelope.add_details(&details, out, start);
+                executed
+            } else {
+                self.execute_proxied(operation, out, None, &mut permit)
+            };
+            let response = match executed.into() {
+                Disposition::Reply(None) => return,
+                Disposition::Reply(Some(awaited)) => {
+                    written.push(awaited);
+                    return numbers.push((number, proto_of(run)));
+                }
+                Disposition::Refuse(response) => *response,
+                Disposition::Park => {
+                    let ticket = self.issue_ticket(|| self.park_command(envelope));
+                    refused.extend(ticket.is_none().then_some(run.slot));
+                    ticket.map_or(Response::MemoryBusy, Response::Parked)
+                }
+            };
+            out.truncate(start);
+            out.push(RESPONSE);
+            out.extend_from_slice(&response.encode());
+        });
+        permits.extend(permit);
+    }
+}
+
+impl BundleAnswer {
+    fn into_answer(mut self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
+        if self.written.is_empty() {
+            return ServerAnswer::Now(self.finish(executor));
+        }
+        let executor = Arc::clone(executor);
+        ServerAnswer::Later(Box::pin(async move {
+            acknowledgements(&self.written).await;
+            let unknown = |(awaited, (number, proto)): (&PendingWrite, &(usize, _))| {
+                Some((*number, unknown_outcome(&executor.context, awaited, *proto)?))
+            };
+            let unknown: Vec<_> =
+                self.written.iter().zip(&self.numbers).filter_map(unknown).collect();
+            if !unknown.is_empty() {
+                self.replace(&unknown);
+            }
+            self.finish(&executor)
+        }))
+    }
+
+    /// Replaces the replies of the operations at the given positions in the bundle.
+    fn replace(&mut self, by: &[(usize, Bytes)]) {
+        let mut out = vec![0; HEAD_MAX];
+        for (number, part) in parts(self.out.get(HEAD_MAX..).unwrap_or_default()).enumerate() {
+            let other = by.iter().find(|(other, _)| *other == number);
+            put(&mut out, |out| match other {
+                Some((_, text)) => {
+                    out.push(REPLY);
+                    out.extend_from_slice(text);
+                }
+                None => out.extend_from_slice(part),
+            });
+        }
+        self.out = out;
+    }
+
+    fn finish(self, executor: &Arc<SlotExecutor>) -> Bytes {
+        let Self { mut out, permits, .. } = self;
+        let start = Response::all_in_place(&mut out);
+        let permits = permits.into_iter().reduce(MemoryPermit::join);
+        let permit = permits.or_else(|| executor.context.transient_memory.charge(out.len()));
+        let bytes = match permit {
+            Some(permit) => permit.hold(out),
+            None => out.into(),
+        };
+        bytes.slice(start..)
+    }
+}

@@ -1,0 +1,63 @@
+//! Grants key locks to a transaction, and returns the locked values.
+
+use bytes::Bytes;
+
+use crate::cluster::locks::table::{KeyHashes, has_intent, lock_hash};
+use crate::cluster::program::base::{self, Prefetch};
+use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
+use crate::types::Slot;
+
+use super::SlotExecutor;
+
+/// The size limit, in bytes, of the values in one answer to `Lock`. Once it is reached, the
+/// remaining values are described, but their contents are left out.
+const PREFETCH_MAX: usize = 4 * 1024 * 1024;
+
+impl SlotExecutor {
+    /// Grants all requested locks or none, without waiting. The answer is `Busy` if a key has a
+    /// conflicting lock or a pending intent, or if the request must queue behind others.
+    pub(in crate::cluster) fn try_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: &LockRequest,
+    ) -> SlotResponse {
+        let mut shard = self.context.store.lock(slot);
+        if !shard.header(slot).copy.is_primary() {
+            return SlotResponse::NotPrimary(self.roles.hint(slot));
+        }
+        let LockRequest { mode, extends, has_copy, keys } = request;
+        let hashes: KeyHashes =
+            keys.iter().map(|it| lock_hash(&self.context.store, it.key.name())).collect();
+        let has_intent = has_intent(&self.context.store, &shard, slot, hashes.iter().copied());
+        let now = self.context.clock.now();
+        let refusal = self.key_locks.with_locks(&mut shard, slot, |locks| {
+            if *extends && !locks.renew(id, now) {
+                return Some(SlotResponse::Lost);
+            }
+            // A transaction that already holds locks bypasses the queue, because the queued
+            // requests may be waiting for this very transaction.
+            let is_busy = has_intent
+                || !extends && locks.must_queue()
+                || hashes.iter().any(|key| locks.conflicts(Some(id), *mode, *key));
+            if !is_busy {
+                locks.grant(id, *mode, hashes, now);
+            }
+            is_busy.then_some(SlotResponse::Busy)
+        });
+        let wall = self.context.clock.wall();
+        let mut bytes = 0;
+        let values = keys.iter().map(|wanted| {
+            let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
+                (false, _) => Prefetch::Nothing,
+                (true, true) => Prefetch::Small,
+                (true, false) => Prefetch::Prefix,
+            };
+            self.usage.observe_load(&mut shard, slot, &wanted.key, wanted.wants_value, wall);
+            let stored = base::read(&mut shard, slot, &wanted.key, prefetch, wall);
+            bytes += stored.value.iter().flat_map(|it| &it.first).map(Bytes::len).sum::<usize>();
+            stored
+        });
+        refusal.unwrap_or_else(|| SlotResponse::Values(values.collect()))
+    }
+}

@@ -1,0 +1,41 @@
+//! Executes all that reaches this node as a primary, and sends the resulting replication.
+//!
+//! - `local`: the entry point of an operation; `proxied` and `bundle` take those of other nodes.
+//! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
+//! - `participant`, `grant`: the primary's half of a transaction.
+//! - `queue`: the requests that wait for key locks.
+
+mod apply;
+mod bundle;
+mod grant;
+mod local;
+pub(super) mod participant;
+mod proxied;
+pub(super) mod queue;
+mod script;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::locks::KeyLocks;
+use crate::cluster::observers::Observers;
+use crate::cluster::primary::Primary;
+use crate::cluster::program::Programs;
+use crate::cluster::publisher::Publisher;
+use crate::cluster::replication::{Replication, Replicator};
+use crate::cluster::roles::Roles;
+use crate::cluster::usage::Usage;
+
+/// Executes the operations and transaction requests that reach this node as a primary.
+pub(super) struct SlotExecutor {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) observers: Arc<Observers>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) replicator: Arc<Replicator>,
+    pub(super) usage: Arc<Usage>,
+    pub(super) publisher: Arc<Publisher>,
+    pub(super) key_locks: Arc<KeyLocks>,
+    pub(super) primary: Arc<Primary>,
+    pub(super) programs: Arc<Programs>,
+}

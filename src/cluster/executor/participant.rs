@@ -1,0 +1,373 @@
+//! Executes the requests of a transaction at the primary of a slot. A *round* here is one message
+//! from the coordinator, with requests for one or more slots.
+//!
+//! `Lock` starts the transaction's lease on the slot. `Fetch`, `Renew`, `Release`, `Prepare` and
+//! `Commit` fail if that lease has ended. `Finish`, `Abort`, `Resolve` and `Forget` need no lease,
+//! because they are also sent after the lease has expired, by *recovery*: in this file, the task
+//! that concludes transactions whose coordinator has abandoned them.
+//!
+//! Before the primary gives an answer that decides an outcome, it writes the ledger, even if
+//! unchanged, and waits for the replicas to acknowledge that write. A replica's acknowledgement
+//! shows that this node is still the primary, and that the next primary would give the same answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::cluster::call::outcome::outcome_of;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::quorum::{PendingWrite, Verdict, acknowledgements};
+use crate::cluster::locks::ledger;
+use crate::cluster::program::base::BaseValue;
+use crate::peer::ServerAnswer;
+use crate::peer::wire::message::Response;
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{
+    FetchRequest, LedgerRecord, Round, SlotRequest, SlotResponse, TransactionId, Writes,
+    WrittenKey, encode_ledger,
+};
+use crate::store::{EntryRef, Shard};
+use crate::types::{Blocks, Db, Slot};
+
+use super::SlotExecutor;
+use super::apply::{LedgerUpdate, is_intact};
+
+/// The responses to a round. Some are valid only once the replicas have acknowledged their writes.
+#[derive(Default)]
+pub(in crate::cluster) struct PendingRound {
+    responses: Vec<SlotResponse>,
+    awaited: Vec<PendingWrite>,
+    /// For each write in `awaited`: the position of its response, and its slot.
+    positions: Vec<(usize, Slot)>,
+}
+
+/// One request that is being executed.
+struct Participant<'p> {
+    executor: &'p SlotExecutor,
+    id: TransactionId,
+    slot: Slot,
+    to_drive: &'p mut ToDrive,
+    awaited: Option<PendingWrite>,
+    /// Whether locks or intents were released while other requests wait for them.
+    wakes_waiters: bool,
+}
+
+impl SlotExecutor {
+    /// Executes the requests of a round. Once a `Lock` request has found its slot busy, the later
+    /// `Lock` requests of this round are refused too. They are for higher slots, whose locks the
+    /// coordinator would have to release before it waits for the busy slot, to avoid a deadlock.
+    pub(in crate::cluster) fn execute_round(
+        self: &Arc<Self>,
+        Round { id, requests }: &Round,
+    ) -> PendingRound {
+        let mut pending = PendingRound::default();
+        let mut to_drive = ToDrive::new();
+        let mut is_busy = false;
+        let mut woken = Vec::new();
+        for (slot, request) in requests {
+            let is_lock = matches!(request, SlotRequest::Lock(_));
+            let mut participant = Participant::new(self, *id, *slot, &mut to_drive);
+            let response =
+                if is_busy && is_lock { SlotResponse::Busy } else { participant.execute(request) };
+            is_busy |= is_lock && response == SlotResponse::Busy;
+            woken.extend(participant.wakes_waiters.then_some(*slot));
+            if let Some(awaited) = participant.awaited {
+                pending.awaited.push(awaited);
+                pending.positions.push((pending.responses.len(), *slot));
+            }
+            pending.responses.push(response);
+        }
+        if !to_drive.is_empty() {
+            self.replicator.drive(to_drive);
+        }
+        for slot in woken {
+            self.drain(slot);
+        }
+        pending
+    }
+
+    /// Waits for the acknowledgements of a round, and returns its responses.
+    pub(in crate::cluster) async fn confirm_round(
+        &self,
+        mut pending: PendingRound,
+    ) -> Vec<SlotResponse> {
+        acknowledgements(&pending.awaited).await;
+        for (awaited, (position, slot)) in pending.awaited.iter().zip(pending.positions) {
+            if awaited.verdict() != Some(Verdict::Enough) {
+                self.key_locks.unacknowledged.insert(slot);
+            }
+            if outcome_of(&self.context, awaited).is_err() {
+                pending.responses[position] = SlotResponse::Unconfirmed;
+            }
+        }
+        pending.responses
+    }
+
+    /// Answers the round of another node.
+    pub(in crate::cluster) fn serve_round(self: &Arc<Self>, round: &Round) -> ServerAnswer {
+        let pending = self.execute_round(round);
+        if pending.awaited.is_empty() {
+            return ServerAnswer::Now(Response::Round(pending.responses).encode());
+        }
+        let executor = Arc::clone(self);
+        ServerAnswer::Later(Box::pin(async move {
+            Response::Round(executor.confirm_round(pending).await).encode()
+        }))
+    }
+}
+
+/// Returns whether an intent's writes to one key should be applied when the intent is finished.
+/// `clock` is the clock at which the intent was stored.
+fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bool {
+    let db = written.key.0.first().copied().and_then(Db::new).unwrap_or_default();
+    let floor = shard.header(slot).floor(db);
+    if floor.clock >= clock && floor.term >= written.base.term {
+        // The key was flushed after the intent was stored, and must stay deleted. A deposed
+        // primary's flush has a lower term, and removes no write of this term.
+        return false;
+    }
+    // An earlier primary may have stored the intent. This node may then still have an expired value
+    // or a tombstone that the earlier primary had removed, with a version above the one that the
+    // transaction read. So a write that does not depend on the old value accepts any version older
+    // than the intent, by its clock or by its term. Any other version can only come from the other
+    // side of a network partition.
+    let is_due = if written.needs_base {
+        is_intact(shard, slot, written)
+    } else {
+        let version = shard.find(slot, written.key.0).map(EntryRef::version);
+        version.is_none_or(|version| version.clock < clock || version <= written.base)
+    };
+    if !is_due {
+        tracing::warn!(%slot, "a write of a committed transaction was dropped: its key has changed");
+    }
+    is_due || Rule::WritesWait.is_broken()
+}
+
+impl<'p> Participant<'p> {
+    const fn new(
+        executor: &'p SlotExecutor,
+        id: TransactionId,
+        slot: Slot,
+        to_drive: &'p mut ToDrive,
+    ) -> Self {
+        Self { executor, id, slot, to_drive, awaited: None, wakes_waiters: false }
+    }
+
+    fn execute(&mut self, request: &SlotRequest) -> SlotResponse {
+        let done = match request {
+            SlotRequest::Lock(request) => Ok(self.executor.try_lock(self.id, self.slot, request)),
+            SlotRequest::Fetch(request) => self.fetch(request),
+            SlotRequest::Renew => self.with_shard(|this, shard| this.renew(shard)),
+            SlotRequest::Release => self.with_shard(Self::release),
+            SlotRequest::Prepare { home, writes } => self.prepare(*home, &[], writes),
+            SlotRequest::Commit { participants, writes } => {
+                self.prepare(self.slot, participants, writes)
+            }
+            SlotRequest::Finish => self.with_shard(Self::finish),
+            SlotRequest::Abort => self.with_shard(Self::abort),
+            SlotRequest::Resolve => self.with_shard(Self::resolve),
+            SlotRequest::Forget => self.with_shard(Self::forget),
+        };
+        done.unwrap_or_else(|refusal| refusal)
+    }
+
+    /// Runs a step under the shard lock, if this node is the primary.
+    fn with_shard<T>(
+        &mut self,
+        step: impl FnOnce(&mut Self, &mut Shard) -> Result<T, SlotResponse>,
+    ) -> Result<T, SlotResponse> {
+        let executor = self.executor;
+        let mut shard = executor.context.store.lock(self.slot);
+        if !shard.header(self.slot).copy.is_primary() {
+            return Err(SlotResponse::NotPrimary(executor.roles.hint(self.slot)));
+        }
+        step(self, &mut shard)
+    }
+
+    fn renew(&self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        let now = self.executor.context.clock.now();
+        let is_held =
+            self.executor.key_locks.with_locks(shard, self.slot, |locks| locks.renew(self.id, now));
+        if is_held { Ok(SlotResponse::Done) } else { Err(SlotResponse::Lost) }
+    }
+
+    fn release(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        if self.end_lease(shard) { Ok(SlotResponse::Done) } else { Err(SlotResponse::Lost) }
+    }
+
+    /// Releases the locks and the lease. Returns whether there was a lease.
+    fn end_lease(&mut self, shard: &mut Shard) -> bool {
+        self.executor.key_locks.with_locks(shard, self.slot, |locks| {
+            self.wakes_waiters = locks.has_waiters();
+            locks.release(self.id)
+        })
+    }
+
+    /// Returns the wanted blocks of a value, and the blocks that the request's commands read.
+    fn fetch(&mut self, request: &FetchRequest) -> Result<SlotResponse, SlotResponse> {
+        let FetchRequest { key, version, now, wanted, known, commands } = request;
+        let executor = self.executor;
+        let slot = self.slot;
+        let base = self.with_shard(|this, shard| {
+            this.renew(shard)?;
+            Ok(Arc::new(BaseValue::local(&executor.context.store, shard, slot, key, false, *now)))
+        })?;
+        executor.programs.trace(key, &base, commands, *now);
+        for number in wanted {
+            base.block(*number as usize);
+        }
+        if base.seen().version != *version || !base.seen().is_live || base.has_missing() {
+            return Err(SlotResponse::Lost);
+        }
+        let known: BTreeSet<u32> = known.iter().copied().collect();
+        let new = base.loaded_blocks().filter(|(number, _)| !known.contains(number));
+        Ok(SlotResponse::Blocks(new.map(|(number, block)| (number, block.clone())).collect()))
+    }
+
+    /// Executes `Prepare` or `Commit`.
+    fn prepare(
+        &mut self,
+        home: Slot,
+        participants: &[Slot],
+        encoded: &[u8],
+    ) -> Result<SlotResponse, SlotResponse> {
+        let executor = self.executor;
+        let slot = self.slot;
+        let refused = |error: &str| SlotResponse::Refused(error.to_owned());
+        let writes = Writes::decode(encoded).ok_or_else(|| refused("ERR the write is damaged"))?;
+        let is_of_slot = |written: &WrittenKey<'_>| {
+            written.key.0.get(1..).is_some_and(|name| crate::ring::slot_of(name) == slot)
+        };
+        if !writes.keys.iter().all(is_of_slot) {
+            return Err(refused("ERR the write is damaged"));
+        }
+        executor.admit(slot, &writes, self.to_drive).map_err(refused)?;
+        self.with_shard(|this, shard| {
+            this.renew(shard)?;
+            let are_intact = writes.keys.iter().all(|written| is_intact(shard, slot, written));
+            if !are_intact && !Rule::StillHeld.is_broken() && !Rule::WritesWait.is_broken() {
+                return Err(SlotResponse::Lost);
+            }
+            if home == slot && participants.is_empty() || Rule::Intents.is_broken() {
+                let all = vec![true; writes.keys.len()];
+                let writes = Some((&writes, all.as_slice()));
+                this.awaited =
+                    executor.write_group(shard, slot, LedgerUpdate::Keep, writes, this.to_drive);
+                this.end_lease(shard);
+                return Ok(SlotResponse::Done);
+            }
+            this.check_replicas(shard)?;
+            let stored = writes.keys.iter().filter_map(|written| shard.find(slot, written.key.0));
+            let clocks = stored.map(|entry| entry.version().clock);
+            let newest = clocks.fold(shard.header(slot).newest_clock(), u64::max);
+            let record = LedgerRecord {
+                id: this.id,
+                home,
+                clock: shard.clock_mut().tick(executor.context.clock.wall(), newest),
+                participants: participants.to_vec(),
+                intent: None,
+            };
+            this.awaited = executor.write_intent(shard, slot, record, writes, this.to_drive);
+            Ok(SlotResponse::Done)
+        })
+    }
+
+    fn finish(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.check_replicas(shard)?;
+        let slot = self.slot;
+        let value = ledger::value(shard, slot).map(<[u8]>::to_vec);
+        let mut records = ledger::records(value.as_deref());
+        let own = records.iter_mut().find(|record| record.id == self.id);
+        let is_home = own.as_ref().is_some_and(|record| record.is_commit());
+        let intent = own.and_then(|record| Some((record.intent.take()?, record.clock)));
+        records.retain(|record| record.intent.is_some() || record.is_commit());
+        let ledger = (!records.is_empty()).then(|| encode_ledger(&records));
+        match intent.and_then(|(Raw(intent), clock)| Some((Writes::decode(intent)?, clock))) {
+            Some((writes, clock)) => {
+                let is_included = |written: &WrittenKey<'_>| is_due(shard, slot, written, clock);
+                let included: Vec<bool> = writes.keys.iter().map(is_included).collect();
+                self.write_ledger(shard, ledger.as_deref(), Some((&writes, &included)));
+            }
+            None => self.write_ledger(shard, ledger.as_deref(), None),
+        }
+        if Rule::FinishIsAcknowledged.is_broken() {
+            self.awaited = None;
+        }
+        if is_home {
+            // Unlock the keys, but keep the lease until `Forget`. Recovery treats a commit record
+            // without a lease as abandoned.
+            self.wakes_waiters = self.executor.key_locks.with_locks(shard, slot, |locks| {
+                locks.unlock(self.id);
+                locks.has_waiters()
+            });
+        } else {
+            self.end_lease(shard);
+        }
+        Ok(SlotResponse::Done)
+    }
+
+    fn abort(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.end_lease(shard);
+        self.remove_record(shard, |record| !record.is_commit())
+    }
+
+    fn forget(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.end_lease(shard);
+        self.remove_record(shard, |record| record.intent.is_none())
+    }
+
+    /// Removes the transaction's record from the ledger if `is_expected` accepts it. The response
+    /// does not wait for the replicas' acknowledgements: if a replica misses the removal and
+    /// becomes the primary, recovery removes the record again.
+    fn remove_record(
+        &mut self,
+        shard: &mut Shard,
+        is_expected: fn(&LedgerRecord<'_>) -> bool,
+    ) -> Result<SlotResponse, SlotResponse> {
+        let mut records = ledger::records(ledger::value(shard, self.slot));
+        let count = records.len();
+        records.retain(|record| record.id != self.id || !is_expected(record));
+        if records.len() < count {
+            self.check_replicas(shard)?;
+            let ledger = (!records.is_empty()).then(|| encode_ledger(&records));
+            self.write_ledger(shard, ledger.as_deref(), None);
+            self.awaited = None;
+        }
+        Ok(SlotResponse::Done)
+    }
+
+    fn resolve(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {
+        self.check_replicas(shard)?;
+        let value = ledger::value(shard, self.slot).map(<[u8]>::to_vec);
+        let records = ledger::records(value.as_deref());
+        let is_committed = records.iter().any(|record| record.id == self.id && record.is_commit());
+        if !is_committed && !Rule::ResolveDropsLock.is_broken() {
+            self.end_lease(shard);
+        }
+        if !Rule::ResolveIsAcknowledged.is_broken() {
+            self.write_ledger(shard, value.as_deref(), None);
+        }
+        Ok(SlotResponse::Outcome { is_committed })
+    }
+
+    /// Refuses to write the ledger while a replica lacks an earlier write of a transaction.
+    /// Otherwise the replica could get a ledger from which an intent was removed, although it lacks
+    /// that intent's writes.
+    fn check_replicas(&self, shard: &Shard) -> Result<(), SlotResponse> {
+        if self.executor.key_locks.awaits_repair(shard, self.slot) {
+            Err(SlotResponse::Busy)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn write_ledger(
+        &mut self,
+        shard: &mut Shard,
+        ledger: Option<&[u8]>,
+        writes: Option<(&Writes<'_>, &[bool])>,
+    ) {
+        let ledger = LedgerUpdate::Replace(ledger);
+        self.awaited = self.executor.write_group(shard, self.slot, ledger, writes, self.to_drive);
+    }
+}

@@ -1,0 +1,110 @@
+//! Executes one operation on behalf of another node, and builds the response.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::call::outcome::unknown_outcome;
+use crate::cluster::call::proto_of;
+use crate::cluster::primary::execute::Disposition;
+use crate::cluster::transient_memory::MemoryPermit;
+use crate::command::Id;
+use crate::limits::LANE_PAYLOAD_MAX;
+use crate::peer::ServerAnswer;
+use crate::peer::wire::envelope::Envelope;
+use crate::peer::wire::message::HEAD_MAX;
+use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
+
+use super::SlotExecutor;
+
+/// The initial capacity of a reply buffer. Most replies are shorter.
+const REPLY_LEN: usize = 256;
+
+impl SlotExecutor {
+    /// Executes a peer's operation. A long reply holds transient memory until it is sent.
+    pub(in crate::cluster) fn execute_for_peer(
+        &self,
+
+        envelope: &Envelope<'_>,
+    ) -> (ExecutionResult, Bytes) {
+        let mut out = Vec::with_capacity(REPLY_LEN);
+        let mut permit = None;
+        let mut details = ReplyDetails::default();
+        out.resize(HEAD_MAX, 0);
+        let Envelope { row, run, context, .. } = envelope;
+        let operation =
+            Operation { row, run, context, now: self.context.clock.wall(), place: None };
+        let executed = self.execute_proxied(operation, &mut out, Some(&mut details), &mut permit);
+        if matches!(executed, ExecutionResult::MemoryBusy) {
+            return (executed, Bytes::new());
+        }
+        let term = if run.term == 0 { self.context.own_term(run.slot) } else { 0 };
+        let start = envelope.response_in_place(term, &details, &mut out);
+        let reply = match permit {
+            Some(room) => room.hold(out),
+            None => out.into(),
+        };
+        (executed, reply.slice(start..))
+    }
+
+    /// Executes a peer's operation and appends the reply. A long reply takes transient memory,
+    /// which is stored in `permit`.
+    pub(super) fn execute_proxied(
+        &self,
+        operation: Operation<'_, '_>,
+        out: &mut Vec<u8>,
+        details: Option<&mut ReplyDetails>,
+        permit: &mut Option<MemoryPermit>,
+    ) -> ExecutionResult {
+        let is_exec = operation.row.id == Id::Exec;
+        let mut is_busy = false;
+        let mut grows = |more| {
+            if is_exec {
+                // Some commands of the `EXEC` have already run, so it must not be refused for lack
+                // of transient memory. Only the client's reply limit bounds the reply.
+                let uncounted = if permit.is_none() { LANE_PAYLOAD_MAX } else { 0 };
+                self.context.transient_memory.charge_more(permit, more + uncounted);
+            } else if let Some(room) = permit {
+                is_busy = !room.grow(more);
+            } else {
+                // The encoder writes up to `LANE_PAYLOAD_MAX` bytes before it first calls this
+                // closure, so the first reservation must cover those bytes too.
+                *permit = self.context.transient_memory.try_reserve(more + LANE_PAYLOAD_MAX);
+                is_busy = permit.is_none();
+            }
+            !is_busy
+        };
+        let executed =
+            self.execute_locally(operation, ReplyTo { out, grows: Some(&mut grows), details });
+        if is_busy { ExecutionResult::MemoryBusy } else { executed }
+    }
+
+    /// Returns the response to a peer's operation. The response is deferred if a write still needs
+    /// acknowledgements from replicas. Returns `None` if the operation has to wait for a key lock.
+    pub(super) fn try_respond(
+        self: &Arc<Self>,
+        executed: ExecutionResult,
+        reply: Bytes,
+        envelope: &Envelope<'_>,
+    ) -> Option<ServerAnswer> {
+        match executed.into() {
+            Disposition::Reply(None) => Some(ServerAnswer::Now(reply)),
+            Disposition::Refuse(response) => Some(ServerAnswer::Now(response.encode())),
+            Disposition::Park => None,
+            Disposition::Reply(Some(awaited)) => {
+                let executor = Arc::clone(self);
+                let proto = proto_of(&envelope.run);
+                let encode = envelope.error_encoder();
+                let deadline = executor.context.clock.now() + awaited.timeout();
+                Some(ServerAnswer::Later(Box::pin(async move {
+                    awaited.decided(|| executor.context.clock.now() >= deadline).await;
+                    let error = unknown_outcome(&executor.context, &awaited, proto);
+                    error.map_or(reply, |error| {
+                        encode(OperationReply::new(OperationOutcome::Unknown, error))
+                    })
+                })))
+            }
+        }
+    }
+}

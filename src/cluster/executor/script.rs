@@ -1,0 +1,161 @@
+//! Runs a script at the primary of its keys, without key locks. The module
+//! `transaction::long_script` takes over if the script is slow, or keeps *conflicting*: other
+//! writes change what it has read before it commits.
+
+use std::sync::Arc;
+
+use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::call::{CommandCall, StartResult, error_reply, proto_of};
+use crate::cluster::locks::table::Access;
+use crate::cluster::program::base::BaseValue;
+use crate::cluster::program::draft::Source;
+use crate::cluster::program::history::History;
+use crate::cluster::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
+use crate::command::transaction::Step;
+use crate::command::{CommandSpec, OwnedCommand};
+use crate::peer::wire::legacy::needs_many_slots;
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::OperationContext;
+use crate::runtime::tasks;
+use crate::types::{Key, WallMillis};
+
+use super::SlotExecutor;
+
+/// The number of conflicts after which a short script is treated as a long one.
+const CONFLICTS_MAX: usize = 4;
+
+/// The primary's store as the source of values for a draft that takes no key locks.
+struct StoreSource<'s, 'a> {
+    executor: &'s SlotExecutor,
+    row: &'s CommandSpec,
+    run: &'s SlotOperation<'a>,
+    now: WallMillis,
+    /// The reason why this node cannot execute the operation now, if `load` has found one.
+    obstacle: Option<ExecutionResult>,
+}
+
+impl Source for StoreSource<'_, '_> {
+    fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>> {
+        let Self { executor, row, run, now, .. } = *self;
+        let mut shard = executor.context.store.lock(run.slot);
+        let read = || std::iter::once((key.name(), Access::Read));
+        if let Some(obstacle) = executor.primary.obstacle_for(&mut shard, row, run, read) {
+            self.obstacle = Some(obstacle);
+            return None;
+        }
+        executor.usage.observe_load(&mut shard, run.slot, key, wants_value, now);
+        let base =
+            BaseValue::local(&executor.context.store, &mut shard, run.slot, key, wants_value, now);
+        Some(Arc::new(base))
+    }
+}
+
+impl SlotExecutor {
+    /// Runs a script on a draft of this node's store, without key locks. The error says why it
+    /// cannot run here now.
+    pub(in crate::cluster) fn run_unlocked(
+        &self,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+        context: &OperationContext,
+        scope: Scope,
+        pace: Pace,
+    ) -> Result<RunResult, ExecutionResult> {
+        let now = self.context.clock.wall();
+        let mut source = StoreSource { executor: self, row, run, now, obstacle: None };
+        let options = RunOptions {
+            now,
+            random_seed: self.programs.scripts.next_seed(),
+            pace,
+            scope,
+            context,
+            speculates: false,
+            history: &History::default(),
+            proto: proto_of(run),
+            reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
+        };
+        let result = self.programs.run_program(
+            Step { row, db: run.db, args: &run.args },
+            &mut source,
+            options,
+        );
+        source.obstacle.map_or(Ok(result), Err)
+    }
+
+    /// Runs a script on a slot whose primary is this node. Returns `ExecutionResult::Long`, with
+    /// nothing committed, if the script needs more time or memory than a brief run allows, or
+    /// conflicts `CONFLICTS_MAX` times.
+    pub(in crate::cluster) fn run_script(
+        &self,
+        Operation { row, run, context, .. }: Operation<'_, '_>,
+        mut out: ReplyTo<'_>,
+    ) -> ExecutionResult {
+        for _ in 0..CONFLICTS_MAX {
+            let result = self.run_unlocked(row, run, context, Scope::Slot(run.slot), Pace::Brief);
+            if let Some(executed) = self.conclude(row, run, result, &mut out) {
+                return executed;
+            }
+        }
+        ExecutionResult::Long
+    }
+
+    /// Commits the result of `run_unlocked`, and appends the reply. Returns `None` after a
+    /// conflict.
+    pub(in crate::cluster) fn conclude(
+        &self,
+        row: &CommandSpec,
+        run: &SlotOperation<'_>,
+        result: Result<RunResult, ExecutionResult>,
+        out: &mut ReplyTo<'_>,
+    ) -> Option<ExecutionResult> {
+        let mut fail = |error: &str| {
+            out.put(error_reply(proto_of(run), error).into());
+            Some(ExecutionResult::Done)
+        };
+        let Completion { now, reply, details, reads, writes, messages, .. } = match result {
+            Ok(RunResult::Complete(completion)) => completion,
+            // The blocks of a large value are loaded on demand, and the value changed before the
+            // script had read all that it needed. This counts as a conflict.
+            Ok(RunResult::Incomplete(_)) => return None,
+            Ok(RunResult::Long) => return Some(ExecutionResult::Long),
+            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
+                out.put(needs_many_slots());
+                return Some(ExecutionResult::Done);
+            }
+            Ok(RunResult::Failed(error)) => return fail(error),
+            Err(obstacle) => return Some(obstacle),
+        };
+        let writes = writes.get(&run.slot).map(|writes| writes.view(now));
+        // A script that wrote nothing and read at most one key needs no check for conflicts.
+        let executed = if writes.is_none() && reads.len() <= 1 {
+            ExecutionResult::Done
+        } else {
+            match self.commit_unlocked(row, run, &reads, writes.as_ref(), now)? {
+                Ok(executed) => executed,
+                Err(error) => return fail(error),
+            }
+        };
+        if matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)) {
+            out.append(&reply, details);
+            self.publish(messages);
+        }
+        Some(executed)
+    }
+
+    /// Publishes the Pub/Sub messages of a script, in their order. The answers of the nodes that
+    /// receive them are discarded.
+    pub(in crate::cluster) fn publish(&self, messages: Vec<OwnedCommand>) {
+        for message in messages {
+            let args = message.borrowed_args();
+            let turns = &Arc::default();
+            let now = self.context.clock.wall();
+            let alone = CommandCall::standalone(message.row, &args, turns, now);
+            let call = CommandCall { reply_limit: 64, ..alone };
+            if let StartResult::Waiting(answers) =
+                self.publisher.start_on_all_nodes(&call, &mut Vec::new())
+            {
+                tasks::spawn("publish", async move { drop(answers.await) });
+            }
+        }
+    }
+}

@@ -1,0 +1,548 @@
+//! The methods that the rest of the program calls. Each forwards to the subsystem that owns it.
+//!
+//! The public methods are released: their names and signatures stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::call::bundle::{Bundles, SentBundle};
+use crate::cluster::call::outcome::{finish, unknown_outcome};
+use crate::cluster::call::plan::Port;
+use crate::cluster::call::{CommandCall, StartResult};
+use crate::cluster::coordinator::multi::Transaction;
+use crate::cluster::coordinator::watch::WatchedKey;
+use crate::cluster::keyspace::explain::CopyFacts;
+use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::ownership::agreement::Agreement;
+use crate::cluster::ownership::progress::Progress;
+use crate::cluster::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
+use crate::cluster::recovery::snapshot::Loaded;
+use crate::cluster::registry::Registry;
+use crate::cluster::registry::table::Changes;
+use crate::cluster::roles::fence::FenceReason;
+use crate::cluster::snapshot_requests::{SaveMode, SnapshotRequests};
+use crate::cluster::state::{ClusterHandle, ClusterState};
+use crate::cluster::status::facts::{
+    GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts,
+};
+use crate::cluster::transaction::recovery::StalledIntent;
+use crate::cluster::view::View;
+use crate::config::{Compression, GossipProfile};
+use crate::membership::service::MemberTable;
+use crate::overview::Scene;
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use crate::peer::wire::snapshot::DecodeError;
+use crate::peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
+use crate::pubsub::Channels;
+use crate::resp::Proto;
+use crate::runtime::tasks::{BoxFuture, Executor, Stop};
+use crate::store::{KeyPlace, Store};
+use crate::types::{ByteSize, Db, Figures, Instant, NodeId, Slot, SlotSet, Span, WallMillis};
+
+impl ClusterState {
+    /// Returns this node's pub/sub subscriptions.
+    pub fn channels(&self) -> &Arc<Channels> {
+        &self.observers.channels
+    }
+
+    /// Returns how often a replica answered `Gap` although this node did not know that the replica
+    /// had missed a write.
+    pub fn gaps(&self) -> usize {
+        self.replication.gaps()
+    }
+
+    /// Returns whether a handover request is in flight.
+    pub fn is_asking(&self) -> bool {
+        self.ownership.has_pending_handovers()
+    }
+
+    /// Returns the number of operations that other nodes have sent to this one.
+    pub(crate) fn operations_for_peers(&self) -> u64 {
+        self.primary.peer_operations.total()
+    }
+
+    /// Sets the rate limit of syncs, in bytes per second; 0 means unlimited.
+    pub fn set_sync_rate(&self, rate: ByteSize) {
+        self.recovery.set_sync_rate(rate);
+    }
+
+    /// Sets the time limit of the scripts that start from now on.
+    pub(crate) fn set_script_time_limit(&self, limit: Duration) {
+        self.programs.scripts.set_time_limit(limit);
+    }
+
+    /// Returns the registry: the settings and function libraries that all nodes share.
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Returns the requests for snapshots of this node.
+    pub(crate) fn snapshot_requests(&self) -> &SnapshotRequests {
+        &self.snapshot_requests
+    }
+
+    /// Returns a receiver that is notified whenever a new view is published.
+    pub fn view_changes(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.roles.view_changes()
+    }
+
+    /// Returns the local store.
+    pub fn store(&self) -> &Store {
+        &self.context.store
+    }
+
+    /// Sets the executor that builds usage reports, and the prefixes that have metrics.
+    pub(crate) fn configure_usage(&self, executor: Executor, listed: &[String]) {
+        self.usage.recorder.configure(executor, listed);
+    }
+
+    /// Returns the current view.
+    pub fn view(&self) -> Arc<View> {
+        self.context.view()
+    }
+
+    /// Returns the node's wall-clock time.
+    pub fn wall(&self) -> WallMillis {
+        self.context.wall()
+    }
+
+    /// Returns why this node is fenced, or `None` if it is not.
+    pub fn fenced(&self) -> Option<FenceReason> {
+        self.roles.fenced()
+    }
+
+    /// Fences the node if its last tick is too old. Called by a timer and before each batch of
+    /// commands or requests, so that nothing runs under roles from before a stall.
+    pub fn wake(&self, now: Instant) -> u64 {
+        self.roles.wake(now)
+    }
+
+    /// Waits for a stall that lasted `client.op_timeout` or longer.
+    pub async fn has_stood_still(&self) {
+        self.roles.has_stood_still().await;
+    }
+
+    /// Returns whether clients may be directed to a node: it last announced itself as active, and
+    /// it answers.
+    pub fn is_serving(&self, view: &View, node: NodeId) -> bool {
+        self.roles.is_serving(view, node)
+    }
+
+    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or its
+    /// use is undecided.
+    pub fn snapshot_clock(&self) -> Option<u64> {
+        self.roles.snapshot_clock()
+    }
+
+    /// Records that this node ran before. No write of that run had a clock above `last_write`.
+    pub fn note_restart(&self, last_write: u64) {
+        self.roles.note_restart(last_write);
+    }
+
+    /// Returns the former members while this node has unconfirmed copies. The node file must keep
+    /// them, because the node has to wait for them again after another restart.
+    pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
+        self.roles.members_to_remember()
+    }
+
+    /// Returns whether this node has copies from a snapshot that are not in sync yet.
+    pub fn has_unproved_copies(&self) -> bool {
+        self.roles.has_unproved_copies()
+    }
+
+    /// Counts the former members for which the decision on an outdated snapshot waits.
+    pub fn awaited_members(&self) -> usize {
+        self.roles.awaited_members()
+    }
+
+    /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
+    /// before [`settle_outdated`](Self::settle_outdated).
+    pub fn begin_loading_outdated(&self) {
+        self.roles.begin_loading_outdated();
+    }
+
+    /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
+    /// [`loaded`](Self::loaded).
+    pub fn begin_loading(&self) {
+        self.roles.begin_loading();
+    }
+
+    /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
+    /// if there was none.
+    pub fn loaded(&self, clock: u64) {
+        self.roles.loaded(clock);
+    }
+
+    /// Applies `peer.compression`.
+    pub(crate) fn set_compression(&self, setting: Compression, profile: GossipProfile) {
+        self.replication.set_compression(setting, profile);
+    }
+
+    /// Returns the number of replicas that have a write when it is acknowledged: the number that
+    /// `acks` requires, capped by the number of responsive peers.
+    pub fn other_copies(&self) -> usize {
+        self.replication.other_copies()
+    }
+
+    /// Adds this node's operations per second as a primary, in total and in its busiest slot, to
+    /// the figures that it sends to its peers. Adds nothing if that total is zero.
+    pub(crate) fn add_load(&self, figures: &mut Figures) {
+        self.usage.add_load(figures);
+    }
+
+    /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
+    /// totals since the start. If there are such prefixes, it samples the store to estimate their
+    /// keys and bytes.
+    pub(crate) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
+        self.usage.listed_prefixes()
+    }
+
+    /// Judges an outdated snapshot from the last round's reports; `None` if that is not possible
+    /// yet.
+    pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
+        self.recovery.judge_outdated(snapshot)
+    }
+
+    /// Waits until an outdated snapshot can be judged.
+    pub async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
+        self.recovery.await_fate(snapshot).await
+    }
+
+    /// Carries out the decision on the outdated snapshot that was loaded.
+    pub fn settle_outdated(&self, fate: SnapshotFate) {
+        self.recovery.settle_outdated(fate);
+    }
+
+    /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
+    /// Returns their number, and the hash at which to continue.
+    pub fn snapshot_piece(&self, slot: Slot, from: u64, body: &mut Vec<u8>) -> (u64, Option<u64>) {
+        self.recovery.snapshot_piece(slot, from, body)
+    }
+
+    /// Loads a piece of a snapshot. Records of an unknown type are skipped and counted.
+    pub fn load_piece(&self, piece: &[u8]) -> Result<Loaded, DecodeError> {
+        self.recovery.load_piece(piece)
+    }
+
+    /// Returns whether the store has capacity for more of a snapshot. The snapshot of a full node
+    /// may need slightly more memory when it is loaded, so the store may exceed its soft limit a
+    /// little. Always true if eviction is disabled.
+    pub fn has_room(&self) -> bool {
+        self.recovery.has_room()
+    }
+
+    /// Returns the seconds by which a peer's system clock is ahead of this node's, or `None` if
+    /// there is no measurement.
+    pub fn clock_offset(&self, node: NodeId) -> Option<f64> {
+        self.ownership.clock_offset(node)
+    }
+
+    /// Returns the time, on this node's clock, at which a peer last answered a request for its slot
+    /// report; `None` if it never has, or is gone.
+    pub fn last_told(&self, node: NodeId) -> Option<WallMillis> {
+        self.ownership.last_told(node)
+    }
+
+    /// Waits until the node clock has been compared with those of the other members.
+    pub async fn clock_is_set(&self) {
+        self.ownership.clock_is_set().await;
+    }
+
+    /// Applies a new member table: updates the replication links, then builds and publishes the
+    /// view.
+    pub fn publish(&self, table: Arc<MemberTable>) {
+        self.ownership.publish(table);
+    }
+
+    /// Returns the number of script sources that this node caches, and their size in bytes.
+    pub fn cached_scripts(&self) -> (usize, usize) {
+        self.programs.cached_scripts()
+    }
+
+    /// Returns the number of transactions and long scripts in flight at this node.
+    pub fn running_transactions(&self) -> usize {
+        self.transactions.running_transactions()
+    }
+
+    /// Returns how long a transaction may take. This includes the time limit of a script twice: the
+    /// transaction may first wait for another client's script, and then run a script itself.
+    pub fn transaction_timeout(&self) -> Duration {
+        self.transactions.transaction_timeout()
+    }
+
+    /// Returns the oldest orphan in the slots of which this node is the primary, if its age is at
+    /// least `STALLED_AFTER`.
+    pub fn stalled_intent(&self) -> Option<StalledIntent> {
+        self.transactions.stalled_intent()
+    }
+
+    /// Returns the number of slots in which this node has each role.
+    pub fn slot_counts(&self) -> SlotCounts {
+        self.status.slot_counts()
+    }
+
+    /// Returns the slots of which this node is the primary.
+    pub fn primary_slots(&self) -> SlotSet {
+        self.status.primary_slots()
+    }
+
+    /// Counts the `slots` of which no peer reports being the primary. Returns how many of them
+    /// another node may still take over, and how many no node can take over. If either count is not
+    /// zero, requests a round to refresh the peers' reports.
+    pub fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
+        self.status.unclaimed(slots)
+    }
+
+    /// Returns the number of slots of which this node is the primary or has a copy in sync.
+    pub fn own_held(&self) -> usize {
+        self.status.own_held()
+    }
+
+    /// Returns the counts of slots that moved to this node since it started.
+    pub fn tallies(&self) -> MoveCounts {
+        self.status.tallies()
+    }
+
+    /// Returns the counts of expired and evicted entries since the node started.
+    pub fn counts(&self) -> GoneCounts {
+        self.status.counts()
+    }
+
+    /// Returns the progress of this node's syncs and role changes, as of the last round.
+    pub fn progress(&self) -> Progress {
+        self.status.progress()
+    }
+
+    /// Returns the bytes of replication data that are queued for a peer or in flight to it.
+    pub fn queued_bytes(&self, node: NodeId) -> usize {
+        self.status.queued_bytes(node)
+    }
+
+    /// Returns the number of slots in which a peer has missed writes that are not yet repaired.
+    pub fn dirty_slots(&self, node: NodeId) -> usize {
+        self.status.dirty_slots(node)
+    }
+
+    /// Returns the state of those `slots` that this node holds or should hold.
+    pub fn slot_facts(&self, slots: impl Iterator<Item = Slot>) -> Vec<SlotFacts> {
+        self.status.slot_facts(slots)
+    }
+
+    /// Returns a key's slot and its replica set, with the state that each member reports.
+    pub fn locate_key(&self, name: &[u8]) -> (Slot, Vec<LocatedReplica>) {
+        self.status.locate_key(name)
+    }
+
+    /// Returns the highest hybrid logical clock value that this node has issued or observed.
+    pub fn newest_stamp(&self) -> u64 {
+        self.status.newest_stamp()
+    }
+
+    /// Updates the metrics that are derived from the store and its slot headers.
+    pub fn show_gauges(&self) {
+        self.status.show_gauges();
+    }
+
+    /// Stores this node's figures. Peers receive them in the next rounds.
+    pub fn tell(&self, own: Figures) {
+        self.status.tell(own);
+    }
+
+    /// Returns this node's current picture of the cluster.
+    pub fn scene(&self) -> Scene {
+        self.status.scene()
+    }
+
+    /// Returns the activity of this node in its last completed span (five-second interval).
+    pub(crate) fn last_span(&self) -> Span {
+        self.status.last_span()
+    }
+
+    /// Returns the cluster-wide number of keys in each database, and how many of them have an
+    /// expiry time. `own` are the counts of the keys that this node serves. The counts of other
+    /// nodes are a few seconds old.
+    pub fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
+        self.status.databases(own)
+    }
+}
+
+impl ClusterHandle {
+    /// Returns the shared state.
+    pub fn shared(&self) -> &Arc<ClusterState> {
+        &self.shared
+    }
+
+    /// Returns the current view.
+    pub fn view(&self) -> Arc<View> {
+        self.shared.view()
+    }
+
+    /// Returns the error that replaces a write's reply if its outcome is unknown. Call this after
+    /// awaiting [`acknowledgements`].
+    pub fn unknown_outcome(&self, awaited: &PendingWrite, proto: Proto) -> Option<Bytes> {
+        unknown_outcome(&self.shared.context, awaited, proto)
+    }
+
+    /// Waits for a started command to complete, and returns its reply. `out` is the buffer that it
+    /// was started with.
+    pub async fn finish(&self, started: StartResult, out: Vec<u8>, proto: Proto) -> Bytes {
+        finish(&self.shared.context, started, out, proto).await
+    }
+
+    /// Returns a command's slot and the node to which `route` would send it. Returns `None` if that
+    /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
+    /// exactly one slot.
+    pub fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
+        self.shared.roles.redirect_target(call)
+    }
+
+    /// Collects the reports of all live members, including this node. A peer's report is `None` if
+    /// the peer sent none in time, or if the cluster level is too low to ask it.
+    pub(crate) async fn gather_usage(
+        self,
+        query: UsageQuery,
+    ) -> Vec<(NodeId, Option<UsageReport>)> {
+        Arc::clone(&self.services.usage_collector).gather_usage(query).await
+    }
+
+    /// Returns a future that waits until no peer skips this node for any of its current
+    /// subscriptions; `None` if none does. Except just after this node has joined, the wait takes
+    /// at most the length of a lease.
+    pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+        self.services.publisher.await_publishers()
+    }
+
+    /// Announces new subscriptions to the holders of leases, until the node stops.
+    pub(crate) async fn run_announcer(self, stop: Stop) {
+        Arc::clone(&self.services.publisher).run_announcer(stop).await;
+    }
+
+    /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
+    /// only this node writes one. The error is the text of the reply.
+    pub(crate) async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
+        Arc::clone(&self.services.snapshot_requester).save_snapshots(port, mode).await
+    }
+
+    /// Delivers key events to this node's clients until the node stops. Run this on a thread that
+    /// serves clients.
+    pub async fn run_event_reader(self, stop: Stop) {
+        Arc::clone(&self.services.event_reader).run_event_reader(stop).await;
+    }
+
+    /// Asks every peer that is not gone for its slot report, and summarizes those reports together
+    /// with this node's own.
+    pub async fn agreement(&self) -> Agreement {
+        self.services.reconciler.agreement().await
+    }
+
+    /// Returns whether the cluster's level allows a registry.
+    pub(crate) fn has_registry(&self) -> bool {
+        self.services.registry_exchange.has_registry()
+    }
+
+    /// Applies changes at this node, and sends them to all live members. The future waits until
+    /// they are in effect at each member that answers. It returns whether at least one node has the
+    /// current function libraries on disk, also if only settings changed.
+    pub(crate) fn change_registry(
+        &self,
+        changes: Changes,
+    ) -> impl Future<Output = bool> + Send + use<> {
+        self.services.registry_exchange.change_registry(changes)
+    }
+
+    /// Exchanges entries with the members whose copy may differ, until the node stops.
+    pub(crate) async fn run_registry_exchange(self, stop: Stop) {
+        Arc::clone(&self.services.registry_exchange).run_registry_exchange(stop).await;
+    }
+
+    /// Describes the copy of a key at every member that is not gone.
+    pub async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
+        self.services.keyspace.explain(db, name).await
+    }
+
+    /// Sends the connection's open bundles, and returns all bundles that were sent since the last
+    /// call.
+    pub fn send_bundles(&self, bundles: &Bundles) -> Vec<SentBundle> {
+        self.services.coordinator.send_bundles(bundles)
+    }
+
+    /// Reads the current state of keys for `WATCH`. The error is the encoded reply to send to the
+    /// client.
+    pub fn watch(
+        &self,
+        port: Port,
+        db: Db,
+        proto: Proto,
+        names: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>> {
+        self.services.coordinator.watch(port, db, proto, names)
+    }
+
+    /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
+    /// `StartResult` says.
+    pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
+        self.services.dispatcher.start(call, out)
+    }
+
+    /// Like [`Self::start`], for a command with a context.
+    pub(crate) fn start_with(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        self.services.dispatcher.start_with(call, context, out)
+    }
+
+    /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
+    /// appended to `out`, its details are stored in `details`.
+    pub(crate) fn start_script(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        self.services.dispatcher.start_script(call, context, out, details)
+    }
+
+    /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has
+    /// each command's first key, if any; the store locations of these keys are appended to
+    /// `places`. See [`Store::warm`].
+    pub fn warm<'k>(
+        &self,
+        access: (Db, crate::store::Access),
+        names: impl Iterator<Item = Option<&'k [u8]>>,
+        places: &mut Vec<Option<KeyPlace>>,
+    ) {
+        self.services.dispatcher.warm(access, names, places);
+    }
+
+    /// Returns whether any command holds transient memory.
+    pub fn is_busy(&self) -> bool {
+        self.services.dispatcher.is_busy()
+    }
+
+    /// Returns a future that waits until there is memory for a command, or until the command's
+    /// timeout. Returns `None` if the memory is available now.
+    pub fn wait_for_memory(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
+        self.services.dispatcher.wait_for_memory(args)
+    }
+
+    /// Runs a transaction, and returns the whole reply.
+    pub fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
+        self.services.dispatcher.transact(transaction)
+    }
+
+    /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
+    pub(crate) fn transact_with(
+        &self,
+        transaction: Transaction,
+        contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, Bytes> {
+        self.services.dispatcher.transact_with(transaction, contexts)
+    }
+}

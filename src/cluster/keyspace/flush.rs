@@ -1,0 +1,171 @@
+//! `FLUSHDB` and `FLUSHALL`: sets a floor in each slot. Versions at or below it count as deleted.
+//!
+//! A slot that has not been written since its last floor needs no new floor, provided that no node
+//! can hold entries of the slot that the primary lacks. No node can hold such entries if every
+//! member is alive, active and in sync. In such a cluster, a second flush with no writes since the
+//! first therefore waits for no acknowledgements.
+
+use std::time::Duration;
+
+use crate::cluster::call::outcome::verdict;
+use crate::cluster::call::plan::Port;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::quorum::PendingWrite;
+use crate::peer::wire::message::{Request, Response};
+use crate::resp::errors;
+use crate::types::{Db, Slot, SlotSet, Version};
+
+use super::KeyspaceCommands;
+
+/// The pause before a flush is repeated.
+const FLUSH_PAUSE: Duration = Duration::from_millis(100);
+/// One attempt may take the command's timeout divided by this number. If a node does not answer,
+/// the remaining time is left for the nodes that take over its slots.
+const FLUSH_TRIES: u32 = 4;
+
+impl KeyspaceCommands {
+    /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
+    /// slots of which this node is the primary. Retries the slots that were not flushed: a slot
+    /// briefly has no primary during a handover, or just after its primary has died.
+    pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
+        let clock = &self.context.clock;
+        let budget = self.context.options.op_timeout;
+        let deadline = clock.now() + budget;
+        let mut left = match port {
+            Port::Client => SlotSet::full(),
+            Port::Cluster => self.roles.own_report().primary,
+        };
+        loop {
+            let timeout = deadline.saturating_since(clock.now());
+            let flushed = match port {
+                Port::Client => self.flush_everywhere(db, &left, timeout).await,
+                Port::Cluster => self.flush_locally(db, &left, timeout).await,
+            };
+            left.subtract(&flushed);
+            if left.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(FLUSH_PAUSE).await;
+            // The deadline is checked just before each retry: if this node has stalled past it, a
+            // late flush would delete keys that were written after the command timed out.
+            if clock.now() >= deadline {
+                let why = format!("{} slots are not known to be flushed", left.len());
+                return Err(errors::outcome_unknown(&why));
+            }
+        }
+    }
+
+    /// Flushes `slots` here, and at every peer that is alive and not unresponsive. Each node
+    /// flushes those of which it is the primary. Returns the slots that were flushed.
+    async fn flush_everywhere(
+        &self,
+        db: Option<Db>,
+        slots: &SlotSet,
+        timeout: Duration,
+    ) -> SlotSet {
+        let view = self.context.view();
+        // Limit this attempt, so that if a node does not answer, there is time left to retry at the
+        // nodes that take over its slots.
+        let timeout = timeout.min(self.context.options.op_timeout / FLUSH_TRIES);
+        let request = Request::Flush { db, slots: slots.clone() }.encode();
+        let answering = view.peers().filter(|node| self.links.is_answering(&view, *node));
+        let calls = self.calls.call_each(answering, &request, timeout);
+        let mut flushed = self.flush_locally(db, slots, timeout).await;
+        for (node, call) in calls {
+            let answer = call.await;
+            self.roles.note_answer(node, &answer);
+            if let Ok(Some(Response::Flushed(slots))) = answer.as_deref().map(Response::decode) {
+                flushed.union_with(&slots);
+            }
+        }
+        flushed
+    }
+
+    /// Flushes those of `slots` whose primary is this node, with the acknowledgements of an
+    /// ordinary write. Returns the slots that were flushed within `timeout`.
+    pub(in crate::cluster) async fn flush_locally(
+        &self,
+        db: Option<Db>,
+        slots: &SlotSet,
+        timeout: Duration,
+    ) -> SlotSet {
+        let deadline = self.context.clock.now() + timeout;
+        let mut flushed = SlotSet::new();
+        let mut waiting = Vec::new();
+        let is_whole = self.replication.is_fully_replicated();
+        for slots in self.context.store.by_shard(slots) {
+            let floors = self.raise_floors(db, &slots, is_whole, &mut flushed);
+            if !floors.is_empty() {
+                waiting.extend(floors);
+                tokio::task::yield_now().await;
+            }
+            // Stop at the deadline. After a stall, continuing would delete newer writes, and this
+            // node may no longer be the primary of the remaining slots.
+            if self.context.clock.now() >= deadline {
+                break;
+            }
+        }
+        for (slot, awaited) in waiting {
+            let timeout = deadline.saturating_since(self.context.clock.now());
+            if verdict(&self.context, awaited.with_timeout(timeout)).await.is_ok() {
+                flushed.insert(slot);
+            }
+        }
+        flushed
+    }
+
+    /// Sets a floor in each of `slots`, which share a store shard, and queues it for the replicas.
+    ///
+    /// Skips slots that this node is not the primary of, and slots that refuse writes because too
+    /// few copies are available. Adds the slots that need no acknowledgement to `flushed`, and
+    /// returns the pending writes of the others.
+    ///
+    /// `is_whole` says that every member is alive, active and in sync. In that case a slot gets no
+    /// new floor if it has no write above its floor, no locks and no ledger, and its replicas
+    /// report it as in sync.
+    fn raise_floors(
+        &self,
+        db: Option<Db>,
+        slots: &[Slot],
+        is_whole: bool,
+        flushed: &mut SlotSet,
+    ) -> Vec<(Slot, PendingWrite)> {
+        let wall = self.context.clock.wall();
+        let mut to_drive = ToDrive::new();
+        let mut waiting = Vec::new();
+        let Some(first) = slots.first() else { return waiting };
+        let mut shard = self.context.store.lock(*first);
+        // Load the view under the lock, as every write does, so that the floor is also queued for
+        // replicas that were added just before the lock was taken.
+        let view = self.context.view.load();
+        for slot in slots.iter().copied() {
+            let header = shard.header(slot);
+            if !header.copy.is_primary() || self.replication.refusal(slot).is_some() {
+                continue;
+            }
+            let is_empty = header.is_flushed(db) && !header.is_guarded();
+            if is_whole && is_empty && self.roles.are_replicas_in_sync(&view, slot) {
+                flushed.insert(slot);
+                continue;
+            }
+            let term = header.copy.term();
+            let newest = header.newest_term();
+            let clock = shard.clock_mut().tick(wall, 0);
+            let origin = self.context.options.me.tag();
+            let version = Version { term: term.counter.max(newest), clock, origin };
+            let mut group = self.key_locks.flush_slot(&mut shard, slot, db, version);
+            self.observers.events.note_all();
+            self.observers.waits.keys_flushed();
+            group.end(shard.header_mut(slot).copy.count_write());
+            match self.replication.queue_write(&view, &shard, slot, &group, &mut to_drive) {
+                Some(awaited) => waiting.push((slot, awaited)),
+                None => {
+                    flushed.insert(slot);
+                }
+            }
+        }
+        drop(shard);
+        self.replicator.drive(to_drive);
+        waiting
+    }
+}

@@ -1,0 +1,28 @@
+//! Commands that ask all primaries: `scan` lists and counts keys, `flush` deletes them, and
+//! `explain` describes the copies of one.
+
+pub(super) mod explain;
+mod flush;
+pub(super) mod scan;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
+use crate::cluster::locks::KeyLocks;
+use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::replication::{Replication, Replicator};
+use crate::cluster::roles::Roles;
+
+/// Runs the commands that cover the whole keyspace.
+pub(super) struct KeyspaceCommands {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) observers: Arc<Observers>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) replicator: Arc<Replicator>,
+    pub(super) key_locks: Arc<KeyLocks>,
+}

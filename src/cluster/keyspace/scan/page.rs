@@ -1,0 +1,197 @@
+//! Builds one *page* of a scan: the next keys of the slots that this node serves, by slot and then
+//! in hash order. A node serves a slot if it is the primary or, for a request with the `failover`
+//! flag, if its copy is in sync.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::keyspace::KeyspaceCommands;
+use crate::cluster::observers::field_expiry::is_visible;
+use crate::command::glob::GlobMatcher;
+use crate::limits::KEYS_PAGE_BYTES;
+use crate::peer::ServerAnswer;
+use crate::peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
+use crate::peer::wire::raw::{Args, Raw};
+use crate::runtime::clock::SharedClock;
+use crate::store::{Cursor, SlotHeader, Store};
+use crate::types::{Kind, Slot, SlotSet, WallMillis};
+
+/// The number of entries visited per acquisition of a shard lock.
+const ENTRIES_AT_ONCE: usize = 1024;
+/// The number of slot and entry visits between yields: a few tenths of a millisecond.
+const STEP: usize = 1024;
+/// The maximum steps of pattern matching for one name under the lock. A name that needs more is
+/// included in the page, and the coordinator matches it.
+const MATCH_STEPS: usize = 256;
+/// The time limit of a page, so that the coordinator does not consider this node unresponsive.
+const PAGE_TIME: Duration = Duration::from_millis(20);
+
+/// One page of a scan.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Page {
+    /// Names that match, or may match: costly matches are left to the coordinator.
+    pub(in crate::cluster) names: Vec<Vec<u8>>,
+    /// The number of keys visited, whether they match or not. For a request that asks for no names,
+    /// the number of all keys in the requested slots that the node serves.
+    pub(in crate::cluster) count: u64,
+    /// The position to resume at, unless the end was reached.
+    pub(in crate::cluster) next: Option<(Slot, u64)>,
+    /// Slots that this node does not serve.
+    pub(in crate::cluster) refused: SlotSet,
+    /// The size of the names, in bytes.
+    bytes: usize,
+}
+
+impl Page {
+    /// Returns whether the page has reached its size limit. Key names can be as large as values.
+    const fn is_full(&self) -> bool {
+        self.bytes >= KEYS_PAGE_BYTES
+    }
+
+    fn put(&mut self, name: &[u8]) {
+        self.bytes += name.len() + size_of::<Vec<u8>>();
+        self.names.push(name.to_vec());
+    }
+}
+
+impl From<KeysPage<'_>> for Page {
+    fn from(page: KeysPage<'_>) -> Self {
+        let names = page.names.iter().map(|name| name.to_vec()).collect();
+        let KeysPage { count, next, refused, .. } = page;
+        Self { names, count, next, refused, bytes: 0 }
+    }
+}
+
+/// The position at which a scan continues.
+#[derive(Clone, Copy)]
+struct ScanPosition {
+    slot: Slot,
+    /// The first key hash to visit.
+    from: u64,
+}
+
+impl KeyspaceCommands {
+    /// Answers a peer's request for keys.
+    pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> ServerAnswer {
+        let keyspace = Arc::clone(self);
+        let request = Bytes::copy_from_slice(request);
+        ServerAnswer::Later(Box::pin(async move {
+            let Some(Request::Keys(keys_request)) = Request::decode(&request) else {
+                return Response::Unsupported.encode();
+            };
+            let Page { names, count, next, refused, .. } =
+                keys_page(&keyspace.context.store, &keyspace.context.clock, &keys_request).await;
+            let names = Args::Own(names.iter().map(Vec::as_slice).collect());
+            Response::Keys(KeysPage { names, count, next, refused }).encode()
+        }))
+    }
+}
+
+/// Returns the next page of the requested keys.
+pub(in crate::cluster) async fn keys_page(
+    store: &Store,
+    clock: &SharedClock,
+    request: &KeysRequest<'_>,
+) -> Page {
+    let now = clock.wall();
+    let end = clock.now() + PAGE_TIME;
+    let (mut page, with_keys) = count_keys(store, request);
+    let Some(names) = request.names else { return page };
+    page.count = 0;
+    let lowest = Store::hashes_of(request.db).0;
+    let mut cost = 0;
+    for slot in with_keys.iter() {
+        let mut next = Some(request.resume_at.get(&slot).copied().unwrap_or(lowest));
+        while let Some(from) = next {
+            let has_enough = page.count >= u64::from(names.visit_limit.max(1));
+            let mut is_over = has_enough || page.is_full();
+            if cost >= STEP {
+                tokio::task::yield_now().await;
+                cost = 0;
+                is_over |= clock.now() >= end;
+            }
+            if is_over {
+                page.next = Some((slot, from));
+                return page;
+            }
+            next =
+                scan_slot(store, request, ScanPosition { slot, from }, now, &mut page, &mut cost);
+        }
+    }
+    page
+}
+
+/// Counts the keys of the requested slots, and returns the slots that have any. Does not yield,
+/// because the cost does not depend on the number of keys.
+fn count_keys(store: &Store, request: &KeysRequest<'_>) -> (Page, SlotSet) {
+    let mut page = Page::default();
+    let mut with_keys = SlotSet::new();
+    for slots in store.by_shard(&request.slots) {
+        let Some(first) = slots.first() else { continue };
+        let shard = store.lock(*first);
+        for slot in slots {
+            let header = shard.header(slot);
+            let keys = header.keys_in(request.db);
+            if !serves(header, request) {
+                page.refused.insert(slot);
+            } else if keys > 0 {
+                page.count += u64::from(keys);
+                with_keys.insert(slot);
+            }
+        }
+    }
+    (page, with_keys)
+}
+
+/// Returns whether this node may answer the request for a slot.
+const fn serves(header: &SlotHeader, request: &KeysRequest<'_>) -> bool {
+    header.copy.is_primary() || request.failover && header.copy.is_in_sync()
+}
+
+/// Visits keys of one slot under its lock. Returns the hash to resume at, if the slot has more.
+fn scan_slot(
+    store: &Store,
+    request: &KeysRequest<'_>,
+    position: ScanPosition,
+    now: WallMillis,
+    page: &mut Page,
+    cost: &mut usize,
+) -> Option<u64> {
+    let ScanPosition { slot, from } = position;
+    *cost += 1;
+    let KeyNameFilter { visit_limit: look_at, pattern: Raw(pattern), kind } = request.names?;
+    let shard = store.lock(slot);
+    if !serves(shard.header(slot), request) {
+        page.refused.insert(slot);
+        return None;
+    }
+    let left = u64::from(look_at).saturating_sub(page.count);
+    let limit = usize::try_from(left).unwrap_or(usize::MAX).min(ENTRIES_AT_ONCE);
+    let mut last = from;
+    let mut full_at = None;
+    let next = shard.scan(slot, from, limit, &mut |hash, entry| {
+        if full_at.is_none() && page.is_full() && Cursor::distinguishes(last, hash) {
+            full_at = Some(hash);
+        }
+        if full_at.is_some() {
+            return;
+        }
+        (last, *cost) = (hash, *cost + 1);
+        if let [db, name @ ..] = entry.key()
+            && *db == request.db.get()
+            && is_visible(entry, now)
+        {
+            page.count += 1;
+            if kind.is_some_and(|kind| kind != entry.kind().map_or(0, Kind::number)) {
+                return;
+            }
+            let mut steps = MATCH_STEPS;
+            if GlobMatcher::new(pattern, name).resume(&mut steps) != Some(false) {
+                page.put(name);
+            }
+        }
+    });
+    full_at.or(next).filter(|hash| *hash <= Store::hashes_of(request.db).1)
+}

@@ -1,0 +1,252 @@
+//! Tests of scans over three in-memory nodes, with two copies of each slot.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use crate::cluster::state::{ClusterHandle, ClusterState};
+use crate::cluster::tests::{cache_beside, node, put, table_of};
+use crate::command::key::scan::Scan;
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
+use crate::ring::slot_of;
+use crate::runtime::clock::within;
+use crate::store::SlotCopy;
+use crate::types::{Key, Phase, Version};
+
+use super::*;
+
+/// A peer that serves only requests for keys.
+struct KeysServer(ClusterHandle);
+
+impl Serve for KeysServer {
+    fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
+        self.0.services.keyspace.serve_keys(request)
+    }
+
+    fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+}
+
+/// Three nodes and the names of their keys.
+struct World {
+    network: MemoryNetwork,
+    caches: Vec<ClusterHandle>,
+    names: BTreeSet<Vec<u8>>,
+}
+
+impl World {
+    fn new(names: impl Iterator<Item = String>) -> Self {
+        let members = [0, 1, 2].map(|node| (node, Phase::Active));
+        let network = MemoryNetwork::new();
+        let cache = |(id, _): (u128, Phase)| {
+            let table = Arc::new(table_of(NodeId(id), &members));
+            let shared = node(Arc::clone(&table));
+            shared.publish(table);
+            let peers = network.join(
+                NodeId(id),
+                Arc::new(KeysServer(cache_beside(Arc::clone(&shared), &MemoryNetwork::new()))),
+            );
+            ClusterHandle::new(shared, peers)
+        };
+        let caches: Vec<ClusterHandle> = members.into_iter().map(cache).collect();
+        let world = Self { network, caches, names: names.map(String::into_bytes).collect() };
+        world.make_primary(|_| 0);
+        for name in &world.names {
+            let slot = slot_of(name);
+            let key = Key::new(Db::default(), name);
+            for member in world.members_of(slot) {
+                put(member, slot, key.stored(), Version { term: 1, clock: 5, origin: 1 });
+            }
+        }
+        world
+    }
+
+    fn members_of(&self, slot: Slot) -> Vec<&ClusterState> {
+        let view = self.caches[0].view();
+        let ids = view.replica_set(slot).map(|placed| usize::try_from(placed.node.0).unwrap());
+        ids.map(|id| &**self.caches[id].shared()).collect()
+    }
+
+    /// Makes member number `nth(slot)` of each replica set the primary.
+    fn make_primary(&self, nth: impl Fn(Slot) -> usize) {
+        for slot in Slot::all() {
+            for (place, member) in self.members_of(slot).into_iter().enumerate() {
+                let mut shard = member.context.store.lock(slot);
+                let header = shard.header_mut(slot);
+                let copy = if place == nth(slot) { SlotCopy::PRIMARY } else { SlotCopy::IN_SYNC };
+                header.copy = copy;
+            }
+        }
+    }
+
+    /// Asserts that `DBSIZE`, `KEYS` and `RANDOMKEY` at one node find the expected keys.
+    async fn assert_found_at(&self, cache: &ClusterHandle) {
+        let db = Db::default();
+        let port = Port::Client;
+        assert_eq!(cache.services.keyspace.size(db, port).await, Ok(self.names.len() as u64));
+        let mut found = cache.services.keyspace.all_keys(db, b"*", port, usize::MAX).await.unwrap();
+        found.sort_unstable();
+        assert!(found.iter().eq(&self.names), "{} of {}", found.len(), self.names.len());
+        let random =
+            cache.services.keyspace.random_key(db, port).await.unwrap().expect("there are keys");
+        assert!(self.names.contains(&random));
+    }
+}
+
+/// Runs one `SCAN` call. Returns the next cursor and the names.
+async fn step(cache: &ClusterHandle, cursor: u64, count: u64) -> (u64, Vec<Vec<u8>>) {
+    let options = Scan { cursor, count, pattern: None, kind: None };
+    let found = cache.services.keyspace.scan(Db::default(), &options, Port::Client).await.unwrap();
+    (found.cursor, found.names)
+}
+
+fn some_names() -> impl Iterator<Item = String> {
+    (0..600).map(|number| format!("key:{number}"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_key_is_found_once_at_every_node() {
+    let world = World::new(some_names());
+    for cache in &world.caches {
+        world.assert_found_at(cache).await;
+        let mut cursor = 0;
+        let mut found = Vec::new();
+        loop {
+            let (next, names) = step(cache, cursor, 7).await;
+            found.extend(names);
+            // Clients in JavaScript keep cursors as doubles.
+            assert!(next < 1 << 53);
+            cursor = next;
+            if cursor == 0 {
+                break;
+            }
+        }
+        found.sort_unstable();
+        assert!(found.iter().eq(&world.names), "{} of {}", found.len(), world.names.len());
+    }
+}
+
+/// `KEYS` on an empty cluster must not need a long series of calls.
+#[tokio::test(start_paused = true)]
+async fn an_empty_cluster_is_walked_in_one_step() {
+    let world = World::new(std::iter::empty());
+    let cache = &world.caches[0];
+    let db = Db::default();
+    let port = Port::Client;
+    assert_eq!(step(cache, 0, 10).await, (0, Vec::new()));
+    assert_eq!(cache.services.keyspace.all_keys(db, b"*", port, usize::MAX).await, Ok(Vec::new()));
+    assert_eq!(cache.services.keyspace.random_key(db, port).await, Ok(None));
+    let mut walk = KeyScan::new(&cache.services.keyspace, db, port, SlotSet::full());
+    assert_eq!(walk.round(None).await.unwrap().len(), 3);
+    assert!(walk.remaining.is_empty());
+}
+
+/// A node that is asked for slots that it has just handed over refuses them. The scan must then ask
+/// another node.
+#[tokio::test(start_paused = true)]
+async fn a_slot_that_another_node_serves_now_is_found_there() {
+    let world = World::new(some_names());
+    let cache = &world.caches[0];
+    world.assert_found_at(cache).await;
+    world.make_primary(|slot| usize::from(slot.get() % 3 == 0));
+    world.assert_found_at(cache).await;
+    Slot::all().for_each(|slot| cache.shared.roles.hints().set(slot, NodeId(2), 0));
+    world.assert_found_at(cache).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_answers_while_a_slot_has_no_primary_or_a_dead_one() {
+    let world = World::new(some_names());
+    world.make_primary(|slot| if slot.get() % 3 == 0 { usize::MAX } else { 0 });
+    let cache = &world.caches[0];
+    world.assert_found_at(cache).await;
+    world.network.cut(NodeId(0), NodeId(1));
+    world.assert_found_at(cache).await;
+    // The dead node is not asked any more.
+    let found = within(
+        Duration::from_millis(20),
+        cache.services.keyspace.size(Db::default(), Port::Client),
+    );
+    assert_eq!(found.await, Some(Ok(600)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_misses_nothing_while_slots_change_hands() {
+    let world = World::new(some_names());
+    let mut cursor = 0;
+    let mut found = BTreeSet::new();
+    let mut steps = 0;
+    loop {
+        let (next, names) = step(&world.caches[steps % 3], cursor, 20).await;
+        found.extend(names);
+        (cursor, steps) = (next, steps + 1);
+        if cursor == 0 {
+            break;
+        }
+        world.make_primary(|slot| (usize::from(slot.get()) + steps) % 3);
+    }
+    assert_eq!(found, world.names);
+}
+
+/// A `SCAN` call stops at the first slot that no node serves. It must not return the keys of the
+/// slots after that one, because a later call returns them.
+#[tokio::test(start_paused = true)]
+async fn a_scan_returns_no_key_twice_after_a_slot_was_not_served() {
+    let world = World::new(some_names());
+    // The first node is made the primary of every slot except `gap`, and cannot reach the nodes
+    // that hold `gap`. So all keys that the scan finds come from the first node.
+    let cache = &world.caches[0];
+    let gap = Slot::all().skip(200).find(|slot| !cache.view().placement.holds(NodeId(0), *slot));
+    world.network.cut(NodeId(0), NodeId(1));
+    world.network.cut(NodeId(0), NodeId(2));
+    for slot in Slot::all().filter(|slot| Some(*slot) != gap) {
+        cache.shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        cache.shared.roles.hints().set(slot, NodeId(0), 0);
+    }
+    let (cursor, names) = step(cache, 0, 1_000).await;
+    let next = Cursor::from_number(Db::default(), cursor).unwrap();
+    assert_eq!(Some(next.slot), gap);
+    assert!(names.iter().all(|name| slot_of(name) < next.slot), "{} names", names.len());
+}
+
+/// Returns a future's output, and how often it was polled.
+async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
+    let mut work = pin!(work);
+    let mut polls = 0;
+    let done = poll_fn(|context| {
+        polls += 1;
+        work.as_mut().poll(context)
+    });
+    (done.await, polls)
+}
+
+/// Neither many keys nor one long name may let `KEYS` block its thread.
+#[tokio::test(start_paused = true)]
+async fn scanning_and_matching_yield_to_other_tasks() {
+    let world = World::new((0..4_000).map(|number| format!("{{tag}}:{number}")));
+    let member = world.members_of(slot_of(b"tag"))[0];
+    let names = Some(KeyNameFilter { visit_limit: u32::MAX, pattern: Raw(b"none*"), kind: None });
+    let db = Db::default();
+    let slots = SlotSet::full();
+    let begun = BTreeMap::new();
+    let request = KeysRequest { db, slots, resume_at: begun, failover: false, names };
+    let (page, polls) =
+        polled(keys_page(&member.context.store, &member.context.clock, &request)).await;
+    assert!(page.count == 4_000 && page.names.is_empty() && page.next.is_none());
+    assert!((4..=10).contains(&polls), "{polls}");
+
+    let pattern = [b"*", &[b'a'; 500][..], b"b"].concat();
+    let (found, polls) = polled(matches(&pattern, &b"a".repeat(20_000), &mut { 1 })).await;
+    assert!(!found && (100..=200).contains(&polls), "{polls}");
+}
+
+/// Key names can be as large as values.
+#[tokio::test(start_paused = true)]
+async fn a_page_of_large_names_is_short() {
+    let names = (0..40).map(|number| format!("{{tag}}:{number}:{}", "x".repeat(20_000)));
+    let world = World::new(names);
+    let (_, found) = step(&world.caches[0], 0, 1_000).await;
+    assert!((4..=8).contains(&found.len()), "{}", found.len());
+    world.assert_found_at(&world.caches[0]).await;
+}

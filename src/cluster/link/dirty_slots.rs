@@ -1,0 +1,162 @@
+//! The slots in which a peer may have missed writes. The missed writes are not stored for later
+//! delivery: there is no hinted handoff. One bit per slot records that the slot needs a repair.
+//!
+//! A slot is *dirty* from the moment a replicated write for the peer is dropped until it is
+//! repaired. During the repair, the bit moves to a second set, so that another dropped write can
+//! mark the slot as dirty again. The slot does not count as clean until the repair has ended.
+
+use crate::cluster::fault_injection::Rule;
+use crate::types::{Slot, SlotSet};
+
+/// The dirty slots of one peer.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct DirtySlots {
+    dirty: SlotSet,
+    repairing: SlotSet,
+    /// The dirty or repairing slots whose missing data, as far as is known, is all in flight.
+    in_flight: SlotSet,
+    changes: u64,
+}
+
+impl DirtySlots {
+    /// Marks a slot as dirty.
+    pub(in crate::cluster) fn set(&mut self, slot: Slot) {
+        if !Rule::DirtyBits.is_broken() {
+            self.dirty.insert(slot);
+            self.in_flight.remove(slot);
+            self.changes += 1;
+        }
+    }
+
+    /// Marks a slot as dirty because the peer lacked the version of a value to which a replicated
+    /// change applies. The full value is being resent.
+    pub(super) fn set_resending(&mut self, slot: Slot) {
+        let lacks_more = self.contains(slot) && !self.in_flight.contains(slot);
+        self.set(slot);
+        if !lacks_more {
+            self.in_flight.insert(slot);
+        }
+    }
+
+    /// Clears the dirty bit of a slot whose sync is starting.
+    pub(in crate::cluster) fn clear(&mut self, slot: Slot) {
+        self.dirty.remove(slot);
+        self.in_flight.remove(slot);
+    }
+
+    /// Returns the slots that wait for a repair.
+    pub(in crate::cluster) fn dirty(&self) -> SlotSet {
+        self.dirty.clone()
+    }
+
+    /// Returns the slots that are dirty or being repaired.
+    pub(in crate::cluster) fn all(&self) -> SlotSet {
+        let mut all = self.dirty.clone();
+        all.union_with(&self.repairing);
+        all
+    }
+
+    /// Returns the dirty or repairing slots for which some of the missing data is not on its way to
+    /// the peer.
+    pub(in crate::cluster) fn lacking(&self) -> SlotSet {
+        let mut lacking = self.all();
+        lacking.subtract(&self.in_flight);
+        lacking
+    }
+
+    /// Returns whether a slot is dirty or being repaired.
+    pub(in crate::cluster) fn contains(&self, slot: Slot) -> bool {
+        self.dirty.contains(slot) || self.repairing.contains(slot)
+    }
+
+    /// Returns a counter that grows with each missed write, and each repair that sent records. A
+    /// caller compares two readings to detect either in between. Repairs count because a repair can
+    /// end while its records are still queued, so a clean slot does not prove that they arrived.
+    pub(in crate::cluster) const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Returns whether no slot is dirty or being repaired.
+    pub(in crate::cluster) fn is_empty(&self) -> bool {
+        self.dirty.is_empty() && self.repairing.is_empty()
+    }
+
+    /// Starts repairing a slot whose digest on this node differs from the peer's. The slot does not
+    /// count as clean until the repair ends. Returns `false` if it was already being repaired as a
+    /// dirty slot.
+    pub(in crate::cluster) fn begin_slot_repair(&mut self, slot: Slot) -> bool {
+        let begun = self.repairing.insert(slot);
+        if begun && !self.dirty.contains(slot) {
+            self.in_flight.insert(slot);
+        }
+        begun
+    }
+
+    /// Ends the repair of one slot, after any records were queued. `begun` is the result of
+    /// `begin_slot_repair`.
+    pub(in crate::cluster) fn end_slot_repair(&mut self, slot: Slot, begun: bool, has_sent: bool) {
+        self.changes += u64::from(has_sent);
+        if begun {
+            self.repairing.remove(slot);
+            self.in_flight.remove(slot);
+        }
+    }
+
+    /// Starts a repair of these slots, and returns those that were dirty.
+    pub(in crate::cluster) fn begin_repair(&mut self, slots: &[Slot]) -> SlotSet {
+        let begun: SlotSet =
+            slots.iter().copied().filter(|slot| self.dirty.contains(*slot)).collect();
+        self.dirty.subtract(&begun);
+        self.repairing.union_with(&begun);
+        begun
+    }
+
+    /// Ends the repair of the dirty slots `begun`. The slots in `left` were not repaired, and
+    /// become dirty again.
+    pub(in crate::cluster) fn end_repair(&mut self, begun: &SlotSet, left: &SlotSet) {
+        self.changes += u64::from(!begun.is_empty());
+        self.repairing.subtract(begun);
+        self.in_flight.subtract(begun);
+        self.dirty.union_with(left);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_is_clean_only_after_its_repair() {
+        let slots: Vec<Slot> = Slot::all().take(3).collect();
+        let mut missed = DirtySlots::default();
+        missed.set(slots[0]);
+        missed.set(slots[1]);
+        let begun = missed.begin_repair(&slots);
+        assert_eq!((begun.len(), missed.dirty().len(), missed.all().len()), (2, 0, 2));
+        missed.set(slots[0]);
+        missed.end_repair(&begun, &[slots[1]].into_iter().collect());
+        assert_eq!(missed.dirty().len(), 2, "one missed another write, one was not repaired");
+        let begun = missed.begin_repair(&slots);
+        missed.end_repair(&begun, &SlotSet::new());
+        assert!(missed.is_empty() && !missed.contains(slots[0]));
+    }
+
+    #[test]
+    fn data_in_flight_is_not_lacking() {
+        let slots: Vec<Slot> = Slot::all().take(2).collect();
+        let mut missed = DirtySlots::default();
+        let begun = missed.begin_slot_repair(slots[0]);
+        missed.set_resending(slots[1]);
+        missed.set_resending(slots[1]);
+        assert!(missed.lacking().is_empty() && missed.all().len() == 2);
+        missed.set(slots[0]);
+        missed.set(slots[1]);
+        missed.set_resending(slots[1]);
+        assert_eq!(missed.lacking().len(), 2, "something was dropped too");
+        missed.end_slot_repair(slots[0], begun, false);
+        assert_eq!(missed.lacking().len(), 2);
+        let begun = missed.begin_repair(&slots);
+        missed.end_repair(&begun, &SlotSet::new());
+        assert!(missed.is_empty());
+    }
+}

@@ -1,0 +1,121 @@
+//! The health of a peer, which decides whether writes are sent to the peer, and whether they wait
+//! for its acknowledgement.
+//!
+//! The health has two parts. Membership provides the peer's liveness. This node's own calls show
+//! whether the peer answers:
+//!
+//! ```text
+//!             a call is not answered                  nor is a ping
+//!  ANSWERING ───────────────────────► UNRESPONSIVE ─────────────────► UNREACHABLE
+//!      ▲                                   │                               │
+//!      └────────────── any answer ─────────┴───────────────────────────────┘
+//! ```
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, AtomicU64};
+
+/// The liveness of a member, as routing and replication see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// Alive, or this node itself.
+    Alive,
+    /// Suspect: receives writes, but is not waited for, and is not the first choice for reads.
+    Suspect,
+    /// Dead or left.
+    Gone,
+}
+
+/// The reachability of a peer, from best to worst.
+enum Reachability {
+    Answering,
+    Unresponsive,
+    Unreachable,
+}
+
+/// The health of one peer. Initially the peer is alive and answering.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct PeerHealth {
+    liveness: AtomicU8,
+    reach: AtomicU8,
+    answers: AtomicU64,
+}
+
+impl PeerHealth {
+    /// Returns whether the peer is gone, so that nothing is sent to it.
+    pub(in crate::cluster) fn is_gone(&self) -> bool {
+        self.liveness.load(Relaxed) == Liveness::Gone as u8
+    }
+
+    /// Returns whether writes wait for the peer's acknowledgements.
+    pub(in crate::cluster) fn is_waited_for(&self) -> bool {
+        self.liveness.load(Relaxed) == Liveness::Alive as u8
+            && self.reach.load(Relaxed) != Reachability::Unreachable as u8
+    }
+
+    /// Returns whether the peer failed to answer a call, and has not answered since.
+    pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
+        self.reach.load(Relaxed) != Reachability::Answering as u8
+    }
+
+    /// Returns the number of the peer's answers, so that a caller can detect any answer during its
+    /// wait.
+    pub(in crate::cluster) fn answers(&self) -> u64 {
+        self.answers.load(Relaxed)
+    }
+
+    /// Records an answer from the peer.
+    pub(in crate::cluster) fn record_answer(&self) {
+        self.answers.fetch_add(1, Relaxed);
+        self.reach.store(Reachability::Answering as u8, Relaxed);
+    }
+
+    /// Records an unanswered call. Returns whether the peer was answering until now.
+    pub(in crate::cluster) fn set_unresponsive(&self) -> bool {
+        self.reach.fetch_max(Reachability::Unresponsive as u8, Relaxed)
+            == Reachability::Answering as u8
+    }
+
+    /// Records that pings failed too. Only the peer's `Link`, which holds its replication queues,
+    /// may call this, because the link must also release the writes that wait for the peer.
+    pub(in crate::cluster) fn set_unreachable(&self) {
+        self.reach.store(Reachability::Unreachable as u8, Relaxed);
+    }
+
+    /// Records the peer's liveness. As with `set_unreachable`, only the peer's `Link` may call
+    /// this, because the link must also release the writes that wait for the peer.
+    pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
+        self.liveness.store(liveness as u8, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_waited_for_while_it_is_alive_and_can_be_reached() {
+        let health = PeerHealth::default();
+        assert!(health.is_waited_for() && !health.is_unresponsive());
+        assert!(health.set_unresponsive() && !health.set_unresponsive());
+        assert!(health.is_waited_for(), "one call may have been lost");
+        health.set_unreachable();
+        assert!(!health.set_unresponsive() && !health.is_waited_for());
+        health.record_answer();
+        assert!(health.is_waited_for() && !health.is_unresponsive());
+        health.set_liveness(Liveness::Suspect);
+        assert!(!health.is_waited_for() && !health.is_gone());
+        health.set_liveness(Liveness::Gone);
+        assert!(!health.is_waited_for() && health.is_gone());
+    }
+
+    /// An unreachable peer must also count as unresponsive, because only unresponsive peers are
+    /// pinged. Without a ping, this peer might never be called again, and would stay unreachable.
+    #[test]
+    fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
+        let health = PeerHealth::default();
+        health.set_unresponsive();
+        health.record_answer();
+        health.set_unreachable();
+        assert!(health.is_unresponsive());
+    }
+}

@@ -1,0 +1,68 @@
+//! The set of links. A *link* holds the replication queues and state for one other member. The set
+//! is replaced as a whole when the members change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+
+use crate::cluster::link::Link;
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::view::View;
+use crate::types::NodeId;
+
+/// The links from this node to the other members.
+pub(super) struct Links {
+    pub(super) by_node: ArcSwap<LinkMap>,
+}
+
+impl Links {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self { by_node: ArcSwap::default() })
+    }
+
+    /// Returns the link to a member.
+    pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
+        self.by_node.load().get(&node).cloned()
+    }
+
+    /// Returns all links. The guard is cheap, and meant to be held briefly.
+    pub(super) fn links(&self) -> Guard<Arc<LinkMap>> {
+        self.by_node.load()
+    }
+
+    /// Replaces all links.
+    pub(super) fn replace_links(&self, links: Arc<LinkMap>) {
+        debug_assert!(links.iter().all(|(node, link)| *node == link.node));
+        self.by_node.store(links);
+    }
+
+    /// Returns how many answers this node has received from a member. A caller compares two counts
+    /// to detect whether the member has answered in between.
+    pub(super) fn answers_of(&self, node: NodeId) -> u64 {
+        self.by_node.load().get(&node).map_or(0, |link| link.health.answers())
+    }
+
+    /// Marks the outcome of all queued writes as unknown. Called after this node has dropped its
+    /// primary roles.
+    pub(super) fn disown_queued_writes(&self) {
+        for link in self.by_node.load().values() {
+            link.disown();
+        }
+    }
+
+    /// Returns whether a node can be expected to answer.
+    pub(super) fn is_answering(&self, view: &View, node: NodeId) -> bool {
+        view.standing(node) == Liveness::Alive
+            && self.by_node.load().get(&node).is_none_or(|link| !link.health.is_unresponsive())
+    }
+
+    /// Returns the links to the members that are unresponsive.
+    pub(super) fn unresponsive(&self, view: &View) -> Vec<Arc<Link>> {
+        let links = view.peers().filter_map(|node| self.link(node));
+        links.filter(|link| link.health.is_unresponsive()).collect()
+    }
+}
+
+/// The link to each other member, by its id.
+pub(super) type LinkMap = BTreeMap<NodeId, Arc<Link>>;

@@ -1,0 +1,70 @@
+//! The ledger of a slot: its intents and commit records.
+//!
+//! The ledger is one entry of the slot, under a key that no client can name. Replication, sync,
+//! repair and snapshots treat it like any other entry. It is never evicted, and a flush that
+//! removes it stores it again at once, under a version above the floor.
+
+use crate::cluster::link::group::Group;
+use crate::peer::wire::replication::{Item, ReplicationOp};
+use crate::peer::wire::transaction::{LedgerRecord, Writes, decode_ledger};
+use crate::store::{EntryRef, Shard};
+use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
+
+use super::KeyLocks;
+
+/// Returns the encoded ledger of a slot; `None` if it has no intents or commit records.
+pub(in crate::cluster) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
+    let entry = shard.header(slot).has_ledger().then(|| shard.find(slot, &ledger_key(slot)));
+    entry.flatten().and_then(EntryRef::value)
+}
+
+/// Returns the intents and commit records of an encoded ledger.
+pub(in crate::cluster) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
+    let Some(value) = value else { return Vec::new() };
+    decode_ledger(value).unwrap_or_else(|| {
+        tracing::error!("a ledger is damaged: its transactions might end up partly applied");
+        Vec::new()
+    })
+}
+
+/// Calls `visit` with the name of each key that an intent of the slot writes.
+pub(super) fn each_intent_key(shard: &Shard, slot: Slot, mut visit: impl FnMut(&[u8])) {
+    for record in records(value(shard, slot)) {
+        let keys = record.intent.and_then(|intent| Writes::decode(intent.0)).map(|it| it.keys);
+        keys.iter().flatten().filter_map(|written| written.key.0.get(1..)).for_each(&mut visit);
+    }
+}
+
+impl KeyLocks {
+    /// Flushes a database of a slot, or all of them, up to `floor`, and returns the items to send
+    /// to the replicas. The ledger survives. The slot's key locks are released, so that the
+    /// transactions that hold them cannot write values that they read before the flush.
+    pub(in crate::cluster) fn flush_slot(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        db: Option<Db>,
+        floor: Version,
+    ) -> Group {
+        let term = shard.header(slot).copy.term();
+        let ledger = value(shard, slot).map(<[u8]>::to_vec);
+        shard.set_floor(slot, db, floor);
+        let op = ReplicationOp::Floor { db, version: floor };
+        let mut group = Group::of(&Item { slot, term, op });
+        if let Some(ledger) = ledger.filter(|_| !shard.header(slot).has_ledger()) {
+            let clock = shard.clock_mut().tick(self.context.clock.wall(), floor.clock);
+            let record = RecordRef {
+                key: &ledger_key(slot),
+                version: Version { clock, ..floor },
+                expires_at: None,
+                body: BodyRef::String(&ledger),
+            };
+            shard.merge(slot, record);
+            group.put(&Item { slot, term, op: ReplicationOp::Record(record) });
+        }
+        if shard.header(slot).has_locks {
+            self.with_locks(shard, slot, super::table::SlotLocks::release_all);
+        }
+        group
+    }
+}

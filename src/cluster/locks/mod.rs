@@ -1,0 +1,45 @@
+//! The key locks and the ledgers of the slots of which this node is the primary.
+//!
+//! - `table`, `waiter`: the locks of each slot, and the requests that wait for them.
+//! - `tickets`: the responses that other nodes collect after such a wait.
+//! - `ledger`, `snapshot_read`: intents and commit records, and the age of their last change.
+//! - `unacknowledged`: the slots in which a replica may lack a write to the ledger.
+
+pub(super) mod ledger;
+pub(super) mod snapshot_read;
+pub(super) mod table;
+mod tickets;
+mod unacknowledged;
+pub(super) mod waiter;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::roles::Roles;
+
+use table::LockTable;
+use tickets::Tickets;
+use unacknowledged::UnacknowledgedSlots;
+use waiter::Waiter;
+
+/// The key locks that this node grants as a primary, and the requests that wait for them.
+pub(super) struct KeyLocks {
+    context: Arc<NodeContext>,
+    roles: Arc<Roles>,
+
+    pub(super) table: LockTable<Waiter>,
+    pub(super) tickets: Tickets,
+    pub(super) unacknowledged: UnacknowledgedSlots,
+}
+
+impl KeyLocks {
+    pub(super) fn new(context: &Arc<NodeContext>, roles: &Arc<Roles>, origin: u64) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            roles: Arc::clone(roles),
+            table: LockTable::new(context.store.shards()),
+            tickets: Tickets::starting_at(origin),
+            unacknowledged: UnacknowledgedSlots::default(),
+        })
+    }
+}

@@ -1,0 +1,47 @@
+//! Keeps `MGET` and `EXISTS` over several slots from seeing only some of a transaction's writes.
+//!
+//! These commands are split into *parts*, each with the keys of one slot. The parts run without
+//! locks, and each reports how long ago the ledger of its slot changed. Suppose that one part saw a
+//! transaction's writes and another part missed them. A read waits for an intent on its keys, so
+//! the second part ran before its slot stored the intent, and thus before the commit. The first
+//! part's slot applied its intent after the commit, so its ledger changed while the command was
+//! running. So the reply is consistent if no ledger has changed since the command began. Otherwise
+//! the command runs again under shared locks.
+
+use std::time::Duration;
+
+use crate::cluster::context::ClusterOptions;
+use crate::cluster::fault_injection::Rule;
+use crate::hlc;
+use crate::runtime::clock::SharedClock;
+use crate::store::Shard;
+use crate::types::{Instant, Slot, WallMillis, ledger_key};
+
+/// The allowance for inaccuracy of the clocks that timestamp a ledger and measure a command's
+/// duration.
+const CLOCK_MARGIN: Duration = Duration::from_millis(20);
+/// The allowance for clock inaccuracy if another node has timestamped the ledger, in milliseconds.
+const FOREIGN_MARGIN_MILLIS: u64 = 2_000;
+
+/// Returns the milliseconds since the ledger of a slot changed; `None` if it never did, or so long
+/// ago that its tombstone is gone.
+pub(in crate::cluster) fn ledger_age(
+    options: &ClusterOptions,
+    shard: &Shard,
+    slot: Slot,
+    now: WallMillis,
+) -> Option<u64> {
+    let version = shard.find(slot, &ledger_key(slot))?.version();
+    let margin = if version.origin == options.me.tag() { 0 } else { FOREIGN_MARGIN_MILLIS };
+    Some(now.saturating_since(hlc::wall_of(version.clock)).saturating_sub(margin))
+}
+
+/// Returns whether a read that began at `began` may have seen only some of a transaction's writes,
+/// given the age of the most recently changed ledger among its slots.
+pub(in crate::cluster) fn may_be_torn(
+    clock: &SharedClock,
+    began: Instant,
+    ledger_age: Duration,
+) -> bool {
+    ledger_age <= clock.now().saturating_since(began) + CLOCK_MARGIN && !Rule::MgetAge.is_broken()
+}

@@ -1,0 +1,347 @@
+//! The key locks and the wait queue of each slot, at its primary.
+//!
+//! A key is locked by the hash of its name, in all databases at once. So a command that names
+//! another database, such as `MOVE`, needs no special case. A hash collision only causes a needless
+//! wait.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
+use std::thread::ThreadId;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::cluster::fault_injection::Rule;
+use crate::peer::wire::transaction::{LockMode, TransactionId};
+use crate::runtime::tasks::lock;
+use crate::store::{Shard, Store};
+use crate::types::{Instant, Slot, Term};
+
+use super::waiter::Waiter;
+use super::{KeyLocks, ledger};
+
+/// How long locks stay without a message from their coordinator.
+pub(in crate::cluster) const LEASE: Duration = Duration::from_millis(500);
+
+/// The way in which a command outside a transaction accesses a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Access {
+    Read,
+    Write,
+}
+
+/// The hashes of key names.
+pub(in crate::cluster) type KeyHashes = SmallVec<[u64; 2]>;
+
+/// The locks of one transaction in one slot.
+#[derive(Debug)]
+struct Holder {
+    id: TransactionId,
+    mode: LockMode,
+    /// Sorted.
+    keys: KeyHashes,
+    renewed_at: Instant,
+}
+
+/// The locks of one slot, and the requests that wait for them.
+#[derive(Debug)]
+pub(in crate::cluster) struct SlotLocks<W> {
+    /// The term under which the locks were granted.
+    term: Term,
+    holders: Vec<Holder>,
+    queue: VecDeque<W>,
+    /// The thread that is draining the queue by executing its first waiter. `must_queue` is false
+    /// on that thread, so that the waiter does not queue again.
+    drainer: Option<ThreadId>,
+    /// Whether a lock may have ended while the first waiter was being executed.
+    has_changed: bool,
+}
+
+/// The slots of one store shard that have locks or waiters.
+type ShardLocks<W> = Mutex<BTreeMap<Slot, SlotLocks<W>>>;
+
+/// The slots that have locks or waiters, by store shard.
+#[derive(Debug)]
+pub(in crate::cluster) struct LockTable<W>(Box<[ShardLocks<W>]>);
+
+impl<W> LockTable<W> {
+    pub(super) fn new(shards: usize) -> Self {
+        Self((0..shards).map(|_| Mutex::default()).collect())
+    }
+
+    /// Returns the slots that have locks or waiters.
+    pub(in crate::cluster) fn slots(&self) -> Vec<Slot> {
+        self.0.iter().flat_map(|slots| lock(slots).keys().copied().collect::<Vec<_>>()).collect()
+    }
+}
+
+impl<W> SlotLocks<W> {
+    const fn new(term: Term) -> Self {
+        Self {
+            term,
+            holders: Vec::new(),
+            queue: VecDeque::new(),
+            drainer: None,
+            has_changed: false,
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        self.holders.is_empty() && !self.has_waiters()
+    }
+
+    /// Returns whether locking `key` in `mode` conflicts with a lock that is held by a transaction
+    /// other than `id`.
+    pub(in crate::cluster) fn conflicts(
+        &self,
+        id: Option<TransactionId>,
+        mode: LockMode,
+        key: u64,
+    ) -> bool {
+        self.holders.iter().any(|holder| {
+            Some(holder.id) != id
+                && (holder.mode == LockMode::Exclusive || mode == LockMode::Exclusive)
+                && holder.keys.binary_search(&key).is_ok()
+        })
+    }
+
+    /// Adds keys to the locks of a transaction. The caller has checked for conflicts.
+    pub(in crate::cluster) fn grant(
+        &mut self,
+        id: TransactionId,
+        mode: LockMode,
+        keys: KeyHashes,
+        now: Instant,
+    ) {
+        debug_assert!(keys.iter().all(|key| !self.conflicts(Some(id), mode, *key)));
+        let position = self.holders.iter().position(|holder| holder.id == id);
+        let position = position.unwrap_or_else(|| {
+            self.holders.push(Holder { id, mode, keys: KeyHashes::new(), renewed_at: now });
+            self.holders.len() - 1
+        });
+        let holder = &mut self.holders[position];
+        holder.renewed_at = now;
+        holder.keys.extend(keys);
+        holder.keys.sort_unstable();
+    }
+
+    /// Extends the lease of a transaction. Returns `false` if it has none.
+    pub(in crate::cluster) fn renew(&mut self, id: TransactionId, now: Instant) -> bool {
+        let holder = self.holders.iter_mut().find(|holder| holder.id == id);
+        holder.map(|holder| holder.renewed_at = now).is_some() || Rule::StillHeld.is_broken()
+    }
+
+    /// Returns whether a transaction has a lease.
+    pub(in crate::cluster) fn has_lease(&self, id: TransactionId) -> bool {
+        self.holders.iter().any(|holder| holder.id == id)
+    }
+
+    /// Returns whether any transaction has a lease.
+    pub(in crate::cluster) fn has_leases(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// Releases the key locks of a transaction, but keeps it as a holder with no keys, so that it
+    /// still has a lease. The home slot does this to keep its commit record until the coordinator
+    /// removes it: `transaction/recovery` treats a commit record without a lease as abandoned.
+    pub(in crate::cluster) fn unlock(&mut self, id: TransactionId) {
+        let own = self.holders.iter_mut().filter(|holder| holder.id == id);
+        own.for_each(|holder| holder.keys.clear());
+    }
+
+    /// Releases the locks and the lease of a transaction. Returns `false` if it had no lease.
+    pub(in crate::cluster) fn release(&mut self, id: TransactionId) -> bool {
+        let count = self.holders.len();
+        self.holders.retain(|holder| holder.id != id);
+        self.holders.len() < count || Rule::StillHeld.is_broken()
+    }
+
+    /// Releases the locks of all transactions.
+    pub(super) fn release_all(&mut self) {
+        self.holders.clear();
+    }
+
+    /// Releases the locks whose lease is over. Returns the number of their transactions.
+    pub(in crate::cluster) fn release_expired(&mut self, now: Instant) -> usize {
+        let count = self.holders.len();
+        self.holders.retain(|holder| now.saturating_since(holder.renewed_at) < LEASE);
+        count - self.holders.len()
+    }
+
+    /// Returns the number of locked keys.
+    pub(in crate::cluster) fn locked_keys(&self) -> usize {
+        self.holders.iter().map(|holder| holder.keys.len()).sum()
+    }
+
+    /// Returns whether any request waits, or is being taken from the queue.
+    pub(in crate::cluster) fn has_waiters(&self) -> bool {
+        !self.queue.is_empty() || self.drainer.is_some()
+    }
+
+    /// Returns whether a request on the current thread has to queue behind others.
+    pub(in crate::cluster) fn must_queue(&self) -> bool {
+        self.has_waiters() && self.drainer != Some(std::thread::current().id())
+    }
+
+    pub(in crate::cluster) const fn queue_mut(&mut self) -> &mut VecDeque<W> {
+        &mut self.queue
+    }
+
+    /// Starts to drain the queue on the current thread, and returns the first waiter. Returns
+    /// `None` if there is none, or if another caller is draining. In the latter case, that caller
+    /// will retry its current waiter if the waiter turns out to be blocked.
+    pub(in crate::cluster) fn begin_drain(&mut self) -> Option<W> {
+        if self.drainer.is_some() {
+            self.has_changed = true;
+            return None;
+        }
+        self.continue_drain(None)
+    }
+
+    /// Ends the drain although waiters may be left, and returns `None`. The caller must start
+    /// another drain.
+    pub(in crate::cluster) const fn end_drain(&mut self) -> Option<W> {
+        self.drainer = None;
+        None
+    }
+
+    /// Returns the next waiter to execute, or ends the drain. `blocked` is the previous waiter if
+    /// it has to wait longer.
+    pub(in crate::cluster) fn continue_drain(&mut self, blocked: Option<W>) -> Option<W> {
+        debug_assert!(
+            self.drainer.is_none_or(|thread| thread == std::thread::current().id()),
+            "one thread drains a queue at a time"
+        );
+        let has_changed = std::mem::take(&mut self.has_changed);
+        let next = match blocked {
+            Some(waiter) if !has_changed => {
+                self.queue.push_front(waiter);
+                None
+            }
+            Some(waiter) => Some(waiter),
+            None => self.queue.pop_front(),
+        };
+        self.drainer = next.as_ref().map(|_| std::thread::current().id());
+        next
+    }
+}
+
+impl KeyLocks {
+    /// Calls `access` with the locks of a slot. First releases all of them if they were granted
+    /// under another term, or if this node is no longer the primary.
+    pub(in crate::cluster) fn with_locks<T>(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        access: impl FnOnce(&mut SlotLocks<Waiter>) -> T,
+    ) -> T {
+        let header = shard.header_mut(slot);
+        let mut slots = lock(&self.table.0[self.context.store.shard_index(slot)]);
+        let term = header.copy.term();
+        let locks = slots.entry(slot).or_insert_with(|| SlotLocks::new(term));
+        if locks.term != term || !header.copy.is_primary() {
+            locks.term = term;
+            locks.release_all();
+        }
+        let result = access(locks);
+        debug_assert!(
+            header.copy.is_primary() || !locks.has_leases(),
+            "only a primary grants locks"
+        );
+        header.has_locks = !locks.is_unused();
+        if !header.has_locks {
+            slots.remove(&slot);
+        }
+        result
+    }
+
+    /// Returns whether a command outside a transaction has to wait before it accesses these keys. A
+    /// write waits for locks on its keys, but a read does not. Both wait for intents that write
+    /// their keys. Both also wait behind the slot's queued requests, unless `passes_queue` is set.
+    #[cold]
+    pub(in crate::cluster) fn is_blocked<'k>(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        keys: impl Iterator<Item = (&'k [u8], Access)>,
+        passes_queue: bool,
+    ) -> bool {
+        let waits = |(_, access): &(&[u8], Access)| match access {
+            Access::Read => !Rule::ReadsWait.is_broken(),
+            Access::Write => !Rule::WritesWait.is_broken(),
+        };
+        let keys =
+            keys.filter(waits).map(|(name, access)| (lock_hash(&self.context.store, name), access));
+        let keys: SmallVec<[(u64, Access); 4]> = keys.collect();
+        let is_locked = |locks: &mut SlotLocks<Waiter>| {
+            let mut written = keys.iter().filter(|(_, access)| *access == Access::Write);
+            locks.must_queue() && !passes_queue
+                || written.any(|(key, _)| locks.conflicts(None, LockMode::Exclusive, *key))
+        };
+        self.with_locks(shard, slot, is_locked)
+            || has_intent(&self.context.store, shard, slot, keys.iter().map(|(key, _)| *key))
+    }
+}
+
+/// Returns the hash by which a key is locked.
+pub(in crate::cluster) fn lock_hash(store: &Store, name: &[u8]) -> u64 {
+    xxh3_64_with_seed(name, store.hash_seed())
+}
+
+/// Returns whether an intent writes any of these keys.
+pub(in crate::cluster) fn has_intent(
+    store: &Store,
+    shard: &Shard,
+    slot: Slot,
+    mut keys: impl Iterator<Item = u64>,
+) -> bool {
+    let mut written = KeyHashes::new();
+    ledger::each_intent_key(shard, slot, |name| written.push(lock_hash(store, name)));
+    written.sort_unstable();
+    !written.is_empty() && keys.any(|key| written.binary_search(&key).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock::{Clock as _, SystemClock};
+
+    const fn id(number: u64) -> TransactionId {
+        TransactionId { origin: 1, number }
+    }
+
+    #[test]
+    fn only_shared_locks_coexist_and_a_lease_ends_by_itself() {
+        let mut locks = SlotLocks::<()>::new(Term::default());
+        let start = SystemClock::new().now();
+        locks.grant(id(1), LockMode::Shared, [7, 3].into(), start);
+        locks.grant(id(2), LockMode::Exclusive, [5, 9].into(), start);
+        assert!(!locks.conflicts(Some(id(3)), LockMode::Shared, 3));
+        assert!(locks.conflicts(Some(id(3)), LockMode::Exclusive, 3));
+        assert!(locks.conflicts(Some(id(3)), LockMode::Shared, 9));
+        assert!(!locks.conflicts(Some(id(2)), LockMode::Exclusive, 9), "it is its own lock");
+
+        assert!(locks.renew(id(1), start + LEASE / 2));
+        assert_eq!(locks.release_expired(start + LEASE), 1);
+        assert!(!locks.renew(id(2), start + LEASE));
+        assert!(locks.release(id(1)) && locks.is_unused());
+    }
+
+    #[test]
+    fn a_release_during_a_drain_makes_the_drainer_try_again() {
+        let mut locks = SlotLocks::new(Term::default());
+        locks.queue_mut().extend(["first", "second"]);
+        assert!(locks.must_queue());
+        assert_eq!(locks.begin_drain(), Some("first"));
+        assert!(!locks.must_queue(), "the draining thread bypasses the queue");
+        assert_eq!(locks.begin_drain(), None);
+        assert_eq!(locks.continue_drain(Some("first")), Some("first"));
+        assert_eq!(locks.continue_drain(Some("first")), None);
+        assert!(locks.must_queue());
+        assert_eq!(locks.begin_drain(), Some("first"));
+        assert_eq!(locks.continue_drain(None), Some("second"));
+        assert_eq!(locks.continue_drain(None), None);
+        assert!(locks.is_unused());
+    }
+}

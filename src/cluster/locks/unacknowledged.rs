@@ -1,0 +1,52 @@
+//! Tracks the slots in which a replica may have missed a write of a transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use crate::cluster::view::View;
+use crate::runtime::tasks::lock;
+use crate::store::Shard;
+use crate::types::Slot;
+
+use super::KeyLocks;
+use super::snapshot_read::ledger_age;
+
+/// Slots in which a replica did not acknowledge a write of a transaction.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct UnacknowledgedSlots(Mutex<BTreeSet<Slot>>);
+
+impl UnacknowledgedSlots {
+    pub(in crate::cluster) fn insert(&self, slot: Slot) {
+        lock(&self.0).insert(slot);
+    }
+
+    /// Removes the slots whose replicas have all been repaired.
+    pub(in crate::cluster) fn remove_repaired(&self, view: &View) {
+        lock(&self.0).retain(|slot| view.links(*slot).any(|it| it.dirty_slots().contains(*slot)));
+    }
+}
+
+impl KeyLocks {
+    /// Returns whether a replica that could take over may have missed a write of a transaction, and
+    /// has not been repaired since.
+    pub(in crate::cluster) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
+        let view = self.context.view.load();
+        let mut lagging =
+            view.links(slot).filter(|link| link.dirty_slots().contains(slot)).peekable();
+        if lagging.peek().is_none() {
+            return false;
+        }
+        // A slot enters `UnacknowledgedSlots` only after the wait for the replicas'
+        // acknowledgements has ended. To cover a write whose wait has not ended yet, also treat a
+        // change of the ledger within the last `op_timeout` as possibly missed.
+        let age = ledger_age(&self.context.options, shard, slot, self.context.clock.wall())
+            .map(Duration::from_millis);
+        let may_have_missed = age.is_some_and(|age| age <= self.context.options.op_timeout)
+            || lock(&self.unacknowledged.0).contains(&slot);
+        may_have_missed
+            && lagging.any(|link| {
+                link.health.is_waited_for() && self.roles.reports().is_in_sync(link.node, slot)
+            })
+    }
+}

@@ -1,0 +1,229 @@
+//! Removes expired hash fields at the primary.
+//!
+//! The sweep checks the hashes that are due according to `FieldExpiryIndex`, which orders hashes
+//! with expiring fields by the time of their next check. It also scans all entries, up to a few
+//! thousand per round, for hashes that the index lacks: those that came from another node, or did
+//! not fit into the index. In this file, a *round* is one call of `remove_expired_fields`.
+
+use crate::cluster::call::operation::Operation;
+use crate::cluster::observers::field_expiry::FieldExpiryIndex;
+use crate::collections::HashRef;
+use crate::command::DROP_EXPIRED_FIELDS;
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::NO_CONTEXT;
+use crate::peer::wire::raw::Args;
+use crate::ring::slot_of;
+use crate::runtime::clock::SharedClock;
+use crate::store::{EntryRef, Store};
+use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
+
+use super::Maintenance;
+
+/// The maximum number of hashes checked in one round.
+const HASHES_PER_ROUND: usize = 8_192;
+/// The number of fields after which a round checks no further hash.
+const FIELDS_PER_ROUND: usize = 200_000;
+/// The number of hashes that are checked without yielding.
+const HASHES_PER_STEP: usize = 16;
+/// The number of fields, or of entries in the background scan, visited per acquisition of a lock.
+const STEP: usize = 500;
+/// The minimum delay, in milliseconds, with which the sweep schedules a check of a hash. A write
+/// may schedule an earlier check.
+const PAUSE: u64 = 1_000;
+/// `PAUSE` is lengthened by one millisecond for every `FIELDS_PER_MILLI` fields of the hash.
+const FIELDS_PER_MILLI: u64 = 10;
+/// The number of entries after which a round of the background scan ends.
+const ENTRIES_PER_ROUND: usize = 5_000;
+/// The maximum number of slot visits in a round of the background scan.
+const SLOTS_PER_ROUND: usize = 2_000;
+
+/// The result of scanning some fields of a hash.
+struct FieldScan {
+    cursor: u64,
+    count: usize,
+    expired: Vec<Vec<u8>>,
+    /// The earliest future expiry among these fields.
+    next: Option<WallMillis>,
+}
+
+impl Maintenance {
+    /// Removes expired fields from hashes whose primary is this node. `walk` is the position of the
+    /// background scan: a slot, and the hash code of the key at which to resume in that slot.
+    pub(super) async fn remove_expired_fields(&self, walk: &mut (u16, u64)) {
+        let (slot, from) = *walk;
+        *walk = self.observers.ends.find_timed_hashes(
+            &self.context.store,
+            &self.context.clock,
+            slot,
+            from,
+        );
+        let now = self.context.clock.wall();
+        let mut fields = 0;
+        for checked in 0..HASHES_PER_ROUND {
+            if checked % HASHES_PER_STEP == HASHES_PER_STEP - 1 {
+                tokio::task::yield_now().await;
+                // If a reader of keyspace events is far behind, leave the remaining hashes to a
+                // later round.
+                if self.observers.events.are_wanted()
+                    && !self.observers.events.has_capacity(self.context.clock.now())
+                {
+                    return;
+                }
+            }
+            let Some(key) = self.observers.ends.pop_due(now) else { return };
+            let mut cursor = 0;
+            let mut next = None;
+            let mut count = 0_usize;
+            while let Some(scan) = scan_fields(&self.context.store, &key, cursor, now) {
+                cursor = scan.cursor;
+                count += scan.count;
+                next = [next, scan.next].into_iter().flatten().min();
+                if !scan.expired.is_empty() {
+                    self.drop_fields(&key, &scan.expired);
+                    // Schedule another check of this hash, because the removal may have been
+                    // refused.
+                    next = Some(now);
+                }
+                if cursor == 0 {
+                    break;
+                }
+                tokio::task::yield_now().await;
+            }
+            if let Some(next) = next {
+                self.observers.ends.schedule(&key, next.max(after_pause(now, count)));
+            }
+            fields += count;
+            if fields >= FIELDS_PER_ROUND {
+                return;
+            }
+        }
+    }
+
+    fn drop_fields(&self, key: &[u8], ended: &[Vec<u8>]) {
+        let Some((db, name)) = key.split_first() else { return };
+        let fields = ended.iter().map(Vec::as_slice);
+        let run = SlotOperation {
+            command: DROP_EXPIRED_FIELDS.id.wire(),
+            db: Db::new(*db).unwrap_or_default(),
+            resp3: false,
+            failover: false,
+            term: 0,
+            slot: slot_of(name),
+            reply_limit: u64::MAX,
+            args: Args::Own([&b"hdel"[..], name].into_iter().chain(fields).collect()),
+        };
+        let now = self.context.clock.wall();
+        let mut out = Vec::new();
+        let operation = Operation {
+            row: &DROP_EXPIRED_FIELDS,
+            run: &run,
+            context: &NO_CONTEXT,
+            now,
+            place: None,
+        };
+        // The sweep does not wait for the replicas to acknowledge the removal.
+        drop(self.executor.execute_locally(operation, (&mut out).into()));
+    }
+}
+
+impl FieldExpiryIndex {
+    /// Continues the background scan, and indexes hashes with expiring fields. Returns the next
+    /// position.
+    fn find_timed_hashes(
+        &self,
+        store: &Store,
+        clock: &SharedClock,
+        mut slot: u16,
+        mut from: u64,
+    ) -> (u16, u64) {
+        let mut entries = ENTRIES_PER_ROUND;
+        let now = clock.wall();
+        for _ in 0..SLOTS_PER_ROUND {
+            let Some(at) = Slot::new(slot).filter(|_| entries > 0) else { break };
+            let mut found = Vec::new();
+            let shard = store.lock(at);
+            let mut visit = |_, entry: EntryRef<'_>| {
+                entries = entries.saturating_sub(1);
+                let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return };
+                let hash = HashRef::new(blocks, 0, now);
+                if hash.is_timed() {
+                    found.push((entry.key().to_vec(), hash.stored_len()));
+                }
+            };
+            let is_primary = shard.header(at).copy.is_primary();
+            let next = if is_primary { shard.scan(at, from, STEP, &mut visit) } else { None };
+            drop(shard);
+            for (key, fields) in found {
+                self.schedule(&key, after_pause(now, fields));
+            }
+            (slot, from) = next.map_or(((slot + 1) % SLOTS, 0), |next| (slot, next));
+        }
+        (slot, from)
+    }
+}
+
+/// Returns the earliest time for the next check of a hash. A check visits all of its `fields`, so
+/// large hashes are checked less often.
+fn after_pause(now: WallMillis, fields: usize) -> WallMillis {
+    WallMillis(now.0.saturating_add(PAUSE + fields as u64 / FIELDS_PER_MILLI))
+}
+
+/// Scans some fields. Returns `None` if there is no such hash, or this node is not its primary.
+fn scan_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Option<FieldScan> {
+    let slot = slot_of(key.get(1..)?);
+    let shard = store.lock(slot);
+    let is_primary = shard.header(slot).copy.is_primary();
+    let entry = shard.find(slot, key).filter(|entry| is_primary && entry.is_live(now))?;
+    let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return None };
+    let hash = HashRef::new(blocks, store.hash_seed(), now);
+    let scanned = hash.scan_times(cursor, STEP);
+    let times = || scanned.items.iter().filter_map(|(name, ends_at)| Some((name, (*ends_at)?)));
+    let ended = times().filter(|(_, at)| *at <= now).map(|(name, _)| name.to_vec());
+    Some(FieldScan {
+        cursor: scanned.cursor,
+        count: scanned.items.len(),
+        expired: ended.collect(),
+        next: times().map(|(_, at)| at).filter(|at| *at > now).min(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{node, table};
+    use crate::collections::HashMut;
+    use crate::store::SlotCopy;
+    use crate::types::{BlocksRef, OwnBlocks, Phase, RecordRef, Version};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_background_scan_keeps_the_pause_of_a_large_hash() {
+        let shared = node(table(&[(0, Phase::Active)]));
+        let now = shared.context.clock.wall();
+        let mut blocks = OwnBlocks::default();
+        let mut hash = HashMut::new(&mut blocks, shared.context.store.hash_seed(), now);
+        for field in 0..5_000_u32 {
+            hash.put(&field.to_be_bytes(), b"");
+        }
+        hash.set_end(&[0; 4], Some(WallMillis(now.0 + 3_600_000)));
+        let body = BodyRef::Collection(Kind::Hash, BlocksRef::Kept(&blocks));
+        let version = Version { term: 1, clock: 1, origin: 1 };
+        let slot = slot_of(b"h");
+        let mut shard = shared.context.store.lock(slot);
+        shard.header_mut(slot).copy = SlotCopy::PRIMARY;
+        shard.merge(slot, RecordRef { key: b"\0h", version, expires_at: None, body });
+        drop(shard);
+
+        shared.observers.ends.find_timed_hashes(
+            &shared.context.store,
+            &shared.context.clock,
+            slot.get(),
+            0,
+        );
+
+        assert_eq!(shared.observers.ends.pop_due(WallMillis(now.0 + 1_499)), None);
+        assert_eq!(
+            shared.observers.ends.pop_due(WallMillis(now.0 + 1_500)).as_deref(),
+            Some(&b"\0h"[..])
+        );
+    }
+}

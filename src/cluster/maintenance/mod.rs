@@ -1,0 +1,287 @@
+//! Periodic maintenance of the store: removes expired entries, old tombstones, and followers that
+//! no longer need a slot's writes, and updates the gauges that are derived from slot headers.
+
+mod field_expiry;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::executor::SlotExecutor;
+use crate::cluster::observers::Observers;
+use crate::cluster::ownership::Ownership;
+use crate::cluster::primary::Evictor;
+use crate::cluster::replication::Replication;
+use crate::cluster::roles::Roles;
+use crate::cluster::status::StatusReporter;
+use crate::cluster::status::gauges::update_store_gauges;
+use crate::cluster::transaction::Transactor;
+use crate::hlc;
+use crate::limits::OLD_TOMBSTONES_DIVISOR;
+use crate::runtime::beat;
+use crate::runtime::clock::within;
+use crate::runtime::tasks::Stop;
+use crate::store::Remains;
+use crate::types::WallMillis;
+
+/// The interval between two sweeps for expired entries.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a sweep waits for earlier writes to reach the replicas.
+const SWEEP_REPLICATION_TIMEOUT: Duration = Duration::from_millis(250);
+/// The maximum number of entries that one sweep examines in one shard.
+const SWEEP_STEP: usize = 512;
+/// The number of entries that a sweep examines between two checks of whether the log of keyspace
+/// events is full.
+const SWEEP_STEP_WITH_EVENTS: usize = 32;
+/// The number of sweeps between two runs of the less frequent tasks.
+const SLOW_TASKS_EVERY: u32 = 10;
+/// The number of sweeps between two checks of whether a shard's data has shrunk enough for a
+/// compaction.
+const SIZE_REVIEW_EVERY: u32 = 50;
+/// The maximum number of steps that compact the sparse pages of one shard between two sweeps.
+const TIDY_STEPS_MAX: usize = 32;
+/// The maximum number of steps in which one call of `reap_tombstones` removes the old tombstones of
+/// a shard.
+const REAP_STEPS_MAX: usize = 8;
+/// The minimum age at which a tombstone is removed, in milliseconds.
+const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
+
+/// Runs the periodic work on the store.
+pub(super) struct Maintenance {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) observers: Arc<Observers>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) evictor: Arc<Evictor>,
+    pub(super) ownership: Arc<Ownership>,
+    pub(super) executor: Arc<SlotExecutor>,
+    pub(super) transactor: Arc<Transactor>,
+    pub(super) status: Arc<StatusReporter>,
+}
+
+/// Runs the maintenance loop until the task group stops.
+pub(super) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
+    let mut sweeps = 0u32;
+    let mut shown = None;
+    let mut walk = (0, 0);
+    let mut last_view = maintenance.context.view();
+    while stop.sleep(beat::pause(SWEEP_INTERVAL)).await {
+        if maintenance.ownership.clocks.is_set() {
+            maintenance.sweep().await;
+        }
+        maintenance.observers.events.stop_if_idle(maintenance.context.clock.now());
+        maintenance.compact_store(sweeps.is_multiple_of(SIZE_REVIEW_EVERY)).await;
+        maintenance.evictor.relieve().await;
+        maintenance.context.store.release_memory();
+        maintenance.status.update_slot_gauges(&mut shown);
+        sweeps = sweeps.wrapping_add(1);
+        maintenance.transactor.maintain_transactions(sweeps.is_multiple_of(SLOW_TASKS_EVERY));
+        if sweeps.is_multiple_of(SLOW_TASKS_EVERY) {
+            maintenance.reap_tombstones().await;
+            maintenance.remove_expired_fields(&mut walk).await;
+            maintenance.observers.events.count_withheld_events(&maintenance.context.metrics);
+            let view = maintenance.context.view();
+            // Followers come and go only while slots move or the members change.
+            if !maintenance.ownership.is_quiet() || !Arc::ptr_eq(&view, &last_view) {
+                maintenance.replication.forget_done_followers();
+            }
+            maintenance.roles.figures.prune(&view);
+            last_view = view;
+            update_store_gauges(
+                &maintenance.context.store,
+                &maintenance.context.clock,
+                &maintenance.context.metrics,
+                &maintenance.observers.channels,
+            );
+        }
+    }
+}
+
+impl Maintenance {
+    /// Compacts the pages that removals left sparse. Holds each shard lock only briefly.
+    async fn compact_store(&self, reviews_sizes: bool) {
+        for index in 0..self.context.store.shards() {
+            if reviews_sizes {
+                self.context.store.lock_shard(index).review_size();
+            }
+            for _ in 0..TIDY_STEPS_MAX {
+                if !self.context.store.lock_shard(index).tidy() {
+                    break;
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Removes expired entries. If a replica may still have an older value of the key, a tombstone
+    /// is left, because a repair would otherwise bring that value back. A value can expire before
+    /// it has been replicated, so the sweep first waits for the writes in flight, and leaves
+    /// tombstones unless they all arrive.
+    async fn sweep(&self) {
+        let now = self.context.clock.wall();
+        // The wait for writes in flight visits every member. It is skipped if no shard is due for a
+        // sweep and nobody reads keyspace events. It is also skipped if a replica may already lack
+        // writes. Without the wait, removals leave tombstones.
+        let is_due = |index| self.context.store.lock_shard(index).is_sweep_due(now);
+        let is_replicated = !self.replication.is_incomplete()
+            && (self.observers.events.are_wanted() || (0..self.context.store.shards()).any(is_due))
+            && within(SWEEP_REPLICATION_TIMEOUT, self.replication.has_all_arrived()).await
+                == Some(true);
+        let remains = if is_replicated { Remains::Nothing } else { Remains::Tombstone };
+        // Start at a different shard each time. A sweep stops removing entries when the log of
+        // keyspace events is full, and the shards that it then omits must not always be the same.
+        let shards = self.context.store.shards();
+        let rotation = u128::from(now.0) / SWEEP_INTERVAL.as_millis();
+        let first = usize::try_from(rotation % shards as u128).unwrap_or(0);
+        for index in (first..shards).chain(0..first) {
+            // Free flushed entries in small steps, releasing the lock in between.
+            while self.context.store.lock_shard(index).free_garbage() {
+                tokio::task::yield_now().await;
+            }
+            let expired = self.sweep_shard(index, now, remains);
+            if expired > 0 {
+                self.observers.removals.add_expired(expired);
+                self.context.metrics.store.expired.increment(expired);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Removes a bounded number of expired entries from a shard, and returns their count.
+    fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
+        let mut shard = self.context.store.lock_shard(index);
+        let mut expired = 0;
+        let has_readers = self.observers.events.are_wanted();
+        shard.sweep_promptly(has_readers);
+        // While slow readers keep the event log full, removals are left to a later sweep. The
+        // exception is memory pressure: keeping expired entries must not cause the eviction of live
+        // ones.
+        let waits =
+            has_readers && (!self.context.store.evicts() || self.context.store.pressure() == 0);
+        let step = if waits { SWEEP_STEP_WITH_EVENTS } else { SWEEP_STEP };
+        let moment = self.context.clock.now();
+        for _ in (0..SWEEP_STEP / step)
+            .take_while(|_| !waits || self.observers.events.has_capacity(moment))
+        {
+            shard.sweep(now, step, &mut |gone| {
+                expired += 1;
+                if gone.header.copy.is_primary() {
+                    self.observers.events.note_expired(
+                        gone.slot,
+                        gone.key,
+                        gone.expires_at.unwrap_or(now),
+                    );
+                    self.observers.waits.key_removed(gone.key);
+                }
+                remains
+            });
+        }
+        expired
+    }
+
+    /// Removes old tombstones.
+    ///
+    /// - If every replica is reachable, in sync and has missed no writes, a tombstone is removed a
+    ///   minute after the delete.
+    /// - Otherwise it is removed after `tombstone_grace`, or after a minute while tombstones exceed
+    ///   their share of the memory limit. A replica that was unreachable may then still have the
+    ///   deleted entry. A later repair makes that replica drop the entry, because this node's copy
+    ///   lacks it and the removal of the tombstone has raised the slot's eviction watermark to
+    ///   cover it.
+    async fn reap_tombstones(&self) {
+        let wall = self.context.clock.wall();
+        let is_incomplete = !self.replication.is_fully_replicated();
+        self.replication.set_incomplete(is_incomplete);
+        let grace = if is_incomplete {
+            let grace = self.context.view.load().table.facts.tombstone_grace.as_millis();
+            let grace = u64::try_from(grace).unwrap_or(u64::MAX);
+            effective_grace(grace, self.context.store.tombstone_bytes(), self.context.store.limit())
+        } else {
+            TOMBSTONE_MILLIS
+        };
+        let older_than = hlc::reading_at(WallMillis(wall.0.saturating_sub(grace)));
+        for index in 0..self.context.store.shards() {
+            let reap = || {
+                self.context.store.lock_shard(index).reap_tombstones(
+                    older_than,
+                    SWEEP_STEP,
+                    is_incomplete,
+                )
+            };
+            for _ in 0..REAP_STEPS_MAX {
+                if reap() == 0 {
+                    break;
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
+
+/// Returns how long a tombstone is kept while a replica may not have seen it, in milliseconds.
+fn effective_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
+    let too_many = bytes > limit / OLD_TOMBSTONES_DIVISOR;
+    if too_many { configured.min(TOMBSTONE_MILLIS) } else { configured }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::link::group::Group;
+    use crate::cluster::link::{Link, OutgoingGroup};
+    use crate::cluster::tests::{cache_beside, node, table};
+    use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::replication::{Item, ReplicationOp};
+    use crate::store::SlotCopy;
+    use crate::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
+
+    /// Expires a value whose record is queued for the replica; `fate` decides the outcome of its
+    /// delivery. Returns the numbers of values and tombstones that remain.
+    async fn left_after(fate: impl Fn(&Link, usize)) -> (u32, u32) {
+        let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
+        let shared = node(members());
+        let slot = crate::ring::slot_of(b"k");
+        shared.publish(members());
+        shared.replication.set_incomplete(false);
+        let version = Version { clock: 1, ..Version::ZERO };
+        let body = BodyRef::String(b"v");
+        let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
+        shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
+        shared.context.store.lock(slot).merge(slot, record);
+        shared.roles.reports().changed();
+        let item = Item { slot, term: Term::default(), op: ReplicationOp::Record(record) };
+        let link = shared.links.link(NodeId(1)).unwrap();
+        let queue = shared.context.store.shard_index(slot);
+        link.push(queue, OutgoingGroup::unawaited(slot, &Group::of(&item)));
+        fate(&link, queue);
+        cache_beside(Arc::clone(&shared), &MemoryNetwork::new()).services.maintenance.sweep().await;
+        let shard = shared.context.store.lock(slot);
+        (shard.header(slot).keys(), shard.header(slot).tombstones())
+    }
+
+    /// Without the tombstone, a stalled replica that missed a short-lived value would still have
+    /// the key's previous value, and a repair would bring that one back.
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_value_leaves_a_tombstone_unless_it_was_replicated() {
+        let ends = |outcomes| {
+            move |link: &Link, queue| {
+                link.end(&link.take(&mut vec![queue], &mut Vec::new()).unwrap(), outcomes);
+            }
+        };
+        assert_eq!(left_after(ends(Some(&[]))).await, (0, 0), "it has arrived");
+        assert_eq!(left_after(|_, _| {}).await, (0, 1), "it is on its way");
+        assert_eq!(left_after(ends(None)).await, (0, 1), "it was given up");
+    }
+
+    #[test]
+    fn tombstones_beyond_their_share_are_removed_after_a_minute() {
+        let hour = 3_600_000;
+        let limit = 1 << 30;
+        assert_eq!(effective_grace(hour, limit / OLD_TOMBSTONES_DIVISOR, limit), hour);
+        assert_eq!(
+            effective_grace(hour, limit / OLD_TOMBSTONES_DIVISOR + 1, limit),
+            TOMBSTONE_MILLIS
+        );
+        assert_eq!(effective_grace(1_000, limit, limit), 1_000);
+    }
+}

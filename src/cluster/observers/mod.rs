@@ -1,0 +1,46 @@
+//! The parts of a node that are told when a key changes. They call no other subsystem.
+//!
+//! - `event_log`: keyspace events, until the nodes have collected them.
+//! - `wait_queues`: the clients that are blocked on a key.
+//! - `field_expiry`: the deadlines of hash fields.
+//! - `removals`: the counts of expired and evicted entries.
+
+pub(super) mod event_log;
+pub(super) mod field_expiry;
+mod removals;
+pub(super) mod wait_queues;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::pubsub::Channels;
+
+use event_log::EventLog;
+use field_expiry::FieldExpiryIndex;
+use removals::RemovalCounts;
+use wait_queues::WaitQueues;
+
+/// The parts of a node that are told when keys change.
+pub(super) struct Observers {
+    /// The events of keys of which this node is the primary.
+    pub(super) events: EventLog,
+    /// The clients that are blocked on keys of which this node is the primary.
+    pub(super) waits: Arc<WaitQueues>,
+    /// The keys of type hash that have fields with an expiry time.
+    pub(super) ends: FieldExpiryIndex,
+    pub(super) removals: RemovalCounts,
+    /// The pub/sub subscriptions of this node's clients.
+    pub(super) channels: Arc<Channels>,
+}
+
+impl Observers {
+    pub(super) fn new(context: &NodeContext) -> Arc<Self> {
+        Arc::new(Self {
+            events: EventLog::new(context.options.generation, context.clock.now()),
+            waits: WaitQueues::new(Arc::clone(&context.clock)),
+            ends: FieldExpiryIndex::default(),
+            removals: RemovalCounts::default(),
+            channels: Arc::default(),
+        })
+    }
+}

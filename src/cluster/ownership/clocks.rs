@@ -1,0 +1,392 @@
+//! Keeps the node's wall clock in agreement with the cluster.
+//!
+//! Expiry times and write timestamps are wall-clock times. A node therefore keeps its own clock,
+//! which does not move when the system clock jumps (a *step*). In each round (exchange of slot
+//! reports), every member that is asked reports both its node clock and its system clock. A node is
+//! *serving* if it is active, is not fenced, and has no unconfirmed copies. After a round, the node
+//! adjusts its own clock:
+//!
+//! - A node that is not serving adopts the time of the serving nodes.
+//! - A serving node follows its system clock. It follows a step of a second or more only after the
+//!   step has persisted for [`STEP_DELAY`], and only if the median of all members' system clocks
+//!   shows it too.
+//!
+//! With an even number of clocks, any time between the two middle ones counts as the median. A
+//! member that does not answer counts as one whose clock has not stepped. So in a cluster of two,
+//! neither node follows a step that the other has not made. The only node of a cluster follows
+//! every step that persists.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::roles::Roles;
+use crate::cluster::view::View;
+use crate::runtime::clock::{SharedClock, SteadyClock};
+use crate::runtime::tasks::{Latch, lock};
+use crate::types::{Instant, NodeId, Phase, WallMillis};
+
+use super::Ownership;
+
+/// The smallest difference that counts as a step rather than a correction, in milliseconds.
+const STEP_MILLIS: u64 = 1_000;
+/// The difference between clocks below which they count as agreeing, in milliseconds. A larger one
+/// prevents quiet rounds, so that the node compares its clock with those of all members.
+const AGREEMENT_MILLIS: u64 = STEP_MILLIS / 4;
+/// How long a step must persist before it is followed. This gives an operator time to notice a
+/// wrongly set clock.
+const STEP_DELAY: Duration = Duration::from_mins(5);
+/// The longest round trip that yields a usable measurement, in milliseconds.
+const ROUND_TRIP_MAX_MILLIS: u64 = 1_000;
+
+/// This node's clock and the latest samples of its peers' clocks.
+pub(in crate::cluster) struct Clocks {
+    own: Arc<SteadyClock>,
+    samples: Mutex<BTreeMap<NodeId, ClockSample>>,
+    /// The step of the system clock that the node clock will follow if the step persists, and the
+    /// time at which it was first seen.
+    step: Mutex<Option<(i64, Instant)>>,
+    /// Whether the last log message reported the system clock as wrong.
+    is_off: AtomicBool,
+    /// A latch that opens once the node clock has been compared with those of all members.
+    set: Latch,
+}
+
+/// The latest clock report of a peer.
+#[derive(Clone, Copy, Debug)]
+struct ClockSample {
+    /// The time of arrival, on this node's clock.
+    at: WallMillis,
+    /// The peer's offsets; `None` if the round trip was too slow to measure them.
+    clocks: Option<Offsets>,
+    /// Whether the sample arrived in the current round.
+    fresh: bool,
+}
+
+/// The milliseconds by which a peer's node clock and system clock are ahead of this node's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Offsets {
+    own: i64,
+    system: i64,
+}
+
+impl Clocks {
+    /// Creates the state without any samples.
+    pub(super) fn new(own: Arc<SteadyClock>) -> Self {
+        Self {
+            own,
+            samples: Mutex::default(),
+            step: Mutex::default(),
+            is_off: AtomicBool::new(false),
+            set: Latch::new(),
+        }
+    }
+
+    /// Returns the milliseconds by which the system clock is ahead of the node clock.
+    pub(super) fn lead(&self) -> i64 {
+        self.own.lead()
+    }
+
+    /// Returns whether the clock is reliable enough to remove expired entries.
+    pub(in crate::cluster) fn is_set(&self) -> bool {
+        self.set.is_open()
+    }
+
+    /// Returns whether the node clock is reliable (`is_set`), and no known system clock is far from
+    /// it.
+    pub(super) fn agree(&self) -> bool {
+        let samples = lock(&self.samples);
+        let offsets = samples.values().filter_map(|sample| sample.clocks).map(|it| it.system);
+        let is_close = |offset: i64| offset.unsigned_abs() < AGREEMENT_MILLIS;
+        self.is_set() && offsets.chain([self.lead()]).all(is_close)
+    }
+
+    /// Records a peer's node clock (`wall`) and `lead`, the time by which its system clock is ahead
+    /// of its node clock. `sent_at` and `now` are this node's times before and after the request.
+    pub(super) fn record_sample(
+        &self,
+        node: NodeId,
+        wall: WallMillis,
+        lead: i64,
+        sent_at: WallMillis,
+        now: WallMillis,
+    ) {
+        let took = now.saturating_since(sent_at);
+        let clocks = (took <= ROUND_TRIP_MAX_MILLIS).then(|| {
+            let half_way = sent_at.saturating_add(took / 2);
+            let own = wall.0.cast_signed().saturating_sub(half_way.0.cast_signed());
+            Offsets { own, system: own.saturating_add(lead) }
+        });
+        lock(&self.samples).insert(node, ClockSample { at: now, clocks, fresh: true });
+    }
+
+    /// Returns the milliseconds to add to this node's clock, judging by the peers' clocks. If this
+    /// node `serves`, it uses the system clocks of itself and of `placed`, the peers on the ring.
+    /// If not, it uses the node clocks of the `serving` peers if any of them answered, and
+    /// otherwise all node clocks, including its own.
+    fn correction(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
+        let samples = lock(&self.samples);
+        let offsets_of = |node: &NodeId| samples.get(node).filter(|sample| sample.fresh)?.clocks;
+        let lead = self.lead();
+        let middle = if serves {
+            let system = |node| offsets_of(node).map_or(0, |clocks| clocks.system);
+            median_offset(placed.iter().map(system).chain([lead]).collect())
+        } else {
+            let mut own: Vec<i64> =
+                serving.iter().filter_map(offsets_of).map(|it| it.own).collect();
+            if own.is_empty() {
+                own = samples.keys().filter_map(offsets_of).map(|it| it.own).chain([0]).collect();
+            }
+            median_offset(own)
+        };
+        // If the local system clock is within `STEP_MILLIS` of the median, follow it instead,
+        // because it is measured more precisely than the clocks of peers.
+        if lead.abs_diff(middle) < STEP_MILLIS { lead } else { middle }
+    }
+
+    /// Records a step and returns whether it has persisted for [`STEP_DELAY`].
+    fn has_persisted(&self, wanted: i64, now: Instant) -> bool {
+        let mut step = lock(&self.step);
+        match *step {
+            Some((known, since)) if known.abs_diff(wanted) < STEP_MILLIS => {
+                now.saturating_since(since) >= STEP_DELAY
+            }
+            _ => {
+                *step = Some((wanted, now));
+                false
+            }
+        }
+    }
+
+    /// Shifts the clock and adjusts the peers' offsets to match.
+    fn shift(&self, millis: i64) {
+        self.own.shift(millis);
+        for clocks in lock(&self.samples).values_mut().filter_map(|sample| sample.clocks.as_mut()) {
+            clocks.own = clocks.own.saturating_sub(millis);
+            clocks.system = clocks.system.saturating_sub(millis);
+        }
+    }
+
+    /// Logs when the system clock starts or stops differing from the node clock.
+    fn log_lead(&self) {
+        let lead = self.lead();
+        let is_off = lead.unsigned_abs() >= STEP_MILLIS;
+        if self.is_off.swap(is_off, Ordering::Relaxed) == is_off {
+            return;
+        }
+        if is_off {
+            tracing::warn!(
+                ahead_seconds = seconds(lead),
+                "the system clock has jumped or is wrong: the node keeps its own time"
+            );
+        } else {
+            tracing::info!("the system clock and the node clock agree again");
+        }
+    }
+}
+
+/// Returns the value closest to 0 that lies between the two middle values of `clocks`.
+fn median_offset(mut clocks: Vec<i64>) -> i64 {
+    clocks.sort_unstable();
+    let lower = clocks.get(clocks.len().saturating_sub(1) / 2);
+    let upper = clocks.get(clocks.len() / 2);
+    lower.zip(upper).map_or(0, |(lower, upper)| 0.clamp(*lower, *upper))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "milliseconds of a wrong clock")]
+fn seconds(millis: i64) -> f64 {
+    millis as f64 / 1_000.0
+}
+
+impl Ownership {
+    /// Returns the seconds by which a peer's system clock is ahead of this node's, or `None` if
+    /// there is no measurement.
+    pub(in crate::cluster) fn clock_offset(&self, node: NodeId) -> Option<f64> {
+        let system = lock(&self.clocks.samples).get(&node)?.clocks?.system;
+        Some(seconds(system.saturating_sub(self.clocks.lead())))
+    }
+
+    /// Returns the time, on this node's clock, at which a peer last answered a request for its slot
+    /// report; `None` if it never has, or is gone.
+    pub(in crate::cluster) fn last_told(&self, node: NodeId) -> Option<WallMillis> {
+        lock(&self.clocks.samples).get(&node).map(|sample| sample.at)
+    }
+
+    /// Waits until the node clock has been compared with those of the other members.
+    pub(in crate::cluster) async fn clock_is_set(&self) {
+        self.clocks.set.opened().await;
+    }
+
+    /// Adjusts this node's clock. Called after a full round, which asks all members. After a quiet
+    /// round, which asks only a few, it is called only if `Clocks::agree` holds.
+    pub(super) fn set_clock(&self, view: &View) {
+        let clocks = &self.clocks;
+        let others: Vec<NodeId> = view.peers().collect();
+        lock(&clocks.samples).retain(|node, _| others.contains(node));
+        let placed: Vec<NodeId> = (view.table.members.iter())
+            .filter(|member| member.is_placed() && member.identity.node != view.me)
+            .map(|member| member.identity.node)
+            .collect();
+        let is_active = |node: NodeId| view.phase_of(node) == Some(Phase::Active);
+        let serving = |node: &&NodeId| is_active(**node) && self.roles.reports().is_settled(**node);
+        let serving: Vec<NodeId> = placed.iter().filter(serving).copied().collect();
+        let is_sure = self.roles.fenced().is_none() && self.roles.warm_restart().until() == 0;
+        let serves = is_active(view.me) && is_sure;
+        let wanted = clocks.correction(serves, &placed, &serving);
+        let is_step = wanted.unsigned_abs() >= STEP_MILLIS;
+        if Rule::NodeClock.is_broken() {
+            clocks.shift(clocks.lead());
+        } else if !is_step || !serves || clocks.has_persisted(wanted, self.context.clock.now()) {
+            clocks.shift(wanted);
+            if is_step {
+                tracing::warn!(by_seconds = seconds(wanted), "the node clock was stepped");
+            }
+            if is_step && wanted < 0 {
+                // The clock was ahead, so entries were treated as expired too early.
+                self.roles.warm_restart().note_clock_was_ahead();
+                self.roles.reports().changed();
+            }
+        }
+        if !is_step {
+            *lock(&clocks.step) = None;
+        }
+        if !clocks.set.is_open()
+            && self.clocks.has_all_samples(&self.roles, &self.context.clock, view)
+        {
+            clocks.set.open();
+        }
+        for sample in lock(&clocks.samples).values_mut() {
+            sample.fresh = false;
+        }
+        clocks.log_lead();
+        self.context.metrics.cluster.clock_lead.set(seconds(clocks.lead()));
+    }
+}
+
+impl Clocks {
+    /// Returns whether all members that are not gone or paused have answered in this round, and no
+    /// member from before the restart is still awaited. Also returns `true` once the wait for those
+    /// earlier members has timed out. They are awaited because a cluster starts node by node after
+    /// a full shutdown. The first node may have a wrong clock, and cannot detect that alone.
+    fn has_all_samples(&self, roles: &Roles, clock: &SharedClock, view: &View) -> bool {
+        let now = clock.now();
+        let samples = lock(&self.samples);
+        let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
+        let has_answered = |node| samples.get(node).is_some_and(|sample| sample.fresh);
+        roles.warm_restart().has_waited(view, now)
+            || !roles.warm_restart().awaits_others(view, now)
+                && awaited.all(|member| has_answered(&member.identity.node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock::{Clock, SimulatedClock};
+
+    const HOUR: i64 = 3_600_000;
+
+    /// The offsets of a peer's node clock and system clock; `None` if it does not answer.
+    type Peer = Option<(i64, i64)>;
+
+    /// A node with its peers' clocks.
+    struct Fixture {
+        system: Arc<SimulatedClock>,
+        clocks: Clocks,
+        others: Vec<NodeId>,
+    }
+
+    impl Fixture {
+        fn new(others: &[Peer]) -> Self {
+            let system = Arc::new(SimulatedClock::new(WallMillis(1_795_000_000_000)));
+            let clocks = Clocks::new(Arc::new(SteadyClock::new(Arc::clone(&system) as _)));
+            let now = clocks.own.wall();
+            for (node, offsets) in (0..).map(NodeId).zip(others) {
+                if let Some((own, system)) = offsets {
+                    let wall = WallMillis(now.0.saturating_add_signed(*own));
+                    clocks.record_sample(node, wall, system - own, now, now);
+                }
+            }
+            let others = (0..).map(NodeId).take(others.len()).collect();
+            Self { system, clocks, others }
+        }
+
+        /// Returns the correction of the node clock after the system clock has stepped by `step`.
+        fn correction_after(&self, step: i64, serves: bool) -> i64 {
+            self.system.set_skew(step);
+            self.clocks.correction(serves, &self.others, &self.others)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_is_followed_only_if_the_median_shows_it() {
+        let right = Some((0, 0));
+        let stepped = Some((0, HOUR));
+        let unreachable = None;
+        let cases: [(&[Peer], i64); 10] = [
+            (&[], HOUR),
+            (&[right], 0),
+            (&[stepped], HOUR),
+            (&[unreachable], 0),
+            (&[right, right], 0),
+            (&[right, stepped], HOUR),
+            (&[unreachable, unreachable], 0),
+            (&[unreachable, stepped], HOUR),
+            (&[right, right, stepped], 0),
+            (&[right, stepped, stepped], HOUR),
+        ];
+        for (others, expected) in cases {
+            for sign in [1, -1] {
+                let mirrored = |clocks: &Peer| clocks.map(|(a, b)| (a, b * sign));
+                let others: Vec<_> = others.iter().map(mirrored).collect();
+                let wanted = Fixture::new(&others).correction_after(HOUR * sign, true);
+                assert_eq!(wanted, expected * sign, "{others:?}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_correction_follows_the_local_system_clock() {
+        let scene = Fixture::new(&[Some((40, 40)), Some((-700, -700))]);
+        assert_eq!(scene.correction_after(300, true), 300);
+        assert_eq!(scene.correction_after(300, false), 300);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_does_not_serve_takes_the_time_of_those_that_do() {
+        let others = [Some((-HOUR, -HOUR)), Some((-HOUR, 0))];
+        assert_eq!(Fixture::new(&others).correction_after(0, false), -HOUR);
+        let mut scene = Fixture::new(&others[..1]);
+        assert_eq!(scene.correction_after(0, false), -HOUR);
+        scene.others.clear();
+        assert_eq!(scene.correction_after(0, false), 0, "no node serves: keep the local time");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_must_persist_for_minutes() {
+        let scene = Fixture::new(&[]);
+        let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
+        assert!(!scene.clocks.has_persisted(HOUR, at(0)));
+        assert!(!scene.clocks.has_persisted(HOUR + 20, at(299)));
+        assert!(scene.clocks.has_persisted(HOUR, at(300)));
+        assert!(!scene.clocks.has_persisted(2 * HOUR, at(301)), "another step");
+        assert!(!scene.clocks.has_persisted(2 * HOUR, at(600)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_answer_yields_no_measurement() {
+        let scene = Fixture::new(&[]);
+        let now = scene.clocks.own.wall();
+        let wall = now.saturating_add(5_100);
+        scene.clocks.record_sample(NodeId(1), wall, 0, now, now.saturating_add(1_001));
+        assert_eq!(lock(&scene.clocks.samples)[&NodeId(1)].clocks, None);
+        scene.clocks.record_sample(NodeId(1), wall, 0, now, now.saturating_add(200));
+        let clocks = lock(&scene.clocks.samples)[&NodeId(1)].clocks;
+        assert_eq!(clocks, Some(Offsets { own: 5_000, system: 5_000 }));
+        scene.clocks.shift(5_000);
+        let clocks = lock(&scene.clocks.samples)[&NodeId(1)].clocks;
+        assert_eq!(clocks, Some(Offsets { own: 0, system: 0 }));
+    }
+}

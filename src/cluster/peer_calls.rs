@@ -1,0 +1,107 @@
+//! Calls to one peer, and the bookkeeping of whether it answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
+use crate::cluster::roles::Roles;
+use crate::limits::FAILOVER_TIMEOUT;
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::{Answer, Call, CallError, Peers};
+use crate::types::NodeId;
+
+/// One thread's calls to other nodes.
+pub(super) struct PeerCalls {
+    context: Arc<NodeContext>,
+    links: Arc<Links>,
+    roles: Arc<Roles>,
+
+    pub(super) peers: Arc<dyn Peers>,
+}
+
+impl PeerCalls {
+    pub(super) fn new(
+        context: &Arc<NodeContext>,
+        links: &Arc<Links>,
+        roles: &Arc<Roles>,
+        peers: Arc<dyn Peers>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            links: Arc::clone(links),
+            roles: Arc::clone(roles),
+            peers,
+        })
+    }
+
+    pub(super) fn call(
+        &self,
+        node: NodeId,
+        request: &Bytes,
+        failover: bool,
+        transfer: Duration,
+    ) -> Call {
+        let timeout = if failover { FAILOVER_TIMEOUT } else { self.context.options.call_timeout };
+        self.peers.call(node, request.clone(), timeout + transfer)
+    }
+
+    /// Records whether a node answered. `answers` is the number of answers that this node had
+    /// received from `node` when the call was made.
+    pub(super) fn note_call(&self, node: NodeId, answers: u64, answer: &Answer) {
+        // A node that answers other calls is alive. It may have left this call unanswered because
+        // it is waiting for a dead replica's acknowledgement.
+        if answer.is_ok() || self.links.answers_of(node) == answers {
+            self.roles.note_answer(node, answer);
+        }
+    }
+
+    /// Returns whether a node answers a ping.
+    ///
+    /// A write that requests a failover may take a second and cannot be cancelled, so it is sent
+    /// only to a replica that answers this ping. That replica may be the node that has failed: the
+    /// primary may be healthy, and silent only because it is waiting for that replica.
+    pub(super) async fn answers_ping(&self, node: NodeId) -> bool {
+        let answers = self.links.answers_of(node);
+        let answer = self.call(node, &Request::Present.encode(), false, Duration::ZERO).await;
+        self.note_call(node, answers, &answer);
+        answer.is_ok()
+    }
+
+    /// Fetches the response to a request that is parked (queued for a lock) at another node. If
+    /// this returns an error, the parked request may still have been executed.
+    pub(super) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {
+        let request = Request::Collect(ticket).encode();
+        loop {
+            let answers = self.links.answers_of(node);
+            let answer = self.call(node, &request, false, Duration::ZERO).await;
+            self.note_call(node, answers, &answer);
+            let bytes =
+                answer.map_err(|it| if it.is_not_executed() { CallError::Lost } else { it })?;
+            if matches!(Response::decode(&bytes), Some(Response::Unsupported) | None) {
+                return Err(CallError::Lost);
+            }
+            if ticket_of(&bytes).is_none() {
+                return Ok(bytes);
+            }
+        }
+    }
+
+    /// Starts the same call to each of `nodes`.
+    pub(super) fn call_each(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        request: &Bytes,
+        budget: Duration,
+    ) -> Vec<(NodeId, Call)> {
+        nodes.map(|node| (node, self.peers.call(node, request.clone(), budget))).collect()
+    }
+}
+
+/// Returns the ticket if an encoded response says that the request is parked.
+pub(super) fn ticket_of(response: &[u8]) -> Option<u64> {
+    let Some(Response::Parked(ticket)) = Response::decode(response) else { return None };
+    Some(ticket)
+}

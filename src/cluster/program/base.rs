@@ -1,0 +1,266 @@
+//! The stored value of a key, as a transaction found it.
+//!
+//! A small value is copied whole if the transaction needs its contents. The blocks of a large one
+//! are loaded when a command reads them: from this node's store if that has the same version, or
+//! else from the primary. Until a block has arrived it reads as empty and is noted as missing,
+//! which invalidates the current run of the transaction's commands: they must run again once the
+//! block is there.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+
+use crate::cluster::observers::field_expiry::is_visible;
+use crate::command::WatchedState;
+use crate::peer::wire::transaction::{StoredValue, ValueHead};
+use crate::runtime::tasks::lock;
+use crate::store::{EntryRef, Shard, Store};
+use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
+
+/// The size in bytes up to which a value is *small*: copied whole, except with `Prefetch::Nothing`.
+const SMALL_MAX: usize = 4 * 1024;
+/// The maximum bytes of a larger value that are sent in the response that grants its lock.
+const PREFIX_MAX: usize = 12 * 1024;
+/// The blocks at the start of a large collection that hold its tables, which index the other
+/// blocks. Every command reads some of them.
+const TABLE_BLOCKS: usize = 7;
+/// The length of a `Page`: an array of cells that each hold one block once it is loaded. A page is
+/// allocated when the first of its blocks is loaded.
+const PAGE: usize = 64;
+/// The most blocks that a value can have: the value must fit in a message of about 512 MiB, in
+/// which each block takes at least four bytes.
+const BLOCKS_MAX: usize = 1 << 27;
+/// The number of fetches for one value that ask only for the missing blocks. Later fetches also ask
+/// for the neighbouring blocks.
+const EXACT_FETCHES: u32 = 3;
+
+type Page = Box<[OnceLock<Bytes>; PAGE]>;
+
+/// How much of a value is copied at first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Prefetch {
+    Nothing,
+    /// Copies the value only if it is small. The reader can load the blocks of a large value from
+    /// its own store.
+    Small,
+    /// Copies a value of up to `PREFIX_MAX` bytes entirely. Of a larger one, copies as many of the
+    /// first `TABLE_BLOCKS` blocks as fit in that size.
+    Prefix,
+}
+
+/// One version of a key.
+pub(in crate::cluster) struct BaseValue {
+    version: Version,
+    head: Option<ValueHead>,
+    /// The blocks that are loaded on demand; `None` if `head` already has all blocks.
+    rest: Option<Box<LazyBlocks>>,
+}
+
+/// The blocks that are loaded on demand.
+struct LazyBlocks {
+    store: Arc<Store>,
+    slot: Slot,
+    key: Key,
+    pages: Box<[OnceLock<Page>]>,
+    missing: Mutex<BTreeSet<usize>>,
+    /// Whether a block was found missing since the last call of `take_miss`.
+    has_missed: AtomicBool,
+    fetches: AtomicU32,
+}
+
+/// Returns the blocks of a live entry. A string is one block.
+fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
+    match entry.body() {
+        BodyRef::String(value) => BlocksRef::One(value),
+        BodyRef::Collection(_, blocks) => blocks,
+        BodyRef::Tombstone => BlocksRef::One(&[]),
+    }
+}
+
+/// Reads the value of a key from a shard. The read counts as a hit or a miss, unless `prefetch` is
+/// `Nothing`.
+pub(in crate::cluster) fn read(
+    shard: &mut Shard,
+    slot: Slot,
+    key: &Key,
+    prefetch: Prefetch,
+    now: WallMillis,
+) -> StoredValue {
+    let place = shard.place(slot, key.db(), key.name());
+    if prefetch != Prefetch::Nothing {
+        shard.get(&place, now);
+    }
+    let Some(entry) = shard.look(&place) else { return StoredValue::default() };
+    let value = is_visible(entry, now).then(|| {
+        let blocks = blocks_of(entry);
+        let bytes = entry.value_len();
+        let (count, mut room) = match prefetch {
+            Prefetch::Small | Prefetch::Prefix if bytes <= SMALL_MAX => (usize::MAX, SMALL_MAX),
+            Prefetch::Prefix if bytes <= PREFIX_MAX => (usize::MAX, PREFIX_MAX),
+            Prefetch::Prefix => (TABLE_BLOCKS, PREFIX_MAX),
+            Prefetch::Small | Prefetch::Nothing => (0, 0),
+        };
+        let fits = |block: &&[u8]| room.checked_sub(block.len()).map(|left| room = left).is_some();
+        ValueHead {
+            kind: entry.kind().map_or(0, Kind::number),
+            expires_at: entry.expires_at(),
+            count: u32::try_from(blocks.count()).unwrap_or(u32::MAX),
+            bytes: bytes as u64,
+            first: blocks.iter().take(count).take_while(fits).map(Bytes::copy_from_slice).collect(),
+        }
+    });
+    StoredValue { version: entry.version(), value }
+}
+
+impl BaseValue {
+    pub(in crate::cluster) fn new(
+        store: &Arc<Store>,
+        slot: Slot,
+        key: &Key,
+        stored: StoredValue,
+    ) -> Self {
+        let StoredValue { version, value: head } = stored;
+        let is_partial = |head: &&ValueHead| head.first.len() < head.count as usize;
+        let rest = head.as_ref().filter(is_partial).map(|head| {
+            let pages = (head.count as usize).min(BLOCKS_MAX).div_ceil(PAGE);
+            Box::new(LazyBlocks {
+                store: Arc::clone(store),
+                slot,
+                key: key.clone(),
+                pages: (0..pages).map(|_| OnceLock::new()).collect(),
+                missing: Mutex::default(),
+                has_missed: AtomicBool::new(false),
+                fetches: AtomicU32::new(0),
+            })
+        });
+        Self { version, head, rest }
+    }
+
+    /// Returns a placeholder for a key that was not read, because the write replaces whatever is
+    /// stored.
+    pub(in crate::cluster) const fn unknown() -> Self {
+        Self { version: Version::MAX, head: None, rest: None }
+    }
+
+    /// Reads a key from a shard of this node's store.
+    pub(in crate::cluster) fn local(
+        store: &Arc<Store>,
+        shard: &mut Shard,
+        slot: Slot,
+        key: &Key,
+        wants_value: bool,
+        now: WallMillis,
+    ) -> Self {
+        let prefetch = if wants_value { Prefetch::Small } else { Prefetch::Nothing };
+        Self::new(store, slot, key, read(shard, slot, key, prefetch, now))
+    }
+
+    /// Returns the state that `WATCH` compares.
+    pub(in crate::cluster) const fn seen(&self) -> WatchedState {
+        WatchedState { version: self.version, is_live: self.head.is_some() }
+    }
+
+    /// Returns the description of the value; `None` if the key had no live value.
+    pub(super) const fn head(&self) -> Option<&ValueHead> {
+        self.head.as_ref()
+    }
+
+    /// Returns whether some blocks are loaded on demand, so that a read may find one missing.
+    pub(super) const fn is_partial(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Returns whether a block was found missing since the last call.
+    pub(super) fn take_miss(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| rest.has_missed.swap(false, Ordering::Relaxed))
+    }
+
+    /// Returns whether any block that was read is missing.
+    pub(in crate::cluster) fn has_missing(&self) -> bool {
+        self.rest.as_ref().is_some_and(|rest| !lock(&rest.missing).is_empty())
+    }
+
+    /// Returns the numbers of the blocks to fetch next. A script or command that keeps reading
+    /// absent blocks is probably scanning the value, so after the first `EXACT_FETCHES` fetches,
+    /// the range around each missing block grows about fourfold with each fetch.
+    pub(in crate::cluster) fn take_wanted(&self) -> Vec<u32> {
+        let Some(rest) = &self.rest else { return Vec::new() };
+        let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);
+        let doublings = 2 * (fetches + 1).saturating_sub(EXACT_FETCHES);
+        let reach = 1_usize.checked_shl(doublings).map_or(usize::MAX, |blocks| blocks - 1);
+        let mut wanted = Vec::new();
+        let mut next = 0;
+        let missing = std::mem::take(&mut *lock(&rest.missing));
+        for number in missing {
+            let end = number.saturating_add(reach).saturating_add(1).min(self.count());
+            let around = number.saturating_sub(reach).max(next)..end;
+            let absent = around.filter(|number| self.loaded(*number).is_none());
+            wanted.extend(absent.filter_map(|number| u32::try_from(number).ok()));
+            next = end;
+        }
+        wanted
+    }
+
+    /// Returns the blocks that are in memory, with their numbers.
+    pub(in crate::cluster) fn loaded_blocks(&self) -> impl Iterator<Item = (u32, &Bytes)> {
+        let first = self.head.iter().flat_map(|head| head.first.iter().enumerate());
+        let pages = self.rest.iter().flat_map(|rest| rest.pages.iter().enumerate());
+        let lazy = pages.filter_map(|(index, page)| Some((index * PAGE, page.get()?))).flat_map(
+            |(start, page)| (start..).zip(page.iter()).filter_map(|(at, it)| Some((at, it.get()?))),
+        );
+        first.chain(lazy).filter_map(|(number, block)| Some((u32::try_from(number).ok()?, block)))
+    }
+
+    /// Stores a block that the primary has sent.
+    pub(in crate::cluster) fn insert(&self, number: u32, block: Bytes) {
+        if let Some(cell) = self.rest.as_ref().and_then(|rest| rest.cell(number as usize)) {
+            cell.get_or_init(|| block);
+        }
+    }
+
+    fn loaded(&self, number: usize) -> Option<&Bytes> {
+        let lazy = || self.rest.as_ref()?.pages.get(number / PAGE)?.get()?[number % PAGE].get();
+        self.head.as_ref()?.first.get(number).or_else(lazy)
+    }
+
+    /// Copies a block from this node's store. The caller must hold no shard lock.
+    #[cold]
+    fn load(&self, number: usize) -> Option<&Bytes> {
+        let rest = self.rest.as_ref().filter(|_| number < self.count())?;
+        let block = {
+            let shard = rest.store.lock(rest.slot);
+            let entry = shard.find(rest.slot, rest.key.stored());
+            let entry = entry.filter(|it| it.version() == self.version && !it.is_tombstone());
+            entry.map(|entry| Bytes::copy_from_slice(blocks_of(entry).block(number)))
+        };
+        let Some(block) = block else {
+            lock(&rest.missing).insert(number);
+            rest.has_missed.store(true, Ordering::Relaxed);
+            return None;
+        };
+        Some(rest.cell(number)?.get_or_init(|| block))
+    }
+}
+
+impl LazyBlocks {
+    fn cell(&self, number: usize) -> Option<&OnceLock<Bytes>> {
+        let page = self.pages.get(number / PAGE)?;
+        page.get_or_init(|| Box::new([const { OnceLock::new() }; PAGE])).get(number % PAGE)
+    }
+}
+
+impl Blocks for BaseValue {
+    fn count(&self) -> usize {
+        self.head.as_ref().map_or(0, |head| (head.count as usize).min(BLOCKS_MAX))
+    }
+
+    fn block(&self, number: usize) -> &[u8] {
+        self.loaded(number).or_else(|| self.load(number)).map_or(&[], |block| block)
+    }
+
+    fn bytes(&self) -> usize {
+        self.head.as_ref().map_or(0, |head| usize::try_from(head.bytes).unwrap_or(usize::MAX))
+    }
+}

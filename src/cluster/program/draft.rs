@@ -1,0 +1,575 @@
+//! The keyspace that a *program* (a command, a script, or the commands of a `MULTI`) sees before it
+//! commits.
+//!
+//! Reads go to the *base values*, the stored values that a [`Source`] supplies. Writes stay in the
+//! draft, and are recorded as effects that the primaries apply later. The effects are the changed
+//! bytes, not the commands, so the stored result equals the draft even for `SPOP` or `XADD *`.
+//!
+//! A key that the source cannot supply reads as absent, and a missing block as empty. From then on
+//! the draft is *incomplete*: it serves only to collect the other keys and blocks that the program
+//! needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::cluster::primary::keyspace::change::SpliceRecorder;
+use crate::collections;
+use crate::command::script_trace::Lookups;
+use crate::command::{
+    CommandError, CommandSpec, EntryStats, EntryView, Flags, Id, Keyspace, OwnedEntry, Value,
+    WatchedState, transaction,
+};
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
+use crate::ring::slot_of;
+use crate::types::{
+    Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
+    put_block,
+};
+
+use super::base::BaseValue;
+
+/// Bytes that a key takes in a draft, apart from its name and value.
+const KEY_OVERHEAD: usize = 256;
+/// The limit, in bytes for each key, on the commands that are sent with a request for missing
+/// blocks. The primary runs those commands to find out which blocks they read.
+const TRACED_MAX: usize = 64 * 1024;
+
+/// The origin of the base values of a draft.
+pub(in crate::cluster) trait Source {
+    /// Returns the base value of a key; `None` if the key is not available to the transaction yet,
+    /// for example because the transaction has not locked it.
+    fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>>;
+}
+
+/// The fixed inputs of a draft.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DraftOptions {
+    pub(super) now: WallMillis,
+    pub(super) max_value_size: usize,
+    pub(super) cluster_level: u16,
+    pub(super) hash_seed: u64,
+    /// The seed of commands that choose at random. It stays the same when a program is run again
+    /// after its missing keys or blocks were fetched.
+    pub(super) random_seed: u64,
+    /// Whether a command may read keys of any slot.
+    pub(super) spans_slots: bool,
+}
+
+/// The keys that a program has touched, and its writes.
+pub(super) struct Draft<'d> {
+    source: &'d mut dyn Source,
+    options: DraftOptions,
+    db: Db,
+    command: Id,
+    entries: Vec<Entry>,
+    positions: BTreeMap<Key, usize>,
+    /// The stored form of the key that is being looked up.
+    scratch: Vec<u8>,
+    writes: BTreeMap<Slot, SlotWrites>,
+    /// The entries that the current command has read and whose base value is only partly loaded.
+    partial: SmallVec<[usize; 2]>,
+    /// The number of keys that the source could not supply, plus the number of times that a command
+    /// needed a block that was not loaded.
+    misses: usize,
+    changes: usize,
+    draws: u64,
+    lookups: Lookups,
+    bytes: usize,
+}
+
+/// One key of a draft.
+struct Entry {
+    key: Key,
+    /// The base value; `None` if the source could not supply it.
+    base: Option<Arc<BaseValue>>,
+    content: Content,
+    /// Whether the program depends on the base value.
+    is_read: bool,
+    /// If the key was written: its slot, and its position among that slot's written keys.
+    written: Option<(Slot, u32)>,
+    /// The commands that needed a block of the base value that was not loaded.
+    traced: Vec<Bytes>,
+    traced_bytes: usize,
+}
+
+enum Content {
+    /// The base value, which no command has read yet.
+    Unread,
+    Absent,
+    /// A value that the draft owns completely, and that does not refer to the base value.
+    Own(OwnedEntry),
+    /// The base value, with the blocks that commands have changed.
+    Base {
+        kind: Option<Kind>,
+        layer: Layer,
+        expires_at: Option<WallMillis>,
+    },
+}
+
+/// The writes of a draft to one slot.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct SlotWrites {
+    keys: Vec<WrittenEntry>,
+    effects: Vec<u8>,
+    needs_memory: bool,
+}
+
+#[derive(Debug)]
+struct WrittenEntry {
+    key: Key,
+    base: Version,
+    needs_base: bool,
+}
+
+/// The keys and blocks that an incomplete draft lacks.
+#[derive(Default)]
+pub(in crate::cluster) struct Missing {
+    /// Keys that are not locked, and whether their values are wanted.
+    pub(in crate::cluster) keys: Vec<(Key, bool)>,
+    /// Keys with missing blocks, and the commands that needed those blocks.
+    pub(in crate::cluster) blocks: Vec<(Key, Vec<Bytes>)>,
+}
+
+impl SlotWrites {
+    /// Returns the writes as the primary applies them at the time `now`.
+    pub(in crate::cluster) fn view(&self, now: WallMillis) -> Writes<'_> {
+        let keys = self.keys.iter().map(|WrittenEntry { key, base, needs_base }| WrittenKey {
+            key: Raw(key.stored()),
+            base: *base,
+            needs_base: *needs_base,
+        });
+        let keys = keys.collect();
+        let effects = Raw(&self.effects);
+        Writes { now, needs_memory: self.needs_memory, keys, effects }
+    }
+
+    /// Returns the size of the encoded effects in bytes.
+    pub(in crate::cluster) const fn len(&self) -> usize {
+        self.effects.len()
+    }
+}
+
+impl Entry {
+    fn view(&self) -> Option<EntryView<'_>> {
+        match &self.content {
+            Content::Unread | Content::Absent => None,
+            Content::Own(held) => Some(held.view()),
+            Content::Base { kind, layer, expires_at } => {
+                let base = self.base.as_deref()?;
+                let value = match kind {
+                    None => Value::String(base.block(0)),
+                    Some(kind) => Value::Collection(*kind, BlocksRef::Over(layer, base)),
+                };
+                Some(EntryView { value, expires_at: *expires_at })
+            }
+        }
+    }
+
+    fn has_only_expired_fields(&self, now: WallMillis) -> bool {
+        let is_hash = matches!(
+            self.content,
+            Content::Own(OwnedEntry { kind: Some(Kind::Hash), .. })
+                | Content::Base { kind: Some(Kind::Hash), .. }
+        );
+        is_hash
+            && matches!(self.view(), Some(EntryView { value: Value::Collection(_, blocks), .. })
+                if collections::has_ended(blocks, now))
+    }
+
+    /// Replaces [`Content::Unread`] by the base value, if that has not expired.
+    fn read_base(&mut self, now: WallMillis) {
+        self.is_read = true;
+        self.content = Content::Absent;
+        let Some(base) = self.base.as_deref() else { return };
+        if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at > now)) {
+            let kind = Kind::numbered(head.kind);
+            let expires_at = head.expires_at;
+            self.content = Content::Base { kind, layer: Layer::over(base), expires_at };
+        }
+    }
+}
+
+impl<'d> Draft<'d> {
+    pub(super) fn new(source: &'d mut dyn Source, options: DraftOptions) -> Self {
+        Self {
+            source,
+            options,
+            db: Db::default(),
+            command: Id::Get,
+            entries: Vec::new(),
+            positions: BTreeMap::new(),
+            scratch: Vec::new(),
+            writes: BTreeMap::new(),
+            partial: SmallVec::new(),
+            misses: 0,
+            changes: 0,
+            draws: 0,
+            lookups: Lookups::default(),
+            bytes: 0,
+        }
+    }
+
+    /// Returns the memory that the draft takes, roughly.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the number of keys that the program has touched.
+    pub(super) const fn key_count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the numbers of keys that read commands have found, and not found.
+    pub(super) const fn lookups(&self) -> Lookups {
+        self.lookups
+    }
+
+    /// Returns the number of recorded effects.
+    pub(super) const fn change_count(&self) -> usize {
+        self.changes
+    }
+
+    /// Returns how often something was missing. The draft is complete while this is 0.
+    pub(super) const fn misses(&self) -> usize {
+        self.misses
+    }
+
+    /// Returns the state that `WATCH` compares; `None` if the source could not supply the key.
+    pub(super) fn watched(&mut self, name: &[u8]) -> Option<WatchedState> {
+        let position = self.position(name, false);
+        let entry = &mut self.entries[position];
+        entry.is_read = true;
+        entry.base.as_deref().map(BaseValue::seen)
+    }
+
+    /// Must be called after each command. For each value in which the command needed a block that
+    /// was not loaded, counts a miss, and records the command (up to `TRACED_MAX`) so that the
+    /// primary can work out which blocks to send.
+    pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
+        for position in std::mem::take(&mut self.partial) {
+            let entry = &mut self.entries[position];
+            if !entry.base.as_deref().is_some_and(BaseValue::take_miss) {
+                continue;
+            }
+            self.misses += 1;
+            if entry.traced.is_empty() {
+                entry.traced = transaction::begin();
+            }
+            entry.traced_bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
+            if entry.traced_bytes <= TRACED_MAX {
+                let args = args.iter().map(|arg| Bytes::copy_from_slice(arg));
+                transaction::put(&mut entry.traced, row, self.db, args);
+            }
+            // Changes that were made without the missing block are invalid, so discard them.
+            entry.content = Content::Unread;
+        }
+    }
+
+    /// Returns the keys and blocks that an incomplete draft lacks.
+    pub(super) fn into_missing(self) -> Missing {
+        let mut missing = Missing::default();
+        for Entry { key, base, is_read, traced, .. } in self.entries {
+            if base.is_none() {
+                missing.keys.push((key, is_read));
+            } else if !traced.is_empty() {
+                missing.blocks.push((key, traced));
+            }
+        }
+        missing
+    }
+
+    /// Returns the reads and the writes of a complete draft.
+    pub(super) fn into_parts(self) -> (Vec<(Key, WatchedState)>, BTreeMap<Slot, SlotWrites>) {
+        debug_assert_eq!(self.misses, 0, "BUG: an incomplete draft is committed");
+        let read = self.entries.into_iter().filter(|entry| entry.is_read);
+        (read.filter_map(|entry| Some((entry.key, entry.base?.seen()))).collect(), self.writes)
+    }
+
+    /// Returns the position of a key's entry, which is created at the first access.
+    fn position(&mut self, name: &[u8], wants_value: bool) -> usize {
+        self.scratch.clear();
+        self.scratch.push(self.db.get());
+        self.scratch.extend_from_slice(name);
+        if let Some(position) = self.positions.get(self.scratch.as_slice()) {
+            return *position;
+        }
+        let key = Key::new(self.db, name);
+        let base = self.source.load(&key, wants_value);
+        self.misses += usize::from(base.is_none());
+        self.bytes += KEY_OVERHEAD + name.len();
+        self.positions.insert(key.clone(), self.entries.len());
+        self.entries.push(Entry {
+            key,
+            base,
+            content: Content::Unread,
+            is_read: false,
+            written: None,
+            traced: Vec::new(),
+            traced_bytes: 0,
+        });
+        self.entries.len() - 1
+    }
+
+    /// Returns the position of an entry whose content the current command reads.
+    fn read(&mut self, name: &[u8]) -> usize {
+        let position = self.position(name, true);
+        let now = self.options.now;
+        let entry = &mut self.entries[position];
+        if matches!(entry.content, Content::Unread) {
+            entry.read_base(now);
+            if let (Content::Base { kind: None, .. }, Some(base)) = (&entry.content, &entry.base) {
+                self.bytes += base.bytes();
+            }
+        }
+        if entry.has_only_expired_fields(now) {
+            entry.content = Content::Absent;
+        }
+        let is_partial = entry.base.as_deref().is_some_and(BaseValue::is_partial);
+        if is_partial && !self.partial.contains(&position) {
+            self.partial.push(position);
+        }
+        position
+    }
+
+    fn record(&mut self, position: usize, change: Change<'_>) {
+        let entry = &mut self.entries[position];
+        let slot = entry.written.map_or_else(|| slot_of(entry.key.name()), |(slot, _)| slot);
+        let writes = self.writes.entry(slot).or_default();
+        let (_, key) = *entry.written.get_or_insert_with(|| {
+            writes.keys.push(WrittenEntry {
+                key: entry.key.clone(),
+                base: entry.base.as_ref().map_or(Version::ZERO, |base| base.seen().version),
+                needs_base: !matches!(
+                    change,
+                    Change::Set { .. } | Change::Put { .. } | Change::Remove
+                ),
+            });
+            (slot, u32::try_from(writes.keys.len() - 1).unwrap_or(u32::MAX))
+        });
+        let length = writes.effects.len();
+        Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
+        writes.needs_memory |= self.command.row().needs_memory();
+        self.changes += 1;
+        // The bytes are held twice: once as an effect, and once in the value.
+        self.bytes += 2 * (writes.effects.len() - length);
+    }
+
+    /// Replaces the value of an entry.
+    fn replace(&mut self, position: usize, held: OwnedEntry) {
+        let expires_at = held.expires_at;
+        let mut blocks = Vec::new();
+        let change = match held.view().value {
+            Value::String(value) => Change::Set { value: Raw(value), expires_at },
+            Value::Collection(kind, own) => {
+                own.iter().for_each(|block| put_block(&mut blocks, block));
+                Change::Put { kind: kind.number(), blocks: Raw(&blocks), expires_at }
+            }
+        };
+        self.record(position, change);
+        self.entries[position].content = Content::Own(held);
+    }
+}
+
+impl Keyspace for Draft<'_> {
+    fn now(&self) -> WallMillis {
+        self.options.now
+    }
+
+    fn max_value_size(&self) -> usize {
+        self.options.max_value_size
+    }
+
+    fn cluster_level(&self) -> u16 {
+        self.options.cluster_level
+    }
+
+    fn spans_slots(&self) -> bool {
+        self.options.spans_slots
+    }
+
+    fn begins(&mut self, command: Id) {
+        self.command = command;
+    }
+
+    fn announce(&mut self, name: &[u8]) {
+        let position = self.position(name, false);
+        if self.entries[position].written.is_some() {
+            self.record(position, Change::Announce);
+        }
+    }
+
+    fn select(&mut self, db: Db) {
+        self.db = db;
+    }
+
+    fn db(&self) -> Db {
+        self.db
+    }
+
+    fn seen(&self, _name: &[u8]) -> WatchedState {
+        // This is only a placeholder: just `WATCH` and `EXEC` call `seen`, and no program runs them
+        // as commands.
+        WatchedState::default()
+    }
+
+    fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
+        let position = self.read(name);
+        let found = self.entries[position].view();
+        if self.command.row().flags.has(Flags::READONLY) {
+            self.lookups.hits += u64::from(found.is_some());
+            self.lookups.misses += u64::from(found.is_none());
+        }
+        found
+    }
+
+    fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
+        let position = self.read(name);
+        self.entries[position].view()
+    }
+
+    fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
+        let position = self.read(name);
+        let entry = &self.entries[position];
+        let bytes = match &entry.content {
+            Content::Unread | Content::Absent => return None,
+            Content::Own(held) => held.len(),
+            Content::Base { .. } => entry.base.as_deref()?.bytes(),
+        };
+        Some(EntryStats { uses: 0, bytes: name.len() + bytes })
+    }
+
+    fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
+        let position = self.position(name, false);
+        self.replace(position, OwnedEntry::string(value, expires_at));
+    }
+
+    fn put(
+        &mut self,
+        name: &[u8],
+        (kind, blocks): (Kind, BlocksRef<'_>),
+        expires_at: Option<WallMillis>,
+    ) -> Result<(), CommandError> {
+        let position = self.position(name, false);
+        self.replace(position, OwnedEntry::collection(kind, blocks, expires_at));
+        Ok(())
+    }
+
+    fn change(
+        &mut self,
+        name: &[u8],
+        kind: Kind,
+        change: &mut dyn FnMut(&mut dyn BlocksMut),
+    ) -> Result<(), CommandError> {
+        let position = self.read(name);
+        let Entry { content, base, .. } = &mut self.entries[position];
+        let mut splices = Vec::new();
+        let mut change_recorded = |blocks: &mut dyn BlocksMut| {
+            change(&mut SpliceRecorder::new(blocks, Some(&mut splices)));
+            collections::is_empty(blocks.view())
+        };
+        let is_empty = match (&mut *content, base.as_deref()) {
+            (Content::Own(held), _) if held.kind == Some(kind) => change_recorded(&mut held.blocks),
+            (Content::Base { kind: own, layer, .. }, Some(kept)) if *own == Some(kind) => {
+                change_recorded(&mut LayerMut { layer, kept })
+            }
+            (Content::Own(_) | Content::Base { .. }, _) => return Err(CommandError::WrongType),
+            (Content::Unread | Content::Absent, _) => {
+                let mut held = OwnedEntry::empty_collection(kind);
+                held.change(kind, change)?;
+                if !held.is_empty() {
+                    self.replace(position, held);
+                }
+                return Ok(());
+            }
+        };
+        if is_empty {
+            *content = Content::Absent;
+        }
+        if !splices.is_empty() {
+            self.record(position, Change::Splice { kind: kind.number(), splices: Raw(&splices) });
+        }
+        Ok(())
+    }
+
+    fn ends_in_part(&mut self, name: &[u8], at: WallMillis) {
+        let position = self.position(name, false);
+        if self.entries[position].written.is_some() {
+            self.record(position, Change::FieldExpiry(at));
+        }
+    }
+
+    fn seed(&self) -> u64 {
+        self.options.hash_seed
+    }
+
+    fn random(&mut self) -> u64 {
+        self.draws += 1;
+        xxhash_rust::xxh3::xxh3_64_with_seed(&self.draws.to_le_bytes(), self.options.random_seed)
+    }
+
+    fn overwrite(
+        &mut self,
+        name: &[u8],
+        (at, part): (usize, &[u8]),
+        expires_at: Option<WallMillis>,
+    ) -> Result<(), CommandError> {
+        let position = self.read(name);
+        let entry = &mut self.entries[position];
+        let (mut held, exists) = match std::mem::replace(&mut entry.content, Content::Absent) {
+            Content::Own(held) if held.kind.is_none() => (held, true),
+            Content::Base { kind: None, .. } => (
+                OwnedEntry::string(entry.base.as_deref().map_or(&[], |base| base.block(0)), None),
+                true,
+            ),
+            Content::Unread | Content::Absent => (OwnedEntry::string(&[], None), false),
+            collection => {
+                entry.content = collection;
+                return Err(CommandError::WrongType);
+            }
+        };
+        self.bytes += (at + part.len()).saturating_sub(held.len());
+        held.overwrite((at, part));
+        held.expires_at = expires_at;
+        if exists {
+            entry.content = Content::Own(held);
+            let at = u32::try_from(at).unwrap_or(u32::MAX);
+            self.record(position, Change::Overwrite { at, part: Raw(part), expires_at });
+        } else {
+            self.replace(position, held);
+        }
+        Ok(())
+    }
+
+    fn expire(&mut self, name: &[u8], expiry: Option<WallMillis>) -> Result<bool, CommandError> {
+        let position = self.read(name);
+        match &mut self.entries[position].content {
+            Content::Unread | Content::Absent => return Ok(false),
+            Content::Own(OwnedEntry { expires_at, .. }) | Content::Base { expires_at, .. } => {
+                *expires_at = expiry;
+            }
+        }
+        self.record(position, Change::Expire(expiry));
+        Ok(true)
+    }
+
+    fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {
+        let position = self.position(name, false);
+        let entry = &mut self.entries[position];
+        if matches!(entry.content, Content::Unread) {
+            // The value's metadata shows whether the key exists, so no block is read.
+            entry.read_base(self.options.now);
+            entry.is_read = entry.base.is_some();
+        } else {
+            self.read(name);
+        }
+        let content = std::mem::replace(&mut self.entries[position].content, Content::Absent);
+        // The removal of an absent key is recorded too: a copy of the slot that has missed writes
+        // may still have the key.
+        self.record(position, Change::Remove);
+        Ok(!matches!(content, Content::Absent))
+    }
+}

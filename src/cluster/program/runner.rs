@@ -1,0 +1,553 @@
+//! One run of a *program* (a command, a script, or the commands of a `MULTI`) on a draft.
+//!
+//! A run has no effect outside its result, so the caller may repeat it as often as it likes.
+//!
+//! A *miss* is an access to a key or block that is not available from the draft's `Source`, which
+//! supplies the stored values. A run with a miss is invalid, and serves only to find out what must
+//! be loaded.
+//!
+//! A script may commit before its end, at a `Checkpoint`. It then runs again from the start. The
+//! commands that it has already committed are its *history*, and get their recorded replies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::call::args_len;
+use crate::command::number::parse_integer;
+use crate::command::pubsub::check_name;
+use crate::command::script_trace::ScriptTrace;
+use crate::command::table::parse;
+use crate::command::transaction::{Step, steps};
+use crate::command::{self, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState};
+use crate::limits::{
+    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
+    SLOT_REPLY_MAX,
+};
+use crate::peer::wire::operation::{OperationContext, ReplyDetails};
+use crate::resp::{Encoder, Proto, errors};
+use crate::ring::slot_of;
+use crate::script::{self, Commands, Stop};
+use crate::types::channel::ChannelKind;
+use crate::types::{Db, Instant, Key, Slot, WallMillis};
+
+use super::base::BaseValue;
+use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
+use super::history::{History, Record, as_scan};
+use super::info::info;
+use super::scripts::{ScriptLimits, stop_error};
+use super::{Programs, steps as program};
+
+/// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
+const BRIEF_WORK: usize = 100_000;
+/// The memory limit of a brief run, in bytes.
+const BRIEF_MEMORY: usize = 1024 * 1024;
+/// The bytes that are charged for a published message in addition to its channel and payload.
+const MESSAGE_OVERHEAD: usize = 256;
+/// The error of a script whose commands differ from those of its history.
+const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs once more";
+
+/// How long a run may take.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) enum Pace {
+    /// A script on a thread that serves clients.
+    Brief,
+    /// A script on one of the threads for long scripts.
+    Long(ScriptLimits),
+    /// A program without scripts. It takes as long as its commands do.
+    Plain,
+}
+
+/// The keys that a program may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Scope {
+    NoKeys,
+    Slot(Slot),
+    Cluster,
+}
+
+/// The inputs of a run, apart from the program and the values.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct RunOptions<'o> {
+    pub(in crate::cluster) now: WallMillis,
+    /// The random seed. It is the same for all runs of a program, so that they touch the same keys.
+    pub(in crate::cluster) random_seed: u64,
+    pub(in crate::cluster) pace: Pace,
+    pub(in crate::cluster) scope: Scope,
+    pub(in crate::cluster) context: &'o OperationContext,
+    /// Whether the run continues after a miss, to find further missing keys and blocks.
+    pub(in crate::cluster) speculates: bool,
+    pub(in crate::cluster) history: &'o History,
+    pub(in crate::cluster) proto: Proto,
+    /// Bytes that the reply may have.
+    pub(in crate::cluster) reply_limit: usize,
+}
+
+/// How a run has ended.
+pub(in crate::cluster) enum RunResult {
+    /// The run is valid, and may be committed.
+    Complete(Completion),
+    /// The program needs keys or blocks that the source lacks.
+    Incomplete(Missing),
+    /// The program needs more time or memory than a brief run has, or more memory than a run on the
+    /// `scripts-spare` thread has.
+    Long,
+    /// The program needs keys outside its scope. If the scope was [`Scope::NoKeys`] and one slot
+    /// may be enough, the value is the slot of the first key that the program tried to use.
+    OutOfScope(Option<Slot>),
+    /// The script uses a command over the whole keyspace, which needs a checkpoint, but this run
+    /// did not record its commands for the history. The script must run again with recording on.
+    NeedsHistory,
+    /// The program was stopped, with this error.
+    Failed(&'static str),
+}
+
+/// The result of a valid run.
+pub(in crate::cluster) struct Completion {
+    pub(in crate::cluster) now: WallMillis,
+    pub(in crate::cluster) reply: Vec<u8>,
+    pub(in crate::cluster) details: ReplyDetails,
+    pub(in crate::cluster) reads: Vec<(Key, WatchedState)>,
+    pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
+    /// The `PUBLISH` and `SPUBLISH` commands of scripts.
+    pub(in crate::cluster) messages: Vec<OwnedCommand>,
+    /// Set if the script continues after the commit. `reply` is then meaningless.
+    pub(in crate::cluster) checkpoint: Option<Checkpoint>,
+}
+
+/// The point at which a script commits before its end.
+pub(in crate::cluster) struct Checkpoint {
+    /// The commands since the previous checkpoint, with their replies.
+    pub(in crate::cluster) records: Vec<Record>,
+    /// The command over the whole keyspace that comes next. `None` if the script commits because it
+    /// already has a history and the draft has reached `ATOMIC_KEYS_MAX` keys.
+    pub(in crate::cluster) next: Option<Box<program::Program>>,
+}
+
+/// Executes the commands of a program on a draft.
+pub(super) struct Runner<'r> {
+    programs: &'r Programs,
+    options: RunOptions<'r>,
+    draft: Draft<'r>,
+    memory: usize,
+    /// Bytes of the published messages, and of the commands and replies recorded for the history.
+    bytes: usize,
+    work: usize,
+    /// The value of `work` and the draft's number of misses, both as of the most recent miss.
+    last_miss: (usize, usize),
+    /// The number of commands so far.
+    position: usize,
+    scripts: u64,
+    messages: Vec<OwnedCommand>,
+    records: Vec<Record>,
+    /// The commands so far, if the request asks for a trace of the script along with the reply.
+    script_trace: Option<ScriptTrace>,
+    /// The reason for [`Stop::Restart`].
+    interruption: Option<Interruption>,
+}
+
+enum Interruption {
+    Result(RunResult),
+    Checkpoint(Option<Box<program::Program>>),
+}
+
+impl Programs {
+    fn draft_options(&self, now: WallMillis, random_seed: u64, scope: Scope) -> DraftOptions {
+        DraftOptions {
+            now,
+            max_value_size: self.context.options.max_value(),
+            cluster_level: self.context.view.load().table.level.current,
+            hash_seed: self.context.store.hash_seed(),
+            random_seed,
+            spans_slots: scope == Scope::Cluster,
+        }
+    }
+
+    /// Runs a program on a new draft. The caller must hold no shard lock.
+    pub(in crate::cluster) fn run_program(
+        &self,
+        whole: Step<'_, '_>,
+        source: &mut dyn Source,
+        options: RunOptions<'_>,
+    ) -> RunResult {
+        let draft = self.draft_options(options.now, options.random_seed, options.scope);
+        let is_brief = matches!(options.pace, Pace::Brief);
+        let mut runner = Runner {
+            programs: self,
+            options,
+            draft: Draft::new(source, draft),
+            memory: match options.pace {
+                Pace::Brief => BRIEF_MEMORY,
+                Pace::Long(limits) => {
+                    limits.memory(self.context.transient_memory.limit().min(DRAFT_BYTES_MAX))
+                }
+                Pace::Plain => self.context.transient_memory.limit().min(DRAFT_BYTES_MAX),
+            },
+            bytes: if is_brief { 0 } else { options.history.bytes() },
+            work: 0,
+            last_miss: (0, 0),
+            position: 0,
+            scripts: 0,
+            messages: Vec::new(),
+            records: Vec::new(),
+            script_trace: options
+                .context
+                .trace
+                .filter(|_| whole.row.runs == Runs::Script)
+                .map(ScriptTrace::with_limit),
+            interruption: None,
+        };
+        let longest =
+            self.context.options.max_value().saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
+        let mut reply = Vec::new();
+        let mut encoder =
+            Encoder::within(&mut reply, options.proto, options.reply_limit.min(longest));
+        let ended = program::run(&mut runner, whole, options.context, &mut encoder);
+        let is_too_long = encoder.take_back();
+        runner.end(ended, (!is_too_long).then_some(reply))
+    }
+
+    /// Runs commands on one value and discards the results. As a side effect, the blocks that the
+    /// commands read are loaded into `base`.
+    pub(in crate::cluster) fn trace(
+        &self,
+        key: &Key,
+        base: &Arc<BaseValue>,
+        commands: &[Bytes],
+        now: WallMillis,
+    ) {
+        struct OneKey<'k>(&'k Key, &'k Arc<BaseValue>);
+        impl Source for OneKey<'_> {
+            fn load(&mut self, key: &Key, _wants_value: bool) -> Option<Arc<BaseValue>> {
+                (key == self.0).then(|| Arc::clone(self.1))
+            }
+        }
+        let mut source = OneKey(key, base);
+        let mut draft = Draft::new(&mut source, self.draft_options(now, 0, Scope::Cluster));
+        let (args, mut reply): (Vec<&[u8]>, _) =
+            (commands.iter().map(|it| &**it).collect(), vec![]);
+        for step in steps(Id::Exec.row(), Db::default(), &args) {
+            if step.row.runs == Runs::Script
+                || draft.bytes() > self.context.transient_memory.limit()
+            {
+                break;
+            }
+            draft.select(step.db);
+            reply.clear();
+            let mut encoder = Encoder::within(&mut reply, Proto::Resp2, SLOT_REPLY_MAX);
+            command::execute(step.row, step.args, &mut draft, &mut encoder);
+        }
+    }
+}
+
+impl Runner<'_> {
+    pub(super) fn select(&mut self, db: Db) {
+        self.draft.select(db);
+    }
+
+    /// Returns whether a watched key has changed since the client's `WATCH`.
+    pub(super) fn has_changed(
+        &mut self,
+        name: &[u8],
+        seen: Option<WatchedState>,
+    ) -> Result<bool, Stop> {
+        // A script with a history has already passed this check, before its first checkpoint.
+        if !self.options.history.is_empty() {
+            return Ok(false);
+        }
+        let found = self.draft.watched(name);
+        self.note_misses()?;
+        Ok(found.is_some() && found != seen)
+    }
+
+    /// Returns the memory limit and the random seed for the next script.
+    pub(super) fn begin_script(&mut self, text: &[u8]) -> Result<(usize, u64), Stop> {
+        if text.len() > script::SHORT_MAX && matches!(self.options.pace, Pace::Brief) {
+            return self.interrupt(RunResult::Long);
+        }
+        self.scripts += 1;
+        Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
+    }
+
+    /// Calls `run`, which executes a Redis function. With `Pace::Long`, the function is meanwhile
+    /// listed in `FUNCTION STATS`, with the arguments `words`.
+    pub(super) fn run_listed<'w>(
+        &mut self,
+        words: impl Iterator<Item = &'w [u8]>,
+        run: impl FnOnce(&mut Self) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let programs = self.programs;
+        let is_long = matches!(self.options.pace, Pace::Long(_));
+        let _listed =
+            is_long.then(|| programs.scripts.enter_function(words, programs.context.clock.now()));
+        run(self)
+    }
+
+    fn interrupt<T>(&mut self, result: RunResult) -> Result<T, Stop> {
+        self.interruption.get_or_insert(Interruption::Result(result));
+        Err(Stop::Restart)
+    }
+
+    fn checkpoint(&mut self, next: Option<Box<program::Program>>) -> Result<(), Stop> {
+        self.interruption.get_or_insert(Interruption::Checkpoint(next));
+        Err(Stop::Restart)
+    }
+
+    /// Ends a run that has missed a key or a block, unless the run should continue in order to find
+    /// further missing ones.
+    fn note_misses(&mut self) -> Result<(), Stop> {
+        if self.draft.misses() > self.last_miss.1 {
+            self.last_miss = (self.work, self.draft.misses());
+        }
+        if self.draft.misses() > 0 && !self.options.speculates {
+            Err(Stop::Restart)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_memory(&self, more: usize) -> Result<(), Stop> {
+        let bytes = (self.bytes + self.draft.bytes()).saturating_add(more);
+        let is_too_much = !matches!(self.options.pace, Pace::Plain)
+            && (self.draft.key_count() + self.draft.change_count() > SCRIPT_CHANGES_MAX
+                || self.messages.len() > SCRIPT_MESSAGES_MAX);
+        if bytes > self.memory || is_too_much { Err(Stop::Memory) } else { Ok(()) }
+    }
+
+    fn end(self, ended: Result<(), Stop>, reply: Option<Vec<u8>>) -> RunResult {
+        if self.draft.misses() > 0 && !matches!(ended, Err(Stop::Killed | Stop::Time)) {
+            return RunResult::Incomplete(self.draft.into_missing());
+        }
+        let mut details = ReplyDetails::default();
+        let (reply, checkpoint) = match (ended, self.interruption, reply) {
+            (_, Some(Interruption::Result(result)), _) => return result,
+            (_, Some(Interruption::Checkpoint(next)), _) => {
+                (Vec::new(), Some(Checkpoint { records: self.records, next }))
+            }
+            (Ok(()), None, Some(reply)) => {
+                if let Some(trace) = self.script_trace {
+                    details.lookups = self.draft.lookups();
+                    details.trace = Some(Box::new(trace));
+                }
+                (reply, None)
+            }
+            (Ok(()), None, None) => return RunResult::Failed(errors::REPLY_TOO_LONG),
+            (Err(Stop::Memory), None, _) => {
+                return match self.options.pace {
+                    Pace::Brief => RunResult::Long,
+                    Pace::Long(limits) if limits.is_on_spare => RunResult::Long,
+                    Pace::Long(_) => RunResult::Failed(stop_error(Stop::Memory)),
+                    Pace::Plain => RunResult::Failed(errors::TRANSACTION_NEEDS_MEMORY),
+                };
+            }
+            (Err(stop), None, _) => return RunResult::Failed(stop_error(stop)),
+        };
+        if self.draft.misses() > 0 {
+            return RunResult::Incomplete(self.draft.into_missing());
+        }
+        let (reads, writes) = self.draft.into_parts();
+        let now = self.options.now;
+        let messages = self.messages;
+        RunResult::Complete(Completion { now, reply, details, reads, writes, messages, checkpoint })
+    }
+
+    /// Runs a command that is not part of the history.
+    fn execute(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        if let Err(error) = parse::check_level(row, args, || self.programs.context.level()) {
+            reply.error(error);
+            return Ok(());
+        }
+        if row.runs == Runs::Keyspace {
+            return self.run_on_keyspace(row, args, reply);
+        }
+        if !matches!(row.runs, Runs::Slot | Runs::FanOut(_)) {
+            self.run_without_keys(row, args, reply);
+            return Ok(());
+        }
+        let mut slots = parse::keys(row, args).map(slot_of);
+        match self.options.scope {
+            Scope::Cluster => {}
+            _ if parse::reads_other_keys(row, args) => {
+                return self.interrupt(RunResult::OutOfScope(None));
+            }
+            Scope::NoKeys if let Some(slot) = slots.next() => {
+                return self.interrupt(RunResult::OutOfScope(Some(slot)));
+            }
+            Scope::Slot(own) if !slots.all(|slot| slot == own) => {
+                return self.interrupt(RunResult::OutOfScope(None));
+            }
+            Scope::NoKeys | Scope::Slot(_) => {}
+        }
+        command::execute(row, args, &mut self.draft, reply);
+        self.draft.end_command(row, args);
+        self.note_misses()
+    }
+
+    fn run_on_keyspace(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        let history = self.options.history;
+        let db = self.draft.db();
+        if self.options.scope != Scope::Cluster {
+            return self.interrupt(RunResult::OutOfScope(None));
+        }
+        if !history.is_recording() {
+            return self.interrupt(RunResult::NeedsHistory);
+        }
+        if as_scan(row, args).is_some_and(|scan| history.continue_page(db, &scan, reply)) {
+            return Ok(());
+        }
+        let proto = reply.proto();
+        let room = self.programs.context.transient_memory.limit();
+        let command = OwnedCommand::copy(row, db, args);
+        let context = OperationContext::default();
+        self.checkpoint(Some(Box::new(program::Program {
+            command,
+            context,
+            proto,
+            reply_limit: room,
+        })))
+    }
+
+    /// Runs one of the few commands without keys.
+    fn run_without_keys(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) {
+        let (Id::Publish | Id::SPublish, [_, channel, message]) = (row.id, args) else {
+            return answer_plainly(self.programs, row, args, reply);
+        };
+        if let Err(error) = check_name(channel) {
+            return error.encode(reply);
+        }
+        let kind = if row.id == Id::Publish { ChannelKind::Plain } else { ChannelKind::Shard };
+        // Count only the subscribers of this node, as a Redis Cluster does.
+        reply.count(self.programs.observers.channels.hearers(kind, channel));
+        self.bytes += MESSAGE_OVERHEAD + channel.len() + message.len();
+        self.messages.push(OwnedCommand::copy(row, self.draft.db(), args));
+    }
+}
+
+impl Commands for Runner<'_> {
+    fn clock(&self) -> Duration {
+        self.programs.context.clock.now().saturating_since(Instant::default())
+    }
+
+    fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
+        self.work = self.work.saturating_add(work);
+        let is_plain = matches!(self.options.pace, Pace::Plain);
+        // After a miss, the script runs on wrong values and might never end. So it may continue
+        // only while it keeps finding more misses.
+        if self.draft.misses() > 0 && !is_plain && self.work - self.last_miss.0 > BRIEF_WORK {
+            return Err(Stop::Restart);
+        }
+        match self.options.pace {
+            Pace::Brief if self.work > BRIEF_WORK => self.interrupt(RunResult::Long),
+            Pace::Brief | Pace::Plain => Ok(()),
+            Pace::Long(limits) => self.programs.check_script_limits(self.work, limits),
+        }
+    }
+
+    fn run(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        let history = self.options.history;
+        self.position += 1;
+        if let Some(trace) = &mut self.script_trace {
+            trace.record(row, self.draft.db(), args);
+        }
+        if let Some(record) = history.get(self.position - 1) {
+            let Some(recorded) = record.reply_to(args) else {
+                return self.interrupt(RunResult::Failed(NOT_REPEATABLE));
+            };
+            reply.encoded(recorded);
+        } else {
+            // Charge the size of a command in advance only in a program with scripts, because a
+            // script can pass one long string many times. With `Pace::Plain`, the size of the
+            // arguments is not limited here.
+            let is_plain = matches!(self.options.pace, Pace::Plain);
+            self.check_memory(if is_plain {
+                0
+            } else {
+                args_len(args) + parse::offset(row, args)
+            })?;
+            if !history.is_empty() && self.draft.key_count() >= ATOMIC_KEYS_MAX {
+                return self.checkpoint(None);
+            }
+            if history.is_recording() {
+                let mut own = Vec::new();
+                self.execute(
+                    row,
+                    args,
+                    &mut Encoder::within(&mut own, reply.proto(), reply.room()),
+                )?;
+                reply.encoded(&own);
+                let record = Record::new(args, own.into());
+                self.bytes += record.len();
+                self.records.push(record);
+            } else {
+                self.execute(row, args, reply)?;
+            }
+            if !is_plain {
+                self.check_memory(0)?;
+            }
+        }
+        if let Some(db) = selected(row, args) {
+            self.draft.select(db);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the database that a command selects.
+pub(in crate::cluster) fn selected(row: &CommandSpec, args: &[&[u8]]) -> Option<Db> {
+    let (Id::Select, [_, number]) = (row.id, args) else { return None };
+    str::from_utf8(number).ok()?.parse().ok().and_then(Db::new)
+}
+
+/// Answers or refuses a script's command that has no keys.
+pub(in crate::cluster) fn answer_plainly(
+    programs: &Programs,
+    row: &CommandSpec,
+    args: &[&[u8]],
+    reply: &mut Encoder<'_>,
+) {
+    match (row.id, args) {
+        (Id::Ping, [_]) => reply.simple("PONG"),
+        (Id::Ping | Id::Echo, [_, message]) => reply.bulk(message),
+        (Id::Time, _) => {
+            let millis = programs.context.clock.wall().0;
+            reply.array(2);
+            reply.bulk((millis / 1_000).to_string());
+            reply.bulk((millis % 1_000 * 1_000).to_string());
+        }
+        (Id::Info, [_, sections @ ..]) => {
+            reply.verbatim(*b"txt", info(&programs.context.store, sections));
+        }
+        (Id::Wait, [_, count, timeout]) => {
+            match parse_integer(count).and_then(|_| parse_integer(timeout)) {
+                Ok(0..) => reply.count(programs.replication.other_copies()),
+                Ok(_) => reply.error("ERR timeout is negative"),
+                Err(error) => error.encode(reply),
+            }
+        }
+        (Id::Select, _) if selected(row, args).is_some() => reply.ok(),
+        (Id::Select, _) => reply.error("ERR DB index is out of range"),
+        _ => reply.error("ERR This Redis command is not allowed from script"),
+    }
+}

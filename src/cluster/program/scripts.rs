@@ -1,0 +1,320 @@
+//! The threads, limits and cached sources of scripts. Long scripts have two threads: the main one,
+//! called "the script thread" below, and a spare one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::command::number::parse_integer;
+use crate::command::{CommandSpec, Id};
+use crate::resp::{Proto, errors};
+use crate::runtime::tasks::{Executor, lock};
+use crate::script::{Sha, SourceCache, Stop};
+use crate::types::Instant;
+
+use super::Programs;
+use super::running::{RunningFunctions, RunningGuard};
+
+/// The error for a script that timed out while it waited for other scripts.
+pub(in crate::cluster) const SCRIPTS_BUSY: &str =
+    "TRYAGAIN the script timed out while waiting for other scripts (script.time_limit)";
+pub(in crate::cluster) const NODE_STOPPING: &str = "this node is stopping";
+/// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
+/// over several slots.
+const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
+
+/// An upper bound on the units of work, as the interpreter counts them, that any machine does in a
+/// microsecond.
+const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
+
+/// The memory limit of a script on the spare thread is the limit on the main script thread divided
+/// by this number.
+const SPARE_MEMORY_DIVISOR: usize = 4;
+
+/// A node's state for running scripts.
+#[derive(Debug)]
+pub(in crate::cluster) struct Scripts {
+    /// The thread for long scripts.
+    pub(in crate::cluster) thread: Executor,
+    /// The thread for long scripts while the main one is busy, so that a single endless script does
+    /// not block all others. A script that exceeds the lower memory limit of this thread runs again
+    /// on the main script thread.
+    spare_thread: Executor,
+    spare_turn: Semaphore,
+    functions: RunningFunctions,
+    /// The time limit of one script, in microseconds.
+    time_limit: AtomicU64,
+    pub(in crate::cluster) texts: std::sync::Mutex<SourceCache>,
+    /// The source of the seeds of `math.random`.
+    seeds: AtomicU64,
+    /// Admits one script at a time to the script thread.
+    turn: Semaphore,
+    /// At cluster level 1, limits concurrent scripts over the whole keyspace (index 0), and those
+    /// over several slots (index 1).
+    pub(in crate::cluster) wide: [Semaphore; 2],
+    /// The number of scripts that wait for the script thread or run on it.
+    pub(in crate::cluster) waiting: AtomicUsize,
+    pub(in crate::cluster) running: AtomicUsize,
+    /// Incremented to stop the running scripts.
+    kills: AtomicU64,
+}
+
+impl Scripts {
+    pub(in crate::cluster) fn new(
+        thread: Executor,
+        spare_thread: Executor,
+        time_limit: Duration,
+        seed: u64,
+    ) -> Self {
+        Self {
+            thread,
+            spare_turn: Semaphore::new(usize::from(matches!(spare_thread, Executor::Thread(_)))),
+            spare_thread,
+            functions: RunningFunctions::default(),
+            time_limit: AtomicU64::new(micros(time_limit)),
+            texts: std::sync::Mutex::default(),
+            seeds: AtomicU64::new(seed),
+            turn: Semaphore::new(1),
+            wide: MULTI_SLOT_CONCURRENCY.map(Semaphore::new),
+            waiting: AtomicUsize::new(0),
+            running: AtomicUsize::new(0),
+            kills: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the time limit of one script.
+    pub(in crate::cluster) fn time_limit(&self) -> Duration {
+        Duration::from_micros(self.time_limit.load(Ordering::Relaxed))
+    }
+
+    pub(in crate::cluster) fn set_time_limit(&self, limit: Duration) {
+        self.time_limit.store(micros(limit), Ordering::Relaxed);
+    }
+
+    /// Runs `work` on the script thread. Returns `None` if the node is stopping.
+    pub(in crate::cluster) async fn offload<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        self.thread.run("gather", work).await
+    }
+
+    /// Returns the seed for the random numbers of one script.
+    pub(in crate::cluster) fn next_seed(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
+    }
+
+    /// Returns whether long scripts have a thread of their own. In a simulation they do not.
+    pub(in crate::cluster) const fn has_own_thread(&self) -> bool {
+        !matches!(self.thread, Executor::Caller)
+    }
+
+    /// Lists a function as running, given the arguments of its call.
+    pub(super) fn enter_function<'w>(
+        &self,
+        words: impl Iterator<Item = &'w [u8]>,
+        now: Instant,
+    ) -> RunningGuard<'_> {
+        self.functions.enter(words, now)
+    }
+
+    /// Encodes the description of a running function, for `FUNCTION STATS`.
+    pub(in crate::cluster) fn describe_function(
+        &self,
+        proto: Proto,
+        now: Instant,
+    ) -> Option<Vec<u8>> {
+        self.functions.describe(proto, now)
+    }
+
+    /// Waits until a script thread is free. The spare thread counts only if `may_use_spare` is set.
+    pub(in crate::cluster) async fn wait_for_turn(&self, may_use_spare: bool) -> ThreadPermit<'_> {
+        if may_use_spare { self.wait_for_any_thread().await } else { self.wait_for_thread().await }
+    }
+
+    /// Waits until either script thread is free.
+    pub(in crate::cluster) async fn wait_for_any_thread(&self) -> ThreadPermit<'_> {
+        tokio::select! {
+            biased;
+            main = self.wait_for_thread() => main,
+            spare = self.spare_turn.acquire() => ThreadPermit { _permit: spare.ok(), is_spare: true },
+        }
+    }
+
+    /// Waits until the main script thread is free.
+    pub(in crate::cluster) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
+        ThreadPermit { _permit: self.turn.acquire().await.ok(), is_spare: false }
+    }
+}
+
+impl Scripts {
+    /// Caches a source at this node, and returns its hash.
+    pub(in crate::cluster) fn keep_text(&self, text: &[u8]) -> Sha {
+        let sha = Sha::of(text);
+        lock(&self.texts).insert(sha, text);
+        sha
+    }
+
+    /// Returns a source from this node's cache.
+    pub(in crate::cluster) fn known_text(&self, sha: Sha) -> Option<Bytes> {
+        lock(&self.texts).find(sha)
+    }
+
+    /// Stops the running *long* scripts: those that run on the script threads. Returns whether
+    /// there were any.
+    pub(in crate::cluster) fn kill(&self) -> bool {
+        let runs = self.running.load(Ordering::Relaxed) > 0;
+        if runs {
+            self.kills.fetch_add(1, Ordering::Relaxed);
+        }
+        runs
+    }
+}
+
+fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The right to use the main or the spare script thread for one run.
+pub(in crate::cluster) struct ThreadPermit<'s> {
+    _permit: Option<SemaphorePermit<'s>>,
+    is_spare: bool,
+}
+
+impl ThreadPermit<'_> {
+    /// Runs a script on the thread of this permit. Returns `None` if the node is stopping.
+    pub(in crate::cluster) async fn run<T: Send + 'static>(
+        self,
+        programs: &Arc<Programs>,
+        script: impl FnOnce(&Programs) -> T + Send + 'static,
+    ) -> Option<T> {
+        let counted = move |programs: &Programs| {
+            let _runs = CounterGuard::on(&programs.scripts.running);
+            script(programs)
+        };
+        self.run_unlisted(programs, counted).await
+    }
+
+    /// Like [`Self::run`], for work that `SCRIPT KILL` does not stop.
+    pub(in crate::cluster) async fn run_unlisted<T: Send + 'static>(
+        self,
+        programs: &Arc<Programs>,
+        work: impl FnOnce(&Programs) -> T + Send + 'static,
+    ) -> Option<T> {
+        let scripts = &programs.scripts;
+        let thread = if self.is_spare { &scripts.spare_thread } else { &scripts.thread };
+        let there = Arc::clone(programs);
+        thread.run("script", async move { work(&there) }).await
+    }
+
+    pub(in crate::cluster) const fn is_spare(&self) -> bool {
+        self.is_spare
+    }
+}
+
+/// The arguments of `EVAL`.
+pub(in crate::cluster) struct EvalArgs<'a> {
+    pub(in crate::cluster) keys: &'a [&'a [u8]],
+    pub(in crate::cluster) arguments: &'a [&'a [u8]],
+}
+
+impl<'a> EvalArgs<'a> {
+    pub(in crate::cluster) fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
+        let [_, _, count, rest @ ..] = args else { return Err(errors::SYNTAX) };
+        let count = parse_integer(count).map_err(|_| errors::NOT_AN_INTEGER)?;
+        let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
+        let (keys, arguments) = rest
+            .split_at_checked(count)
+            .ok_or("ERR Number of keys can't be greater than number of args")?;
+        Ok(Self { keys, arguments })
+    }
+}
+
+/// The conditions that stop a long script.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct ScriptLimits {
+    /// The value of `Scripts::kills` when the script began. The script stops if that counter
+    /// changes.
+    pub(in crate::cluster) kills: u64,
+    /// The script's deadline.
+    pub(in crate::cluster) deadline: Instant,
+    /// Whether the script runs on the spare thread.
+    pub(in crate::cluster) is_on_spare: bool,
+}
+
+impl ScriptLimits {
+    /// Returns the script's memory limit, given the limit on the main script thread.
+    pub(super) const fn memory(self, on_main: usize) -> usize {
+        if self.is_on_spare { on_main / SPARE_MEMORY_DIVISOR } else { on_main }
+    }
+}
+
+pub(in crate::cluster) const fn is_by_hash(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::EvalSha | Id::EvalShaRo)
+}
+
+pub(in crate::cluster) const fn is_read_only(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::FCallRo)
+}
+
+pub(in crate::cluster) const fn stop_error(stop: Stop) -> &'static str {
+    match stop {
+        Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
+        Stop::Memory => errors::SCRIPT_TOO_LARGE,
+        Stop::Killed => errors::SCRIPT_KILLED,
+        Stop::Restart => "ERR BUG: a script asked for a restart",
+    }
+}
+
+/// A guard that increments a counter for as long as it lives.
+pub(in crate::cluster) struct CounterGuard<'c>(&'c AtomicUsize);
+
+impl<'c> CounterGuard<'c> {
+    pub(in crate::cluster) fn on(counter: &'c AtomicUsize) -> Self {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Self(counter)
+    }
+}
+
+impl Drop for CounterGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Programs {
+    /// Returns the limits of a script that starts now.
+    pub(in crate::cluster) fn script_limits(&self) -> ScriptLimits {
+        let kills = self.scripts.kills.load(Ordering::Relaxed);
+        ScriptLimits {
+            kills,
+            deadline: self.context.clock.now() + self.scripts.time_limit(),
+            is_on_spare: false,
+        }
+    }
+
+    /// Checks whether a script may continue. `work` is the number of units of work that the
+    /// interpreter has counted for it.
+    pub(in crate::cluster) fn check_script_limits(
+        &self,
+        work: usize,
+        ScriptLimits { kills, deadline: until, .. }: ScriptLimits,
+    ) -> Result<(), Stop> {
+        if self.scripts.kills.load(Ordering::Relaxed) != kills {
+            return Err(Stop::Killed);
+        }
+        // Bound the work as well as the time, because a simulated clock does not advance while a
+        // script runs.
+        let most = self.scripts.time_limit().as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
+        let is_over = self.context.clock.now() >= until || work as u128 > most;
+        if is_over { Err(Stop::Time) } else { Ok(()) }
+    }
+
+    /// Returns the number of script sources that this node caches, and their size in bytes.
+    pub(in crate::cluster) fn cached_scripts(&self) -> (usize, usize) {
+        lock(&self.scripts.texts).size()
+    }
+}

@@ -1,0 +1,212 @@
+//! A program: a command, a script, or the commands of a `MULTI` with its watched keys.
+
+use std::collections::BTreeMap;
+
+use crate::cluster::call::proto_of;
+use crate::command::table::parse;
+use crate::command::transaction::{Step, steps};
+use crate::command::{CommandSpec, Flags, Id, OwnedCommand, Runs, WatchedState};
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::OperationContext;
+use crate::peer::wire::transaction::LockMode;
+use crate::resp::{Encoder, Proto, errors};
+use crate::script::{self, Call, Commands, Sha, Stop};
+use crate::types::Key;
+
+use super::runner::Runner;
+use super::scripts::{EvalArgs, is_by_hash, is_read_only};
+
+/// The units of work that are charged for each command of a `MULTI`. The runner limits a `MULTI` by
+/// the same count of work as a script.
+const STEP_WORK: usize = 200;
+
+/// A program that owns its arguments, so that it can outlive its request. They are encoded like
+/// the arguments of a `SlotOperation`, and contain the full source of each of its scripts. Only a
+/// later use of the same script in a `MULTI` may refer to it by its hash.
+#[derive(Debug)]
+pub(in crate::cluster) struct Program {
+    pub(in crate::cluster) command: OwnedCommand,
+    pub(in crate::cluster) context: OperationContext,
+    pub(in crate::cluster) proto: Proto,
+    /// The maximum size of the reply, in bytes.
+    pub(in crate::cluster) reply_limit: usize,
+}
+
+impl Program {
+    /// Copies the program of an operation.
+    pub(in crate::cluster) fn of(
+        row: &'static CommandSpec,
+        run: &SlotOperation<'_>,
+        context: &OperationContext,
+    ) -> Self {
+        Self {
+            command: OwnedCommand::copy(row, run.db, &run.args),
+            context: context.clone(),
+            proto: proto_of(run),
+            reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Calls `visit` with the whole program as a single `Step`, that is, as one command. For a
+    /// `MULTI`, that command is `EXEC`, with the queued commands encoded in its arguments.
+    pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
+        let args = self.command.borrowed_args();
+        visit(Step { row: self.command.row, db: self.command.db, args: &args })
+    }
+}
+
+/// Returns the keys that a program names, and the mode in which it locks them.
+pub(in crate::cluster) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
+    let mut keys = WantedKeys::new();
+    let mut mode = LockMode::Shared;
+    for step in steps(whole.row, whole.db, whole.args) {
+        if let Some((name, _)) = step.compared() {
+            keys.entry(Key::new(step.db, name)).or_insert(false);
+            continue;
+        }
+        if step.row.is_write() && !is_read_only(step.row) {
+            mode = LockMode::Exclusive;
+        }
+        let replaces = matches!(step.row.id, Id::Del | Id::Unlink)
+            || step.row.is_write() && parse::is_repeatable(step.row, step.args);
+        for name in parse::keys(step.row, step.args) {
+            *keys.entry(Key::new(step.db, name)).or_insert(false) |= !replaces;
+        }
+    }
+    (keys, mode)
+}
+
+/// Returns whether a program has a command over several keys that is assumed to read their values
+/// whole. That is assumed of all such commands, except scripts and those that block, or that move
+/// or pop elements.
+pub(in crate::cluster) fn walks_values(whole: Step<'_, '_>) -> bool {
+    steps(whole.row, whole.db, whole.args).any(|Step { row, args, .. }| {
+        let moves_elements = row.flags.has(Flags::BLOCKING)
+            || matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove | Id::LMPop | Id::ZMPop);
+        let has_several = parse::keys(row, args).nth(1).is_some();
+        row.runs == Runs::Slot
+            && !moves_elements
+            && (has_several || parse::reads_other_keys(row, args))
+    })
+}
+
+/// Runs a program and appends its reply.
+pub(super) fn run(
+    runner: &mut Runner<'_>,
+    whole: Step<'_, '_>,
+    context: &OperationContext,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    if whole.row.id != Id::Exec {
+        runner.select(whole.db);
+        return match whole.row.runs {
+            Runs::Script => run_script(
+                runner,
+                whole,
+                ScriptSource::of(whole.row, whole.args),
+                context.rights_of(0),
+                reply,
+            ),
+            _ => runner.run(whole.row.id.row(), whole.args, reply),
+        };
+    }
+    let all = || steps(whole.row, whole.db, whole.args);
+    for step in all() {
+        let Some((name, seen)) = step.compared() else { continue };
+        runner.select(step.db);
+        if runner.has_changed(name, WatchedState::from_bytes(seen))? {
+            reply.null_array();
+            return Ok(());
+        }
+    }
+    let commands = || all().filter(|step| step.compared().is_none());
+    reply.array(commands().count());
+    // A script's source is sent only once: later commands of the `MULTI` refer to it by its hash.
+    let mut texts = BTreeMap::new();
+    let mut scripts = 0;
+    for step in commands() {
+        let row = step.row.id.row();
+        if reply.is_over() {
+            break;
+        }
+        runner.select(step.db);
+        runner.charge_work(STEP_WORK)?;
+        reply.part(|reply| {
+            if row.runs != Runs::Script {
+                return runner.run(row, step.args, reply);
+            }
+            let rights = context.rights_of(scripts);
+            scripts += 1;
+            let source = ScriptSource::of(row, step.args);
+            let named = source.text;
+            let text = if source.is_hash {
+                Sha::parse(named).and_then(|sha| texts.get(&sha).copied())
+            } else {
+                Some(*texts.entry(Sha::of(named)).or_insert(named))
+            };
+            let Some(text) = text else {
+                reply.error(errors::NOSCRIPT);
+                return Ok(());
+            };
+            run_script(runner, step, ScriptSource { text, ..source }, rights, reply)
+        })?;
+    }
+    Ok(())
+}
+
+fn run_script(
+    runner: &mut Runner<'_>,
+    Step { row, args, .. }: Step<'_, '_>,
+    ScriptSource { function, text, .. }: ScriptSource<'_>,
+    rights: Option<&[u8]>,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    let EvalArgs { keys, arguments } = match EvalArgs::of(args) {
+        Ok(parts) => parts,
+        Err(error) => {
+            reply.error(error);
+            return Ok(());
+        }
+    };
+    let (memory, random_seed) = runner.begin_script(text)?;
+    let is_read_only = is_read_only(row);
+    let call = Call { text, function, keys, arguments, is_read_only, rights, memory, random_seed };
+    match function {
+        Some(name) => {
+            let words = [row.name.as_bytes(), name].into_iter().chain(args.iter().skip(2).copied());
+            runner.run_listed(words, |runner| script::run(&call, runner, reply))
+        }
+        None => script::run(&call, runner, reply),
+    }
+}
+
+/// The second argument of a script command, as its primary receives it.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct ScriptSource<'a> {
+    /// The function to call, if `text` is a library.
+    pub(in crate::cluster) function: Option<&'a [u8]>,
+    /// The code, or its hash.
+    pub(in crate::cluster) text: &'a [u8],
+    pub(in crate::cluster) is_hash: bool,
+}
+
+impl<'a> ScriptSource<'a> {
+    pub(in crate::cluster) fn of(row: &CommandSpec, args: &[&'a [u8]]) -> Self {
+        let whole = args.get(1).copied().unwrap_or_default();
+        if !is_function_call(row) {
+            return Self { function: None, text: whole, is_hash: is_by_hash(row) };
+        }
+        let mut parts = whole.splitn(2, |byte| *byte == b'\n');
+        let function = parts.next();
+        let text = parts.next().unwrap_or_default();
+        Self { function, text, is_hash: !text.starts_with(b"#!") }
+    }
+}
+
+pub(in crate::cluster) const fn is_function_call(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::FCall | Id::FCallRo)
+}
+
+/// The keys that a program (a command, a script or a `MULTI`) needs, and whether it needs their
+/// values.
+pub(in crate::cluster) type WantedKeys = BTreeMap<Key, bool>;

@@ -1,0 +1,25 @@
+//! Pub/sub between nodes: `commands` sends messages and queries, and `summaries` tells which nodes
+//! have subscribers.
+
+pub(super) mod commands;
+pub(super) mod summaries;
+
+use std::sync::Arc;
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
+use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::roles::Roles;
+
+use summaries::Summaries;
+
+/// Carries messages and subscriptions between this node and the others.
+pub(super) struct Publisher {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) observers: Arc<Observers>,
+    pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
+    pub(super) summaries: Arc<Summaries>,
+}

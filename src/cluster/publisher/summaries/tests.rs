@@ -1,0 +1,218 @@
+//! Tests of the summaries on nodes in memory, in virtual time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::time::sleep;
+
+use crate::cluster::call::CommandCall;
+use crate::cluster::serve::PeerService;
+use crate::cluster::state::ClusterHandle;
+use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, node_with, table_of};
+use crate::command::table::parse::resolve;
+use crate::peer::memory::MemoryNetwork;
+use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
+use crate::pubsub::Mailbox;
+use crate::resp::Proto;
+use crate::runtime::clock::{Clock, SimulatedClock};
+use crate::runtime::tasks::TaskGroup;
+use crate::types::channel::ChannelKind;
+use crate::types::{Generation, Phase};
+
+use super::*;
+
+const PUBLISHER: usize = 0;
+const SUBSCRIBER: usize = 1;
+const MEMBERS: [(u128, Phase); 3] = [(0, Phase::Active), (1, Phase::Active), (2, Phase::Active)];
+
+/// A node's service, with a count of the requests to all nodes.
+struct CountingService {
+    service: Mutex<Option<PeerService>>,
+    requests: Arc<AtomicUsize>,
+}
+
+impl Serve for CountingService {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        lock(&self.service).as_ref().unwrap().serve(from, request, budget)
+    }
+
+    fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+}
+
+struct Cluster {
+    network: MemoryNetwork,
+    clock: Arc<SimulatedClock>,
+    tasks: TaskGroup,
+    level: u16,
+    nodes: Vec<ClusterHandle>,
+    requests: Arc<AtomicUsize>,
+    mailbox: Arc<Mailbox>,
+}
+
+impl Cluster {
+    /// Starts three nodes. At cluster level 2, the publisher then holds a lease on the summaries of
+    /// both other nodes.
+    async fn publishing(level: u16) -> Self {
+        let mut cluster = Self {
+            network: MemoryNetwork::new(),
+            clock: clock(),
+            tasks: TaskGroup::new(),
+            level,
+            nodes: Vec::new(),
+            requests: Arc::default(),
+            mailbox: Arc::new(Mailbox::new(1, usize::MAX)),
+        };
+        cluster.nodes = (0..3).map(|node| cluster.start(NodeId(node), Generation(1))).collect();
+        sleep(2 * SUMMARY_LEASE).await;
+        cluster.requests_for("news", 2).await;
+        cluster
+    }
+
+    fn start(&self, node: NodeId, generation: Generation) -> ClusterHandle {
+        let mut table = table_of(node, &MEMBERS);
+        table.level.current = self.level;
+        let shared = node_with(Arc::clone(&self.clock), Arc::new(table), |options| {
+            options.generation = generation;
+        });
+        let requests = Arc::clone(&self.requests);
+        let counting = Arc::new(CountingService { service: Mutex::default(), requests });
+        let cache = ClusterHandle::new(shared, self.network.join(node, Arc::clone(&counting) as _));
+        *lock(&counting.service) = Some(PeerService::new(cache.clone(), Arc::new(FixedMembers)));
+        self.tasks.spawn("announcer", cache.clone().run_announcer(self.tasks.stop_signal()));
+        cache
+    }
+
+    /// Publishes a message, and returns the reply.
+    async fn publish(&self, channel: &str) -> Bytes {
+        let cache = &self.nodes[PUBLISHER];
+        let args = [&b"publish"[..], channel.as_bytes(), b"text"];
+        let order = Arc::default();
+        let call =
+            CommandCall::standalone(resolve(&args).unwrap(), &args, &order, cache.shared.wall());
+        let mut out = Vec::new();
+        let started = cache.start(&call, &mut out);
+        cache.finish(started, out, Proto::Resp2).await
+    }
+
+    /// Publishes a message every 10 ms, and returns the number of requests between nodes.
+    async fn requests_for(&self, channel: &str, messages: usize) -> usize {
+        let before = self.requests.load(Ordering::Relaxed);
+        for _ in 0..messages {
+            self.publish(channel).await;
+            sleep(Duration::from_millis(10)).await;
+        }
+        self.requests.load(Ordering::Relaxed) - before
+    }
+
+    /// Subscribes, and returns the time until the confirmation.
+    async fn subscribe(&self, kind: ChannelKind, name: &'static str) -> Duration {
+        let cache = &self.nodes[SUBSCRIBER];
+        let began = self.clock.now();
+        cache.shared.observers.channels.listen(kind, &Bytes::from(name), &self.mailbox);
+        if let Some(publishers) = cache.await_publishers() {
+            publishers.await;
+        }
+        self.clock.now().saturating_since(began)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_go_only_to_nodes_with_subscribers() {
+    let cluster = Cluster::publishing(2).await;
+    assert_eq!(cluster.requests_for("news", 10).await, 0);
+    assert!(cluster.subscribe(ChannelKind::Pattern, "ne*").await < RETRY_PAUSE);
+    assert_eq!(cluster.publish("news").await, ":1\r\n");
+    assert_eq!(cluster.requests_for("news", 10).await, 10);
+    assert_eq!(cluster.requests_for("other", 10).await, 0);
+
+    cluster.nodes[SUBSCRIBER].shared.observers.channels.leave(
+        ChannelKind::Pattern,
+        b"ne*",
+        &cluster.mailbox,
+    );
+    cluster.requests_for("news", 300).await;
+    assert_eq!(cluster.requests_for("news", 100).await, 4, "two renewals a second with each peer");
+
+    let before = cluster.requests.load(Ordering::Relaxed);
+    sleep(Duration::from_mins(1)).await;
+    assert_eq!(cluster.subscribe(ChannelKind::Plain, "news").await, Duration::ZERO);
+    assert_eq!(cluster.requests.load(Ordering::Relaxed), before, "idle nodes send nothing");
+    assert_eq!(cluster.publish("news").await, ":1\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_message_goes_to_every_node_at_level_one() {
+    let cluster = Cluster::publishing(1).await;
+    assert_eq!(cluster.requests_for("news", 100).await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_outwaits_the_lease_of_a_publisher_that_is_cut_off() {
+    let cluster = Cluster::publishing(2).await;
+    cluster.network.cut(NodeId(0), NodeId(1));
+    // The second subscriber finds the channel in the summary, but must wait too, because the
+    // publisher has not confirmed that entry.
+    let subscribe = || cluster.subscribe(ChannelKind::Plain, "news");
+    for waited in join_all([subscribe(), subscribe()]).await {
+        assert!(waited > SUMMARY_LEASE / 2 && waited <= SUMMARY_LEASE_GRANTED, "{waited:?}");
+    }
+    assert_eq!(cluster.subscribe(ChannelKind::Plain, "other").await, Duration::ZERO);
+    cluster.network.heal(NodeId(0), NodeId(1));
+    for _ in 0..3 {
+        assert_eq!(cluster.publish("news").await, ":1\r\n");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_announcement_is_repeated_after_a_short_cut() {
+    let mut cluster = Cluster::publishing(2).await;
+    cluster.network.remove(NodeId(0));
+    let publisher = cluster.nodes[PUBLISHER].clone();
+    let rejoin = async {
+        sleep(2 * RETRY_PAUSE).await;
+        let service = PeerService::new(publisher.clone(), Arc::new(FixedMembers));
+        cluster.network.join(NodeId(0), Arc::new(service))
+    };
+    let (waited, peers) = tokio::join!(cluster.subscribe(ChannelKind::Plain, "news"), rejoin);
+    assert!(waited >= 2 * RETRY_PAUSE && waited < SUMMARY_LEASE / 2, "{waited:?}");
+    cluster.nodes[PUBLISHER] = ClusterHandle::new(Arc::clone(&publisher.shared), peers);
+    assert_eq!(cluster.publish("news").await, ":1\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_outwaits_the_leases_that_it_has_forgotten() {
+    let mut cluster = Cluster::publishing(2).await;
+    cluster.network.remove(NodeId(1));
+    cluster.nodes[SUBSCRIBER] = cluster.start(NodeId(1), Generation(2));
+    cluster.subscribe(ChannelKind::Plain, "news").await;
+    for _ in 0..5 {
+        assert_eq!(cluster.publish("news").await, ":1\r\n");
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Returns how long the first subscription waits on a node that has just joined `others` members.
+async fn first_subscription_among(others: usize) -> Duration {
+    let clock = clock();
+    let mut unformed = table_of(NodeId(0), &[(0, Phase::Joining)]);
+    unformed.formed = false;
+    let shared = node_by(Arc::clone(&clock), Arc::new(unformed));
+    let node = cache_beside(shared, &MemoryNetwork::new());
+    sleep(SUMMARY_LEASE_GRANTED).await;
+
+    let active = (1..=others as u128).map(|node| (node, Phase::Active));
+    let members: Vec<_> = std::iter::once((0, Phase::Joining)).chain(active).collect();
+    node.shared.publish(Arc::new(table_of(NodeId(0), &members)));
+    let joined = clock.now();
+    if let Some(publishers) = node.await_publishers() {
+        publishers.await;
+    }
+    clock.now().saturating_since(joined)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_of_a_large_cluster_waits_until_the_publishers_know_it() {
+    assert_eq!(first_subscription_among(SMALL_CLUSTER - 1).await, Duration::ZERO);
+    assert!(first_subscription_among(SMALL_CLUSTER).await >= JOIN_WINDOW_MAX);
+}

@@ -1,0 +1,136 @@
+//! Writes copies to the snapshot file slot by slot, and loads them as unconfirmed. Each *piece*
+//! of the snapshot holds records of one slot. The copy is complete up to the clock `as_of`.
+//!
+//! ```text
+//! slot u16 | as_of u64 | floors u8 | { database u8 (255: all) | version 12 } … | records …
+//! ```
+
+use bytes::BufMut;
+
+use crate::hlc;
+use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
+use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
+use crate::types::{Db, Slot, WallMillis};
+
+use super::Recovery;
+
+/// While a snapshot is loaded, the store may exceed its soft limit (at which eviction begins) by
+/// the memory budget divided by this number. Beyond that, loading stops.
+const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
+
+/// When an in-sync copy is saved, it is assumed to have every write that is older than this. The
+/// value exceeds the time that a write can stay in a replication queue.
+const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
+
+/// The record counts from loading a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Loaded {
+    /// Records that were loaded.
+    pub keys: u64,
+    /// Records that had expired.
+    pub expired: u64,
+    /// Records that were skipped, because their type is from a later release.
+    pub unknown: u64,
+}
+
+impl Loaded {
+    /// Adds the counts of another piece.
+    pub const fn add(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.expired += other.expired;
+        self.unknown += other.unknown;
+    }
+}
+
+impl Recovery {
+    /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
+    /// Returns their number, and the hash at which to continue.
+    ///
+    /// Appends nothing to `body` for an empty slot, or for a copy that is neither in sync nor kept
+    /// over a restart: the remains of an interrupted sync must not be mistaken for a recent copy.
+    pub(in crate::cluster) fn snapshot_piece(
+        &self,
+        slot: Slot,
+        from: u64,
+        body: &mut Vec<u8>,
+    ) -> (u64, Option<u64>) {
+        let wall = self.context.clock.wall();
+        let shard = self.context.store.lock(slot);
+        let header = shard.header(slot);
+        let floors: Vec<_> = header.floors().collect();
+        let is_empty = !header.has_entries() && floors.is_empty();
+        let is_kept = self.roles.warm_restart().until() != 0 && header.copy.as_of() != 0;
+        if is_empty || !(header.copy.is_in_sync() || is_kept) {
+            return (0, None);
+        }
+        let arrived = hlc::reading_at(WallMillis(wall.0.saturating_sub(ARRIVES_WITHIN_MILLIS)));
+        body.put_u16_le(slot.get());
+        body.put_u64_le(if header.copy.is_in_sync() { arrived } else { header.copy.as_of() });
+        body.put_u8(u8::try_from(floors.len()).unwrap_or(u8::MAX));
+        for (db, version) in floors {
+            body.put_u8(db.map_or(u8::MAX, Db::get));
+            body.put_slice(&version.to_bytes());
+        }
+        let mut entries = 0;
+        let mut last = None;
+        let mut left_out = None;
+        let next = shard.scan(slot, from, WALK_STEP, &mut |hash, entry| {
+            // Limit the bytes too, as one value can be huge. Entries of one hash stay together.
+            if left_out.is_some() || body.len() >= SYNC_MESSAGE_BYTES && last != Some(hash) {
+                left_out.get_or_insert(hash);
+                return;
+            }
+            last = Some(hash);
+            put_record(body, entry.record());
+            entries += 1;
+        });
+        (entries, left_out.or(next))
+    }
+
+    /// Loads a piece of a snapshot. Records of an unknown type are skipped and counted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the piece is corrupt. The records before the corruption stay loaded.
+    pub(in crate::cluster) fn load_piece(&self, piece: &[u8]) -> Result<Loaded, DecodeError> {
+        let wall = self.context.clock.wall();
+        let mut reader = Reader::new(piece);
+        let slot = Slot::new(reader.u16()?).ok_or(DecodeError::Range)?;
+        let as_of = reader.u64()?;
+        let mut loaded = Loaded::default();
+        let mut shard = self.context.store.lock(slot);
+        if shard.header(slot).copy.is_in_sync() {
+            return Ok(loaded);
+        }
+        shard.header_mut(slot).copy.keep_from_before(as_of);
+        for _ in 0..reader.u8()? {
+            let db = match reader.u8()? {
+                u8::MAX => None,
+                number => Some(Db::new(number).ok_or(DecodeError::Range)?),
+            };
+            shard.set_floor(slot, db, reader.version()?);
+        }
+        while !reader.is_empty() {
+            let Some(record) = reader.record_or_skip()? else {
+                loaded.unknown += 1;
+                continue;
+            };
+            shard.clock_mut().observe(wall, record.version.clock);
+            if record.expires_at.is_some_and(|at| at <= wall) {
+                loaded.expired += 1;
+                continue;
+            }
+            shard.merge(slot, record);
+            loaded.keys += 1;
+        }
+        Ok(loaded)
+    }
+
+    /// Returns whether the store has capacity for more of a snapshot. The snapshot of a full node
+    /// may need slightly more memory when it is loaded, so the store may exceed its soft limit a
+    /// little. Always true if eviction is disabled.
+    pub(in crate::cluster) fn has_room(&self) -> bool {
+        !self.context.store.evicts()
+            || self.context.store.excess() <= self.context.store.limit() / SNAPSHOT_EXCESS_DIVISOR
+    }
+}

@@ -1,0 +1,78 @@
+//! Writes that wait until a replica has all parts of the large values that they changed. A large
+//! collection is transferred to a replica in several parts, so a write can reach a replica that has
+//! only some of them.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::Notify;
+
+use crate::cluster::link::Link;
+use crate::cluster::link::quorum::AckCounter;
+use crate::limits::CHUNK_WAITERS_MAX;
+use crate::peer::wire::replication::{Item, ReplicationOp};
+use crate::runtime::tasks::lock;
+use crate::types::{Slot, Term};
+
+use super::Replication;
+
+/// The queue of waiting writes.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct ChunkWaiters {
+    writes: Mutex<VecDeque<WaitingWrite>>,
+    added: Notify,
+}
+
+/// A write that waits for the transfer of large values to one replica.
+#[derive(Debug)]
+pub(in crate::cluster) struct WaitingWrite {
+    pub(in crate::cluster) link: Arc<Link>,
+    pub(in crate::cluster) slot: Slot,
+    pub(in crate::cluster) term: Term,
+    /// The stored keys of the values that it changed.
+    pub(in crate::cluster) keys: Vec<Vec<u8>>,
+    pub(in crate::cluster) acks: Arc<AckCounter>,
+}
+
+impl ChunkWaiters {
+    /// Waits until the queue is not empty, and removes and returns its oldest write.
+    pub(in crate::cluster) async fn next_write(&self) -> WaitingWrite {
+        loop {
+            let first = lock(&self.writes).pop_front();
+            if let Some(write) = first {
+                return write;
+            }
+            self.added.notified().await;
+        }
+    }
+}
+
+impl Replication {
+    /// Handles a write whose replica has only parts of the changed values. An in-sync replica may
+    /// become the next primary, so the write waits for the transfer. It stops waiting for this
+    /// replica instead if the replica is not known to be in sync, or if `acks` also counts copies
+    /// that are out of sync. If the queue is full, the write is not queued and gets no
+    /// acknowledgement from this replica. Unless other replicas provide enough, it times out with
+    /// an unknown outcome.
+    pub(super) fn await_parts(&self, link: &Arc<Link>, items: &[Item<'_>], acks: Arc<AckCounter>) {
+        let counts = |it: &&Item<'_>| {
+            !acks.accepts_any_copy() && self.roles.reports().is_in_sync(link.node, it.slot)
+        };
+        let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
+            return acks.give_up_one();
+        };
+        let keys = items.iter().filter_map(|item| match item.op {
+            ReplicationOp::Part(part) => Some(part.record.key.to_vec()),
+            ReplicationOp::Changed(change) => Some(change.key.to_vec()),
+            _ => None,
+        });
+        self.context.metrics.cluster.replicated_lacking.increment(1);
+        let mut writes = lock(&self.chunk_waiters.writes);
+        if writes.len() < CHUNK_WAITERS_MAX {
+            let link = Arc::clone(link);
+            let keys = keys.collect();
+            writes.push_back(WaitingWrite { link, slot, term, keys, acks });
+            self.chunk_waiters.added.notify_one();
+        }
+    }
+}

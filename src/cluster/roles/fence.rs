@@ -1,0 +1,236 @@
+//! The fence: a node that may have been absent without noticing drops all its primary roles.
+//!
+//! A node is fenced in three cases:
+//!
+//! - it refuted another member's suspicion that it had failed;
+//! - it saw no other member for a while, and now sees some again;
+//! - its periodic timer last ticked more than a second ago, which means that it has stalled.
+//!
+//! A fenced node drops its roles before it executes anything else, and abandons all attempts to
+//! take new ones. The outcome of its writes in flight is unknown, because other nodes may take the
+//! slots over before the writes reach the replicas. A starting node has no roles to drop.
+//!
+//! `ownership::after_fence` then determines which copies are still valid.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::cluster::fault_injection::Rule;
+use crate::limits::TICK_LATE;
+use crate::runtime::beat;
+use crate::runtime::tasks::lock;
+use crate::types::{Instant, Slot};
+
+use super::Roles;
+use super::timer_lag::TimerLag;
+
+/// The average interval between ticks.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The reason for a fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceReason {
+    /// Other members suspected this node, so they may have failed over.
+    Suspected,
+    /// This node saw no other member for a while.
+    Alone,
+    /// This node's tick was late: the process or the machine stalled.
+    Late,
+}
+
+impl fmt::Display for FenceReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Suspected => "suspected",
+            Self::Alone => "alone",
+            Self::Late => "late",
+        })
+    }
+}
+
+/// The fence state of this node, and its stall detection.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Fence {
+    state: Mutex<FenceState>,
+    /// The time of the last tick, in milliseconds of the monotonic clock.
+    last_tick: AtomicU64,
+    /// The number of stalls that lasted `client.op_timeout` or longer.
+    stalls: AtomicU64,
+    /// Notified of each such stall.
+    stalled: Notify,
+    /// Held by the first thread that detects a late tick, while it fences the node.
+    waking: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct FenceState {
+    /// The reason for the current fence, if any.
+    reason: Option<FenceReason>,
+    /// The number of fences so far. It identifies the latest fence, so that this fence is not
+    /// lifted by answers to requests that were sent before it was set.
+    count: u64,
+    /// The number of threads that are dropping roles. A fence must not be lifted before all are
+    /// done.
+    dropping: usize,
+}
+
+fn millis(now: Instant) -> u64 {
+    span(now.since_origin())
+}
+
+fn span(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Fence {
+    /// Creates the state of an unfenced node whose first tick is `now`.
+    pub(in crate::cluster) fn new(now: Instant) -> Self {
+        Self { last_tick: AtomicU64::new(millis(now)), ..Self::default() }
+    }
+
+    /// Returns the number of fences so far.
+    pub(in crate::cluster) fn count(&self) -> u64 {
+        lock(&self.state).count
+    }
+
+    /// Returns why the node is fenced, if it is.
+    pub(in crate::cluster) fn reason(&self) -> Option<FenceReason> {
+        lock(&self.state).reason
+    }
+
+    fn set(&self, why: FenceReason) {
+        let mut state = lock(&self.state);
+        state.reason = Some(why);
+        state.count += 1;
+        state.dropping += 1;
+    }
+
+    /// Records that a thread that set a fence has dropped all roles.
+    fn finish_dropping(&self) {
+        let mut state = lock(&self.state);
+        debug_assert!(state.dropping > 0, "each fence drops its roles once");
+        state.dropping -= 1;
+    }
+
+    /// Returns the sequence number of the latest fence, or `None` while roles are still being
+    /// dropped.
+    pub(in crate::cluster) fn dropped(&self) -> Option<u64> {
+        let state = lock(&self.state);
+        (state.dropping == 0).then_some(state.count)
+    }
+
+    /// Lifts fence number `count`. Returns `false` if there was another fence since.
+    pub(in crate::cluster) fn lift(&self, count: u64) -> bool {
+        let mut state = lock(&self.state);
+        debug_assert!(count <= state.count, "the number of fences only grows");
+        let is_last = state.count == count;
+        if is_last {
+            state.reason = None;
+        }
+        is_last
+    }
+}
+
+impl Roles {
+    /// Returns why this node is fenced, or `None` if it is not.
+    pub(in crate::cluster) fn fenced(&self) -> Option<FenceReason> {
+        self.fence.reason()
+    }
+
+    /// Fences the node if its last tick is too old. Called by a timer and before each batch of
+    /// commands or requests, so that nothing runs under roles from before a stall.
+    ///
+    /// Returns the number of stalls that lasted `client.op_timeout` or longer. Clients may have
+    /// abandoned the requests that they sent before the latest such stall.
+    pub(in crate::cluster) fn wake(&self, now: Instant) -> u64 {
+        let now = millis(now);
+        if now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst)) > span(TICK_LATE) {
+            self.wake_late(now);
+        }
+        self.fence.stalls.load(Ordering::SeqCst)
+    }
+
+    #[cold]
+    fn wake_late(&self, now: u64) {
+        let _one_at_a_time = lock(&self.fence.waking);
+        let late = now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst));
+        if late <= span(TICK_LATE) {
+            return;
+        }
+        self.fence_off(FenceReason::Late);
+        if late >= span(self.context.options.op_timeout) && !Rule::StaleCommands.is_broken() {
+            self.fence.stalls.fetch_add(1, Ordering::SeqCst);
+            self.fence.stalled.notify_one();
+        }
+        // The tick must be stored after fencing: a thread that sees the new tick must also see the
+        // dropped roles.
+        self.fence.last_tick.fetch_max(now, Ordering::SeqCst);
+    }
+
+    /// Waits for a stall that lasted `client.op_timeout` or longer.
+    pub(in crate::cluster) async fn has_stood_still(&self) {
+        self.fence.stalled.notified().await;
+    }
+
+    /// Records a tick of the node's timer, after fencing the node if the tick is late.
+    pub(in crate::cluster) fn tick(&self, now: Instant) {
+        let _stops_are_for_clients = self.wake(now);
+        self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
+        self.observers.waits.expire_wakeups();
+    }
+
+    /// Fences the node: drops all its primary roles. The fence is lifted once the other members
+    /// have reported their terms; lifting it does not itself restore any role.
+    pub(in crate::cluster) fn fence_off(&self, why: FenceReason) {
+        if Rule::Fence.is_broken() {
+            return;
+        }
+        // Set the fence before dropping the roles, so that a thread that takes a role later sees
+        // the fence under the shard lock.
+        self.fence.set(why);
+        let mut dropped = 0;
+        self.context.store.each_header(|slot, header| {
+            if header.copy.fence() {
+                self.hints.clear_if(slot, self.context.options.me);
+                dropped += 1;
+            }
+            debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
+        });
+        self.fence.finish_dropping();
+        // This call marks the outcome of all queued writes as unknown. It misses none: once a role
+        // is dropped, every write made under it is already in a replication queue.
+        self.links.disown_queued_writes();
+        self.observers.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
+        self.context.metrics.cluster.fences.increment(1);
+        self.reports.changed();
+        tracing::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
+        self.request_round();
+    }
+}
+
+/// Records ticks until the task group stops.
+pub(in crate::cluster) async fn run(roles: Arc<Roles>, mut stop: crate::runtime::tasks::Stop) {
+    let mut lateness = TimerLag::new(TICK, roles.context.clock.now());
+    loop {
+        let now = roles.context.clock.now();
+        roles.tick(now);
+        let worst = lateness.record(now);
+        roles.context.metrics.cluster.tick_delay.set(worst.as_secs_f64());
+        let pause = beat::pause(TICK);
+        lateness.expect_after(pause);
+        if !stop.sleep(pause).await {
+            return;
+        }
+    }
+}
+
+impl Roles {
+    /// Returns the number of times that this node was fenced.
+    pub(in crate::cluster) fn fence_count(&self) -> u64 {
+        self.fence.count()
+    }
+}

@@ -1,0 +1,106 @@
+//! What this node knows about the primary and the copies of each slot, and how it loses a role.
+//!
+//! The data path reads this state. `ownership`, a higher layer, acquires roles and hands them over.
+//!
+//! - `reports`, `hints`, `role`, `route`: who is the primary, and where a command goes.
+//! - `reachability`, `failover`: members that do not answer, and the wait for their successor.
+//! - `fence`, `timer_lag`: dropping all roles after an absence.
+//! - `active_syncs`, `warm_restart`, `watermarks`, `custody`: the state of this node's copies.
+//! - `figures`: the statistics that the members report.
+//! - `access`: accessors and counters.
+
+mod access;
+pub(super) mod active_syncs;
+mod custody;
+mod failover;
+pub(super) mod fence;
+pub(super) mod figures;
+mod hints;
+mod reachability;
+pub(super) mod reports;
+mod role;
+pub(super) mod route;
+mod timer_lag;
+pub(super) mod warm_restart;
+pub(super) mod watermarks;
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::{Notify, watch};
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
+use crate::cluster::observers::Observers;
+
+use active_syncs::ActiveSyncs;
+use custody::CustodyDeclined;
+use fence::Fence;
+use figures::MemberFigures;
+use hints::Hints;
+use reports::SlotReports;
+use warm_restart::WarmRestart;
+
+/// This node's knowledge of the primary and the copies of each slot.
+pub(super) struct Roles {
+    context: Arc<NodeContext>,
+    links: Arc<Links>,
+    observers: Arc<Observers>,
+
+    /// The node that this node believes to be the primary of each slot.
+    hints: Hints,
+    /// The slot reports of this node and of its peers.
+    reports: SlotReports,
+    fence: Fence,
+    /// Whether this node has declined the slots of stopping nodes for lack of memory.
+    custody_declined: CustodyDeclined,
+    /// Wakes the reconciler, the task that runs the rounds, so that it starts a round.
+    round_request: Notify,
+    /// The number of rounds that have ended.
+    rounds: watch::Sender<u64>,
+    /// The number of views that were published.
+    views: watch::Sender<u64>,
+    /// Held while a view is built and published.
+    publishing: Mutex<()>,
+    /// The number of primary roles lost to higher terms. The next round logs and resets it.
+    deposed: AtomicUsize,
+    /// The number of slots that this node took over while they had no primary.
+    taken_over: AtomicUsize,
+    /// The number of slots that started empty on this node because no copy was left.
+    lost: AtomicUsize,
+    syncs: ActiveSyncs,
+    /// The number of slots that were synced to this node.
+    synced: AtomicUsize,
+    warm_restart: WarmRestart,
+    /// The statistics that each member last reported, such as its memory use and key count.
+    pub(super) figures: MemberFigures,
+}
+
+impl Roles {
+    pub(super) fn new(
+        context: &Arc<NodeContext>,
+        links: &Arc<Links>,
+        observers: &Arc<Observers>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            links: Arc::clone(links),
+            observers: Arc::clone(observers),
+            hints: Hints::new(context.options.me),
+            reports: SlotReports::new(context.options.generation),
+            fence: Fence::new(context.clock.now()),
+            custody_declined: CustodyDeclined::default(),
+            round_request: Notify::new(),
+            rounds: watch::Sender::new(0),
+            views: watch::Sender::new(0),
+            publishing: Mutex::default(),
+            deposed: AtomicUsize::default(),
+            taken_over: AtomicUsize::default(),
+            lost: AtomicUsize::default(),
+            syncs: ActiveSyncs::default(),
+            synced: AtomicUsize::default(),
+            warm_restart: WarmRestart::new(context.options.former.clone(), context.clock.now()),
+            figures: MemberFigures::default(),
+        })
+    }
+}

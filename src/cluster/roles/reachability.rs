@@ -1,0 +1,57 @@
+//! Detects members that do not answer: a failed call is the first sign, and pings confirm it.
+//!
+//! A member is *unresponsive* when a call to it gets no answer, or when membership suspects it. Any
+//! answer ends that state. Routing skips an unresponsive member, and this node pings it at once,
+//! directly and through others. If the pings fail too, the member is *unreachable*: no write waits
+//! for its acknowledgement, and the next in-sync members take over its primary roles.
+//!
+//! In two cases a node declares no member unreachable, because it may itself be isolated:
+//!
+//! - The other members do not answer this node either.
+//! - Only two nodes are left, and dead members are still on the ring. The node then waits until
+//!   membership declares the unresponsive node dead.
+
+use crate::cluster::link::Link;
+use crate::cluster::view::View;
+use crate::peer::{Answer, CallError};
+use crate::types::{NodeId, Phase};
+
+use super::Roles;
+
+impl Roles {
+    /// Records whether a peer answered. `CallError::Refused`, such as a rejected connection, counts
+    /// as neither an answer nor a missed call. Nor does a request that was not sent because it was
+    /// too large or the lane was full. A failure to connect counts as a missed call. So does an
+    /// incompatible release, because such a peer will never answer.
+    pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
+        let links = self.links.links();
+        let Some(link) = links.get(&node) else { return };
+        match answer {
+            Ok(_) => link.health.record_answer(),
+            Err(
+                CallError::TimedOut
+                | CallError::Lost
+                | CallError::Unreachable(_)
+                | CallError::Incompatible(_),
+            ) => {
+                self.note_unresponsive(link);
+            }
+            Err(CallError::Busy | CallError::Refused(_) | CallError::TooLarge) => {}
+        }
+    }
+
+    /// Marks a peer as unresponsive, and requests a round to ping it.
+    pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
+        if link.health.set_unresponsive() {
+            tracing::debug!(node = %self.context.name(link.node), "member does not answer");
+            self.request_round();
+        }
+    }
+
+    /// Returns whether clients may be directed to a node: it last announced itself as active, and
+    /// it answers.
+    pub(in crate::cluster) fn is_serving(&self, view: &View, node: NodeId) -> bool {
+        view.phase_of(node) == Some(Phase::Active)
+            && (node == self.context.options.me || self.links.is_answering(view, node))
+    }
+}

@@ -1,0 +1,105 @@
+//! Looks up the node that this node believes to be a slot's primary, and ends this node's own role
+//! as the primary.
+//!
+//! A node that learns of a higher term than its own is no longer the primary. `deposed` describes
+//! the exception for a hollow term.
+
+use std::sync::atomic::Ordering;
+
+use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::view::View;
+use crate::peer::wire::message::PrimaryHint;
+use crate::store::Shard;
+use crate::types::{NodeId, Slot, Term};
+
+use super::Roles;
+
+impl Roles {
+    /// Returns the believed primary of a slot.
+    pub(super) fn primary_of(&self, slot: Slot) -> Option<NodeId> {
+        let me = self.context.options.me;
+        if self.context.store.lock(slot).header(slot).copy.is_primary() {
+            return Some(me);
+        }
+        let hint = self.hints.node(slot).filter(|node| *node != me);
+        hint.or_else(|| self.believed_primary(&self.context.view.load(), slot))
+    }
+
+    /// Handles a term that a peer knows for the slot. If that term is higher than this node's own,
+    /// this node is no longer the primary, and its copy must be proved equal to the new primary's
+    /// before it is in sync again. The exception is a primary under a hollow term: it keeps the
+    /// role if the higher term's primary is gone or unknown.
+    pub(in crate::cluster) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
+        {
+            let mut shard = self.context.store.lock(slot);
+            let header = shard.header_mut(slot);
+            if term <= header.copy.term() {
+                return;
+            }
+            let successor = primary.filter(|hint| {
+                hint.node != self.context.options.me
+                    && self.context.view.load().standing(hint.node) != Liveness::Gone
+            });
+            if header.copy.is_primary() && header.copy.term().is_hollow() && successor.is_none() {
+                // The higher term's primary is gone or unknown, so this node takes an even higher
+                // term. A repair sends the new term to the nodes that were synced under this node's
+                // hollow term (see `promote` in `take.rs`).
+                header.copy.go_above(term, self.context.options.me);
+                let view = self.context.view.load();
+                let set = view.replica_set(slot).map(|placed| placed.node);
+                set.chain(header.followers.iter().copied())
+                    .filter_map(|node| self.links.link(node))
+                    .for_each(|link| link.set_dirty(slot));
+                self.reports.changed();
+                return;
+            }
+            header.copy.follow(term, primary.map(|hint| hint.node), None);
+            debug_assert!(!header.copy.is_primary(), "a higher term ends the role");
+        }
+        if let Some(hint) = primary {
+            self.hints.set(slot, hint.node, hint.term);
+        } else {
+            self.hints.clear_if(slot, self.context.options.me);
+        }
+        self.record_lost_role(slot);
+    }
+
+    /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
+    /// the peer that last reported the role unless that peer is gone, else the first member of the
+    /// replica set that is not gone.
+    pub(in crate::cluster) fn believed_primary(&self, view: &View, slot: Slot) -> Option<NodeId> {
+        if self.context.store.lock(slot).header(slot).copy.is_primary() {
+            return Some(self.context.options.me);
+        }
+        let claims = self.reports.primary_peer(slot);
+        claims.filter(|node| view.standing(*node) != Liveness::Gone).or_else(|| {
+            let mut set = view.replica_set(slot);
+            set.find(|placed| placed.standing != Liveness::Gone).map(|placed| placed.node)
+        })
+    }
+
+    /// Records that a primary role was lost to a higher term. The next round logs the number of
+    /// lost roles.
+    pub(in crate::cluster) fn record_lost_role(&self, slot: Slot) {
+        self.observers.waits.wake_for_lost_slots(slot..=slot);
+        self.deposed.fetch_add(1, Ordering::Relaxed);
+        self.reports.changed();
+        self.request_round();
+    }
+
+    /// Drops this node's copy of the slot, unless this node is the slot's primary. Called under the
+    /// slot's lock.
+    pub(in crate::cluster) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
+        let header = shard.header_mut(slot);
+        if header.copy.drop_copy() {
+            header.followers.clear();
+            shard.clear_slot(slot);
+            self.reports.changed();
+        }
+    }
+
+    pub(in crate::cluster) fn hint(&self, slot: Slot) -> Option<PrimaryHint> {
+        let (node, term) = self.hints().get(slot)?;
+        Some(PrimaryHint { node, term, peer: self.context.view.load().peer_address(node) })
+    }
+}

@@ -1,0 +1,122 @@
+//! Routes a command to the node that this node believes to be the primary of its slot or, while
+//! that node is unresponsive, to the first responsive member of the replica set.
+
+use crate::cluster::call::CommandCall;
+use crate::cluster::call::ordering::Route;
+use crate::cluster::view::View;
+use crate::command::table::parse::keys;
+use crate::ring::slot_of;
+use crate::types::{NodeId, Phase, Slot};
+
+use super::Roles;
+
+/// The destination of one try at sending a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct Target {
+    /// The node, or `None` if no known node could run the command.
+    pub(in crate::cluster) node: Option<NodeId>,
+    /// The counter of the term under which that node is the primary; 0 if it is not known.
+    pub(in crate::cluster) term: u16,
+    /// Whether the node is asked in place of an unresponsive primary. Such a request may make the
+    /// asked node start a failover.
+    pub(in crate::cluster) failover: bool,
+}
+
+impl Roles {
+    /// Returns a command's slot and the node to which `route` would send it. Returns `None` if that
+    /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
+    /// exactly one slot.
+    pub(in crate::cluster) fn redirect_target(
+        &self,
+        call: &CommandCall<'_>,
+    ) -> Option<(Slot, NodeId)> {
+        let mut slots = keys(call.row, call.args).map(slot_of);
+        let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
+        let target = self.route(slot);
+        let node = target.node.filter(|_| !target.failover)?;
+        (node != self.context.options.me).then_some((slot, node))
+    }
+
+    /// Returns the target for a slot: its last known primary, or the successor of a primary that is
+    /// stopping. While the primary is unresponsive, returns the first responsive member of the
+    /// replica set, for a failover.
+    pub(in crate::cluster) fn route(&self, slot: Slot) -> Target {
+        let view = self.context.view.load();
+        let primary = self.route_to_primary(&view, slot);
+        let heir = primary
+            .node
+            .filter(|_| !primary.failover)
+            .and_then(|node| self.successor_of(&view, node, slot));
+        heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() })
+    }
+
+    /// Like [`Self::route`], but does not bypass a primary that is stopping.
+    pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
+        let me = self.context.options.me;
+        let (hint, term) = self.hints().get(slot).unzip();
+        let node = hint.or_else(|| self.believed_primary(view, slot));
+        let primary = Target { node, term: term.unwrap_or(0), failover: false };
+        let answers = |node: NodeId| node == me || self.links.is_answering(view, node);
+        if primary.node.is_none_or(answers) {
+            return primary;
+        }
+        let next = view.replica_set(slot).map(|placed| placed.node).find(|node| answers(*node));
+        next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
+    }
+
+    /// Returns the member that will take over a slot from `node`: the first active and responsive
+    /// member of the replica set, provided that it is reported to be in sync. Returns `None` unless
+    /// `node` is another node that is stopping (paused or leaving).
+    ///
+    /// The successor is tried before the stopping node, because a write that reaches the stopping
+    /// node just before it exits would have an unknown outcome. Until the handover, the successor
+    /// answers that the stopping node is still the primary, and the coordinator then sends the
+    /// command there.
+    fn successor_of(&self, view: &View, node: NodeId, slot: Slot) -> Option<NodeId> {
+        if node == view.me || !matches!(view.phase_of(node)?, Phase::Paused | Phase::Leaving) {
+            return None;
+        }
+        let next = view.placement.replica_set(slot).find(|it| self.is_serving(view, *it));
+        next.filter(|next| self.reports().is_in_sync(*next, slot))
+    }
+}
+
+impl Target {
+    /// Returns the node and term to which commands can be pipelined, if the target is a primary
+    /// whose term is known.
+    pub(in crate::cluster) fn route(self) -> Option<Route> {
+        let node = self.node.filter(|_| self.term != 0 && !self.failover)?;
+        Some(Route { node, term: self.term })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::{node, table};
+
+    use crate::peer::wire::message::SlotReport;
+    use crate::types::SlotSet;
+
+    /// A node without a copy of the slot must stop sending writes to a stopping primary before that
+    /// primary exits.
+    #[tokio::test]
+    async fn a_stopping_primary_is_passed_over_for_a_replica_in_sync() {
+        let primary = NodeId(1);
+        let replica = NodeId(2);
+        for (phase, in_sync, expected) in [
+            (Phase::Active, SlotSet::full(), primary),
+            (Phase::Paused, SlotSet::new(), primary),
+            (Phase::Paused, SlotSet::full(), replica),
+        ] {
+            let shared = node(table(&[(0, Phase::Active), (1, phase), (2, Phase::Active)]));
+            let is_theirs = |slot: &Slot| !shared.view().placement.holds(NodeId(0), *slot);
+            let slot = Slot::all().find(is_theirs).unwrap();
+            shared.roles.hints().set(slot, primary, 1);
+            let report = SlotReport { in_sync, ..SlotReport::default() };
+            shared.roles.reports().record(replica, Some(report), false);
+            let target = shared.roles.route(slot);
+            assert_eq!((target.node, target.failover), (Some(expected), false));
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Warm restart: the state of the copies that a node keeps over a restart. They are loaded as
+//! *unconfirmed*: out of sync, so that they serve no client. A sync then compares their digests
+//! with those of the primary, and transfers the missing records. This file also calls unconfirmed
+//! copies *kept* copies.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::cluster::view::View;
+use crate::hlc;
+use crate::runtime::tasks::lock;
+use crate::types::{Instant, NodeId, SLOTS, SlotSet};
+
+use super::Roles;
+
+/// The clock that this node puts in its slot report while it loads its snapshot, so that no other
+/// node considers its own copies the newest.
+pub(in crate::cluster) const LOADING: u64 = u64::MAX;
+/// The clock of copies that must count as older than every other copy.
+pub(crate) const UNKNOWN_CLOCK: u64 = 1;
+
+/// Whether the kept copies are from an *outdated* snapshot: one that is older than
+/// `tombstone_grace`, or whose time is ahead of this node's clock. It may contain keys that were
+/// deleted since, so the module `outdated` decides whether it may be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OutdatedState {
+    No,
+    /// It is not decided yet whether the copies may be used.
+    Pending,
+    Accepted,
+}
+
+/// The age of this node's unconfirmed copies, and the members that may have newer ones.
+#[derive(Debug)]
+pub(in crate::cluster) struct WarmRestart {
+    until: AtomicU64,
+    /// The clock at which this node's run before the restart ended. It is reset to 0 once every
+    /// slot has a primary.
+    last_run: AtomicU64,
+    outdated: Mutex<OutdatedState>,
+    /// The *former members*: the other members at the time when this node last stopped.
+    former: BTreeSet<NodeId>,
+    /// The former members that were not seen since the restart. Cleared when the wait for them
+    /// ends.
+    unseen: Mutex<BTreeSet<NodeId>>,
+    started: Instant,
+    /// Whether this node's clock was ahead, so that its copies may lack entries that expired too
+    /// early.
+    clock_was_ahead: AtomicBool,
+}
+
+impl WarmRestart {
+    /// Creates the state of a starting node, before any snapshot is loaded.
+    pub(in crate::cluster) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
+        Self {
+            until: AtomicU64::new(0),
+            last_run: AtomicU64::new(0),
+            outdated: Mutex::new(OutdatedState::No),
+            unseen: Mutex::new(former.clone()),
+            former,
+            started,
+            clock_was_ahead: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns whether a former member may be about to return. A cluster that was stopped entirely
+    /// starts node by node, and the first node may have the oldest copies.
+    pub(in crate::cluster) fn awaits_others(&self, view: &View, now: Instant) -> bool {
+        let mut unseen = lock(&self.unseen);
+        if self.has_waited(view, now) {
+            unseen.clear();
+        }
+        unseen.retain(|node| view.table.get(*node).is_none());
+        !unseen.is_empty()
+    }
+
+    /// Returns whether this node has run for `ring_grace`, the time that an absent member stays on
+    /// the ring.
+    pub(in crate::cluster) fn has_waited(&self, view: &View, now: Instant) -> bool {
+        self.has_run_for(view.table.facts.ring_grace, now)
+    }
+
+    pub(in crate::cluster) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
+        now.saturating_since(self.started) >= span
+    }
+
+    pub(in crate::cluster) const fn former_members(&self) -> &BTreeSet<NodeId> {
+        &self.former
+    }
+
+    /// Returns the clock for this node's slot report: the clock of the copies kept over the
+    /// restart, or else the clock at which its run before the restart ended. A peer with an
+    /// outdated snapshot needs this value until every slot has a primary.
+    pub(super) fn reported_clock(&self) -> u64 {
+        match self.until() {
+            0 => self.last_run.load(Ordering::SeqCst),
+            until => until,
+        }
+    }
+
+    /// Returns whether the copies are from an outdated snapshot whose use has not been decided yet.
+    pub(in crate::cluster) fn is_pending(&self) -> bool {
+        *lock(&self.outdated) == OutdatedState::Pending
+    }
+
+    /// Returns whether the unconfirmed copies are from an outdated snapshot.
+    pub(in crate::cluster) fn is_outdated(&self) -> bool {
+        *lock(&self.outdated) != OutdatedState::No
+    }
+
+    pub(in crate::cluster) fn accept_outdated(&self) {
+        *lock(&self.outdated) = OutdatedState::Accepted;
+    }
+
+    /// Records that the copies of the outdated snapshot were dropped.
+    pub(in crate::cluster) fn reject_outdated(&self) {
+        self.until.store(0, Ordering::SeqCst);
+        *lock(&self.outdated) = OutdatedState::No;
+    }
+
+    /// Returns the hybrid clock of the snapshot that the unconfirmed copies came from; 0 if there
+    /// are no such copies. Returns `LOADING` during the load, and `UNKNOWN_CLOCK` if the copies
+    /// must count as older than all others.
+    pub(in crate::cluster) fn until(&self) -> u64 {
+        self.until.load(Ordering::SeqCst)
+    }
+
+    /// Records that this node's clock was ahead of the cluster's time and has been set back.
+    /// Entries may have expired too early, so every other copy then counts as newer than this
+    /// node's unconfirmed copies.
+    pub(in crate::cluster) fn note_clock_was_ahead(&self) {
+        self.clock_was_ahead.store(true, Ordering::SeqCst);
+        let is_clock = |until| (until != 0 && until != LOADING).then_some(UNKNOWN_CLOCK);
+        // An error means that there is no snapshot clock to replace.
+        let _none_kept = self.until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, is_clock);
+    }
+
+    /// Returns whether a snapshot is being loaded.
+    pub(in crate::cluster) fn is_loading(&self) -> bool {
+        self.until() == LOADING
+    }
+}
+
+impl Roles {
+    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or its
+    /// use is undecided.
+    pub(in crate::cluster) fn snapshot_clock(&self) -> Option<u64> {
+        match self.warm_restart.until() {
+            _ if self.warm_restart.is_pending() => None,
+            LOADING => None,
+            // Unconfirmed copies are no newer than the snapshot that they came from.
+            kept @ 1.. => Some(kept),
+            0 => Some(hlc::reading_at(self.context.clock.wall())),
+        }
+    }
+
+    /// Records that this node ran before. No write of that run had a clock above `last_write`.
+    pub(in crate::cluster) fn note_restart(&self, last_write: u64) {
+        self.warm_restart.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
+    }
+
+    /// Returns the former members while this node has unconfirmed copies. The node file must keep
+    /// them, because the node has to wait for them again after another restart.
+    pub(in crate::cluster) fn members_to_remember(&self) -> BTreeSet<NodeId> {
+        if self.has_unproved_copies() { self.warm_restart.former.clone() } else { BTreeSet::new() }
+    }
+
+    /// Returns whether this node has copies from a snapshot that are not in sync yet.
+    pub(in crate::cluster) fn has_unproved_copies(&self) -> bool {
+        self.warm_restart.until() != 0 || self.warm_restart.is_pending()
+    }
+
+    /// Counts the former members for which the decision on an outdated snapshot waits.
+    pub(in crate::cluster) fn awaited_members(&self) -> usize {
+        let view = self.context.view();
+        let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
+        if self.warm_restart.is_pending() {
+            self.warm_restart.former.iter().filter(is_absent).count()
+        } else {
+            0
+        }
+    }
+
+    /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
+    /// before [`settle_outdated`](Self::settle_outdated).
+    pub(in crate::cluster) fn begin_loading_outdated(&self) {
+        *lock(&self.warm_restart.outdated) = OutdatedState::Pending;
+        // If this node's clock was ahead and has been corrected, that happened before loading, so
+        // no entry of the snapshot expired too early. Clear the flag, so that `loaded` reports the
+        // snapshot's true clock, which the other nodes need.
+        self.warm_restart.clock_was_ahead.store(false, Ordering::SeqCst);
+    }
+
+    /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
+    /// [`loaded`](Self::loaded).
+    pub(in crate::cluster) fn begin_loading(&self) {
+        self.warm_restart.until.store(LOADING, Ordering::SeqCst);
+    }
+
+    /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
+    /// if there was none.
+    pub(in crate::cluster) fn loaded(&self, clock: u64) {
+        let was_ahead = self.warm_restart.clock_was_ahead.load(Ordering::SeqCst);
+        let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
+        if clock > UNKNOWN_CLOCK {
+            self.warm_restart.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
+        }
+        self.warm_restart.until.store(clock.min(furthest), Ordering::SeqCst);
+        self.reports().changed();
+        self.request_round();
+    }
+
+    /// Records that this node has no unconfirmed copies left. Does nothing while the use of an
+    /// outdated snapshot is still undecided.
+    pub(in crate::cluster) fn confirm_kept_copies(&self) {
+        if self.warm_restart.is_pending() {
+            return;
+        }
+        *lock(&self.warm_restart.outdated) = OutdatedState::No;
+        if self.warm_restart.until.swap(0, Ordering::SeqCst) != 0 {
+            self.reports().changed();
+        }
+    }
+
+    /// Stops reporting the clock of the run before the restart, once every slot has a primary.
+    pub(in crate::cluster) fn forget_last_run(&self, own: &SlotSet) {
+        if self.warm_restart.last_run.load(Ordering::SeqCst) == 0 || self.warm_restart.is_loading()
+        {
+            return;
+        }
+        let mut served = own.clone();
+        for peer in self.reports().peers().values().filter(|peer| peer.fresh) {
+            served.union_with(&peer.report.primary);
+        }
+        if served.len() == usize::from(SLOTS) {
+            self.warm_restart.last_run.store(0, Ordering::SeqCst);
+            self.reports().changed();
+        }
+    }
+}

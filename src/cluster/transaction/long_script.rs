@@ -1,0 +1,95 @@
+//! Runs a script that is too slow for a shard thread, or that keeps conflicting with other writes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::cluster::call::operation::{ExecutionResult, ReplyTo};
+use crate::cluster::call::proto_of;
+use crate::cluster::program::runner::{Pace, RunResult, Scope};
+use crate::cluster::program::scripts::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
+use crate::cluster::program::steps::Program;
+use crate::command::CommandSpec;
+use crate::limits::SCRIPTS_WAITING_MAX;
+use crate::peer::wire::envelope::Envelope;
+use crate::peer::wire::message::SlotOperation;
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use crate::peer::wire::raw::Args;
+use crate::runtime::clock::within;
+
+use super::Transactor;
+use super::coordinator::Failure;
+
+impl Transactor {
+    /// Runs a slow or conflicting script: first on a script thread without key locks, and then with
+    /// key locks if that attempt conflicted with a write or met a key lock. The whole call ends
+    /// within [`Transactions::transaction_timeout`].
+    pub(in crate::cluster) async fn run_long_script(
+        self: &Arc<Self>,
+        Envelope { row, run, context, .. }: &Envelope<'_>,
+    ) -> (ExecutionResult, OperationReply) {
+        let mut out = Vec::new();
+        let mut details = ReplyDetails::default();
+        let _running = CounterGuard::on(self.transactions.running());
+        let deadline = self.context.clock.now() + 2 * self.programs.scripts.time_limit();
+        let result = self.run_on_thread(row, run, context, Scope::Slot(run.slot)).await;
+        let executed = self.executor.conclude(
+            row,
+            run,
+            result,
+            &mut ReplyTo::detailed(&mut out, &mut details),
+        );
+        let reply = OperationReply { bytes: out.into(), details };
+        match executed {
+            None | Some(ExecutionResult::Locked) => {}
+            Some(executed) => return (executed, reply),
+        }
+        match self.run_locked(Program::of(row, run, context), run.slot, deadline).await {
+            Ok(reply) => (ExecutionResult::Done, reply),
+            Err(Failure::NotPrimary) => {
+                (ExecutionResult::NotPrimary(self.roles.hint(run.slot)), reply)
+            }
+            Err(failure) => (ExecutionResult::Done, failure.reply(proto_of(run))),
+        }
+    }
+
+    /// Calls [`Transactions::run_unlocked`] on whichever script thread is free first. If the script
+    /// needs more memory than the spare thread allows, runs it again on the main one. The result is
+    /// `SCRIPTS_BUSY` if no suitable thread becomes free within the time limit of a script.
+    pub(in crate::cluster) async fn run_on_thread(
+        &self,
+        row: &'static CommandSpec,
+        run: &SlotOperation<'_>,
+        context: &OperationContext,
+        scope: Scope,
+    ) -> Result<RunResult, ExecutionResult> {
+        let scripts = &self.programs.scripts;
+        if scripts.waiting.load(Ordering::Relaxed) >= SCRIPTS_WAITING_MAX {
+            return Err(ExecutionResult::MemoryBusy);
+        }
+        let _waits = CounterGuard::on(&scripts.waiting);
+        let waits_until = self.context.clock.now() + scripts.time_limit();
+        let mut thread = within(scripts.time_limit(), scripts.wait_for_any_thread()).await;
+        while let Some(permit) = thread.take() {
+            let is_on_spare = permit.is_spare();
+            let program = Program::of(row, run, context);
+            let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
+            let executor = Arc::clone(&self.executor);
+            let result = permit.run(&self.programs, move |programs| {
+                program.with_step(|step| {
+                    let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
+                    let limits = ScriptLimits { is_on_spare, ..programs.script_limits() };
+                    executor.run_unlocked(row, &run, &program.context, scope, Pace::Long(limits))
+                })
+            });
+            match result.await.unwrap_or(Err(ExecutionResult::NotPrimary(None))) {
+                Ok(RunResult::Long) if is_on_spare => {}
+                result => return result,
+            }
+            let left = waits_until.saturating_since(self.context.clock.now());
+            if !left.is_zero() {
+                thread = within(left, scripts.wait_for_thread()).await;
+            }
+        }
+        Ok(RunResult::Failed(SCRIPTS_BUSY))
+    }
+}
