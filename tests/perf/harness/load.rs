@@ -17,7 +17,7 @@ pub(crate) const SET: &str = "SET key:# VALUE";
 pub(crate) const GET: &str = "GET key:#";
 
 const VALUE_BYTES: usize = 100;
-const CLIENTS: &str = "50";
+const CLIENTS: u32 = 50;
 /// The program that generates the load.
 const GENERATOR: &str = "redis-benchmark";
 /// The time that servers get to finish the replication in flight.
@@ -50,16 +50,27 @@ impl Load {
     ///
     /// Panics if a command fails: the generator exits at the first error reply.
     pub(crate) fn cost(self, servers: &Deployment, template: &str) -> f64 {
+        let before = servers.cpu_time();
+        self.send(servers, CLIENTS, template);
+        sleep(DRAIN_TIME);
+        servers.cpu_time().saturating_sub(before).as_secs_f64() * 1e6 / f64::from(self.commands)
+    }
+
+    /// Sends the commands over `clients` connections, and waits for all replies.
+    pub(crate) fn send(self, servers: &Deployment, clients: u32, template: &str) {
         let mut generator = Command::new(GENERATOR);
-        generator.args(["-q", "-c", CLIENTS, "-p", &servers.address.port().to_string()]);
+        generator.args([
+            "-q",
+            "-c",
+            &clients.to_string(),
+            "-p",
+            &servers.address.port().to_string(),
+        ]);
         generator.args(["-P", &self.pipeline.to_string(), "-n", &self.commands.to_string()]);
         generator.args(["-r", &KEYS.to_string()]).args(words(template, "__rand_int__"));
-        let before = servers.cpu_time();
         let output = generator.output().expect("the generator runs");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{template} at {}: {errors}", servers.name);
-        sleep(DRAIN_TIME);
-        servers.cpu_time().saturating_sub(before).as_secs_f64() * 1e6 / f64::from(self.commands)
     }
 }
 
