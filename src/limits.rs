@@ -121,6 +121,13 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 /// machine, was suspended. Other nodes may have taken its primary roles meanwhile.
 pub(crate) const TICK_LATE: Duration = Duration::from_secs(1);
 
+/// How long a shard thread may be occupied by one task before its node loses its slots.
+pub(crate) const SHARD_STUCK: Duration = Duration::from_secs(20);
+
+/// How long a call waits beyond its timeout for a peer that shows signs of life.
+pub(crate) const BUSY_WAIT_MAX: Duration = Duration::from_secs(30);
+const _: () = assert!(SHARD_STUCK.as_secs() < BUSY_WAIT_MAX.as_secs());
+
 /// How long a member has to answer a ping before it counts as unreachable. This includes indirect
 /// pings through other members.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -537,6 +544,10 @@ pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 /// memory for 16 requests at once, and a larger number gained nothing.
 pub(crate) const READ_AHEAD_MAX: usize = 16;
 
+/// The groups of `READ_AHEAD_MAX` requests that all pipelines of a node together may have in flight
+/// to other nodes. Each connection may also have one group that does not count.
+pub(crate) const PIPELINE_WINDOW_GROUPS: usize = 256;
+
 /// The size in bytes of buffered replies at which a connection stops starting requests, and sends
 /// those replies.
 pub(crate) const BATCH_REPLY_BYTES: usize = 256 * 1024;
@@ -579,16 +590,14 @@ pub(crate) const LINGER_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64;
 /// How long a client may take to authenticate, if it must: long enough for a person to type.
 pub(crate) const CLIENT_LOGIN_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the TLS handshake of a client may take, including the wait for its first message.
+/// How long a client may take for its TLS hello, and again for the rest of the handshake.
 pub(crate) const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum client TLS handshakes in progress. Each costs about a millisecond of a shard thread, so
-/// with more in progress, each would take too long to complete.
+/// A number of concurrent client TLS handshakes that every release accepts.
 pub const CLIENT_HANDSHAKES_MAX: usize = 256;
 
-/// The minimum age at which a handshake may be closed to make room for a new one: a few
-/// long-distance round trips.
-pub(crate) const CLIENT_HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
+/// How long a client's TLS hello may wait behind those of other clients.
+pub(crate) const CLIENT_HANDSHAKE_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// At the client limit, a new connection may displace one that has not yet run a command as a
 /// logged-in user, and is admitted while the displaced one is still closing. The client limit

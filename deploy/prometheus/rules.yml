@@ -208,6 +208,26 @@ groups:
             Check the CPU of the host. If only proxied commands are slow (route="proxied"), check
             the peers. Very large values are slow too.
 
+      - alert: ChickadeeLinkBroken
+        expr: chickadee_peers_relayed > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reaches a peer only through another node"
+          runbook: >-
+            `chickadee status` names both ends of the link. Check routes and firewalls for the peer
+            port (UDP), in both directions.
+
+      - alert: ChickadeeOverloaded
+        expr: chickadee_overloaded == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commands at {{ $labels.instance }} wait for a shard thread"
+          runbook: >-
+            `SLOWLOG GET` there names long commands, and `chickadee hotkeys` busy keys. Otherwise add
+            nodes or processor cores.
+
       - alert: ChickadeeHotKey
         expr: chickadee_hot_spot == 1
         for: 5m

@@ -89,6 +89,8 @@ tests:
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-2x80'}
       - {series: 'chickadee_config_last_reload_successful{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="client"}', values: '600000x80'}
+      - {series: 'chickadee_peers_relayed{cluster="c",instance="a"}', values: '1x80'}
+      - {series: 'chickadee_overloaded{cluster="c",instance="a"}', values: '1x80'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 39m
@@ -111,6 +113,8 @@ tests:
           - {labels: '{alertname="ChickadeeOutcomesUnknown"}', value: 1}
           - {labels: '{alertname="ChickadeeSlow"}', value: 1}
           - {labels: '{alertname="ChickadeeHotKey"}', value: 1}
+          - {labels: '{alertname="ChickadeeLinkBroken"}', value: 1}
+          - {labels: '{alertname="ChickadeeOverloaded"}', value: 1}
           - {labels: '{alertname="ChickadeeGossipRejected"}', value: 1}
           - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeConnectionsNearLimit"}', value: 1}

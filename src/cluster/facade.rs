@@ -16,6 +16,7 @@ use crate::cluster::coordinator::multi::Transaction;
 use crate::cluster::coordinator::watch::WatchedKey;
 use crate::cluster::keyspace::explain::CopyFacts;
 use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::observers::SlowLogSink;
 use crate::cluster::ownership::agreement::Agreement;
 use crate::cluster::ownership::progress::Progress;
 use crate::cluster::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
@@ -43,6 +44,16 @@ use crate::store::{KeyPlace, Store};
 use crate::types::{ByteSize, Db, Figures, Instant, NodeId, Slot, SlotSet, Span, WallMillis};
 
 impl ClusterState {
+    /// Records that the node runs at `now`, so that a blocked control thread causes no fence.
+    pub(crate) fn tick(&self, now: Instant) {
+        self.roles.tick(now);
+    }
+
+    /// Sets the function that is told about slow commands of other nodes.
+    pub(crate) fn set_slow_log(&self, sink: SlowLogSink) {
+        self.observers.slow_log.get_or_init(|| sink);
+    }
+
     /// Returns this node's pub/sub subscriptions.
     pub fn channels(&self) -> &Arc<Channels> {
         &self.observers.channels

@@ -746,7 +746,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let cache = cache_beside(Arc::clone(&shared), &network);
     let beside = cache.clone();
     crate::runtime::tasks::spawn("repair", async move {
-        beside.services.transfer.finish_writes().await
+        beside.services.transfer.finish_writes().await;
     });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
     let options = ReplyOptions { proto: Proto::Resp2, port: Port::Client, reply_limit: 64 };

@@ -411,7 +411,8 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "250ms",
         doc: "The timeout of a proxied operation at one peer.",
-        more: "After this timeout, a read tries the next replica. Must be shorter than \
+        more: "From cluster level 3, it applies only to a peer without signs of life. After this \
+               timeout, a read tries the next replica. Must be shorter than \
                `client.op_timeout`.",
         put: |c, v| c.peer.call_timeout = v.span(),
         get: |c| Value::Span(c.peer.call_timeout),

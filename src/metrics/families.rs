@@ -360,7 +360,7 @@ family! {
             rejected_certificate [reason = "certificate"]
                 "The TLS client had no trusted certificate.";
             rejected_handshakes [reason = "tls_busy"]
-                "Refused because too many TLS handshakes were in progress.";
+                "Closed because its TLS handshake waited too long behind others.";
         }
         Counter "chickadee_client_bytes_total" {
             "Bytes exchanged with clients, by direction."
@@ -545,6 +545,14 @@ family! {
             "The longest delay of the node's timer in the last 30 seconds."
             tick_delay;
         }
+        Gauge "chickadee_shard_delay_seconds" {
+            "The time for which new work waits for the slowest shard thread."
+            shard_delay;
+        }
+        Gauge "chickadee_overloaded" {
+            "1 if that delay was at least 10 ms for most of the last 8 seconds."
+            overloaded;
+        }
         Counter "chickadee_antientropy_keys_repaired_total" {
             "Records that repair transferred, by direction."
             repaired_pulled [direction = "pulled"] "Fetched from a replica.";
@@ -634,6 +642,10 @@ family! {
             "Bytes of QUIC traffic, by direction."
             bytes_sent [direction = "sent"] "Sent by this node.";
             bytes_received [direction = "received"] "Received by this node.";
+        }
+        Gauge "chickadee_peers_relayed" {
+            "Peers that this node reaches only through another member."
+            relayed;
         }
         Counter "chickadee_lane_busy_total" {
             "Calls refused as busy because a lane was full."

@@ -14,6 +14,7 @@ use crate::limits::STORE_SHARDS_MAX;
 use crate::membership::service::{MemberCodec, MemberTable, MembersOptions, VersionedKeys};
 use crate::metrics::Metrics;
 use crate::peer::quic::TransportOptions;
+use crate::peer::vitals::Vitals;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::{Caller, Directory};
@@ -79,12 +80,14 @@ impl Bootstrap {
     pub(super) fn transport(
         &mut self,
         directory: &Arc<impl Directory>,
+        vitals: &Arc<Vitals>,
         metrics: &Metrics,
         tasks: &TaskGroup,
     ) -> TransportOptions {
         let config = &self.config;
         let seams = &self.seams;
         TransportOptions {
+            vitals: Arc::clone(vitals),
             net: seams.net,
             listen: config.peer.listen,
             own: self.me(),

@@ -54,6 +54,7 @@ mod stop;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod vitals;
 mod warm_start;
 
 use std::sync::atomic::AtomicBool;
@@ -73,6 +74,7 @@ use crate::metrics::Metrics;
 use crate::metrics::commands::{Durations, render};
 use crate::overview::{Observer, hot_spots};
 use crate::peer::quic::Transport;
+use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
 use crate::persist::{DirectoryStorage, Storage};
 use crate::runtime::clock::SharedClock;
@@ -162,6 +164,8 @@ pub(crate) struct NodeState {
     addresses: Addresses,
     members: Members,
     transport: Arc<Transport>,
+    vitals: Arc<Vitals>,
+    is_overloaded: AtomicBool,
     shared: Arc<cluster::ClusterState>,
     /// The control thread's handle to the cluster layer.
     control: cluster::ClusterHandle,

@@ -3,6 +3,7 @@
 //! majority. The overview itself is built only if someone reads it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -176,6 +177,11 @@ impl NodeState {
         let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());
         let warnings = [
             (FigureId::PERSISTENT_EVICTIONS, evicted),
+            (FigureId::OVERLOADED, u64::from(self.is_overloaded.load(Ordering::Relaxed))),
+            (
+                FigureId::RELAYED_PEER,
+                self.transport.relayed_peers().first().map_or(0, |it| u64::from(it.tag()) + 1),
+            ),
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
             (FigureId::DISK_SHORTFALL, faults.shortfall),

@@ -9,12 +9,12 @@ use futures_util::stream::{FuturesOrdered, StreamExt};
 
 use crate::admin;
 use crate::admin::status::Addresses;
-use crate::config::keys;
-use crate::config::{Config, seed_address};
+use crate::config::{Config, keys, seed_address};
 use crate::limits::UDP_BUFFER;
 use crate::membership::socket::GossipSocket;
 use crate::runtime::clock::within;
 use crate::runtime::net::{Net, TcpListener};
+use crate::runtime::tasks::Executor;
 use crate::server::{ListenerKind, Port};
 use crate::types::OptionalPorts;
 
@@ -36,7 +36,7 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Binds every port that the settings name.
-    pub(super) async fn bind(config: &Config, net: Net) -> Result<Self, Error> {
+    pub(super) async fn bind(config: &Config, net: Net, gossip: &Executor) -> Result<Self, Error> {
         let tcp = |what: &'static str, address: SocketAddr, all: &[SocketAddr]| {
             net.bind_tcp_among(address, all).map_err(|source| Error::Bind { what, address, source })
         };
@@ -65,7 +65,9 @@ impl Ports {
         }
         let what = keys::GOSSIP_LISTEN;
         let address = config.gossip.listen;
-        let gossip = net.bind_udp(address, UDP_BUFFER).map_err(|source| Error::Bind {
+        // The thread that binds a socket is the one that polls it.
+        let bound = gossip.run("gossip port", async move { net.bind_udp(address, UDP_BUFFER) });
+        let gossip = bound.await.ok_or(Error::Stopped)?.map_err(|source| Error::Bind {
             what,
             address,
             source,

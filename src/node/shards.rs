@@ -19,8 +19,10 @@ pub(super) enum Threads {
 
 /// The dedicated threads of a node.
 pub(super) struct OwnThreads {
-    /// Gossip, membership, ownership, repair and maintenance.
+    /// Ownership, repair and maintenance.
     control: RuntimeThread,
+    /// Membership and heartbeats. It does not wait for the store, so no command delays it.
+    gossip: RuntimeThread,
     /// Admin HTTP, so that a slow HTTP client delays no other part of the node.
     admin: RuntimeThread,
     /// The shard threads, which serve clients and peers and send calls to peers.
@@ -39,6 +41,7 @@ pub(super) struct OwnThreads {
 #[derive(Clone)]
 pub(super) struct Executors {
     pub(super) control: Executor,
+    pub(super) gossip: Executor,
     pub(super) admin: Executor,
     pub(super) files: Executor,
     pub(super) scripts: Executor,
@@ -55,6 +58,7 @@ impl Threads {
     /// if there are several shard threads.
     pub(super) fn own(shards: usize) -> Result<Self, Error> {
         let control = RuntimeThread::start("control").map_err(Error::Thread)?;
+        let gossip = RuntimeThread::start("gossip").map_err(Error::Thread)?;
         let admin = RuntimeThread::start("admin").map_err(Error::Thread)?;
         let shards: Vec<_> = (0..shards.max(1))
             .map(|number| RuntimeThread::start(&format!("shard-{number}")))
@@ -67,6 +71,7 @@ impl Threads {
         let spare_scripts = start_script_thread("scripts-spare")?;
         Ok(Self::Own(Box::new(OwnThreads {
             control,
+            gossip,
             admin,
             shards,
             port,
@@ -82,6 +87,7 @@ impl Threads {
         match self {
             Self::Caller => Executors {
                 control: caller.clone(),
+                gossip: caller.clone(),
                 admin: caller.clone(),
                 files: caller.clone(),
                 scripts: caller.clone(),
@@ -91,6 +97,7 @@ impl Threads {
             },
             Self::Own(own) => Executors {
                 control: own.control.executor().clone(),
+                gossip: own.gossip.executor().clone(),
                 admin: own.admin.executor().clone(),
                 files: own.files.executor().clone(),
                 scripts: own.scripts.executor().clone(),

@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::membership::service::{Datagrams, Members, MembersParts, Resolve};
 use crate::metrics::Metrics;
 use crate::peer::quic::{Transport, TransportOptions};
+use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::{Directory, Peers};
 use crate::persist::Storage;
@@ -36,6 +37,7 @@ use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
+use super::vitals::watch_shards;
 use super::{Error, Node, NodeState, Seams};
 
 /// How often the node file is checked for changes to write.
@@ -71,10 +73,11 @@ pub(super) async fn on_caller(config: Config, seams: Seams) -> Result<Node, Erro
     Ok(Node { inner, _threads: threads })
 }
 
+#[expect(clippy::too_many_lines, reason = "the steps of the start, in their order")]
 async fn start(
     config: Config,
     seams: Seams,
-    Executors { control, admin, files, scripts, spare_scripts, shards, port }: Executors,
+    Executors { control, gossip, admin, files, scripts, spare_scripts, shards, port }: Executors,
     descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
     let mut bootstrap = Bootstrap::load(config, seams)?;
@@ -82,9 +85,11 @@ async fn start(
     let (files, node_file) = bootstrap.files(files, &metrics);
     let disk = Disk::open(files.clone(), &*bootstrap.seams.storage, &metrics)?;
     let tasks = TaskGroup::new();
-    let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net).await?;
+    let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net, &gossip).await?;
     let directory = Arc::new(LateDirectory::default());
-    let transport = bind_peers(&port, bootstrap.transport(&directory, &metrics, &tasks)).await?;
+    let vitals = Vitals::new(Arc::clone(&bootstrap.seams.clock), &shards);
+    let options = bootstrap.transport(&directory, &vitals, &metrics, &tasks);
+    let transport = bind_peers(&port, options).await?;
     let addresses = bootstrap.addresses(&ports, transport.local_addr()).await?;
     let options = bootstrap.members(&addresses, node_file.clone(), files);
     let (members, service) = Members::prepare(options);
@@ -94,7 +99,8 @@ async fn start(
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
-    let gossip = members_parts(&bootstrap.seams, ports.gossip, &control_peers, &metrics, &tasks);
+    let parts =
+        members_parts(&bootstrap.seams, ports.gossip, &control_peers, &vitals, &metrics, &tasks);
     let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server = Server::new(options, admission, Arc::clone(&clock), rng, metrics.server.clone());
@@ -111,6 +117,7 @@ async fn start(
         addresses,
         members,
         transport,
+        vitals,
         control: cluster::ClusterHandle::new(Arc::clone(&shared), control_peers),
         control_thread: control.clone(),
         descriptors,
@@ -123,6 +130,7 @@ async fn start(
         minority: Arc::new(MinorityGuard::new(config.cluster.minority)),
         stopping: Latch::new(),
         is_leaving: false.into(),
+        is_overloaded: false.into(),
         stopped: Latch::new(),
         shared,
         metrics,
@@ -132,8 +140,8 @@ async fn start(
     });
     inner.begin_warm_start(file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
-    service.start(gossip);
-    run(&inner, &joined, &control, ports.entrances);
+    service.start(&gossip, parts);
+    run(&inner, &joined, &control, &gossip, ports.entrances);
     Ok(inner)
 }
 
@@ -142,6 +150,7 @@ fn members_parts(
     seams: &Seams,
     socket: impl Datagrams,
     peers: &Arc<dyn Peers>,
+    vitals: &Arc<Vitals>,
     metrics: &Metrics,
     tasks: &TaskGroup,
 ) -> MembersParts {
@@ -150,6 +159,7 @@ fn members_parts(
         randomness: seams.rng.clone(),
         datagrams: Arc::new(socket),
         peers: Arc::clone(peers),
+        vitals: Arc::clone(vitals),
         resolver: Arc::new(NetResolver(seams.net)),
         metrics: metrics.gossip.clone(),
         tasks: tasks.clone(),
@@ -161,12 +171,16 @@ fn run(
     inner: &Arc<NodeState>,
     port: &Arc<dyn MemberPort>,
     control: &Executor,
+    gossip: &Executor,
     entrances: Vec<(TcpListener, ListenerKind)>,
 ) {
     inner.note_reload(true);
+    let server = Arc::clone(&inner.server);
+    inner.shared.set_slow_log(Box::new(move |args, took| server.log_proxied(args, took)));
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
-    tasks.spawn_on(control, "peer port", async move { transport.run().await });
+    tasks.spawn_on(gossip, "watch shards", watch_shards(Arc::clone(inner)));
+    tasks.spawn_on(gossip, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
     tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
@@ -360,6 +374,10 @@ impl Directory for LateDirectory {
 
     fn level(&self) -> u16 {
         self.0.get().map_or(0, Directory::level)
+    }
+
+    fn relays(&self, node: NodeId) -> Vec<NodeId> {
+        self.0.get().map(|members| members.relays(node)).unwrap_or_default()
     }
 }
 

@@ -22,6 +22,7 @@ mod hot_spot;
 mod journal;
 mod majority;
 mod scene;
+mod strain;
 mod upgrade;
 mod verdict;
 mod words;

@@ -11,6 +11,7 @@ use super::Level;
 use super::disk::has_disk_faults;
 use super::hot_spot::hot_spots;
 use super::scene::{Member, Scene};
+use super::strain::{has_broken_links, is_overloaded};
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::words::{about, count, names, time};
 
@@ -62,9 +63,11 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         misses_nodes,
         |scene: &Scene, _| has_disk_faults(scene),
         refuses_writes,
+        |scene: &Scene, _| has_broken_links(scene),
         moves,
         has_unused_snapshots,
         meets_other_release,
+        |scene: &Scene, _| is_overloaded(scene),
     ];
     let judged = rules.iter().find_map(|rule| rule(scene, observations));
     judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)))

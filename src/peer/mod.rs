@@ -14,9 +14,12 @@
 //!   For a large payload, the budget covers the time from the arrival of the request to the start
 //!   of the answer. The transfer itself fails if it stalls for [`crate::limits::TRANSFER_STALL`].
 //! - If [`CallError::is_not_executed`] is true, the peer did not execute the call.
+//!
+//! From cluster level 3, `quic` waits beyond these limits for a peer that shows signs of life.
 
 pub mod memory;
 pub mod quic;
+pub(crate) mod vitals;
 pub mod wire;
 
 use std::future::Future;
@@ -153,6 +156,11 @@ pub(crate) trait Directory: Send + Sync + 'static {
 
     /// Returns the cluster's level; 0 if there is none yet.
     fn level(&self) -> u16;
+
+    /// Returns the members that may relay a connection to `node`.
+    fn relays(&self, _node: NodeId) -> Vec<NodeId> {
+        Vec::new()
+    }
 }
 
 /// The client side of the transport. Each shard thread has its own instance, because a lane belongs

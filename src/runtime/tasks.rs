@@ -1,9 +1,7 @@
 //! Named tasks, the groups and threads that own them, and latches that signal readiness.
 
 use std::future::Future;
-use std::sync::Arc;
-use std::sync::Mutex;
-use std::sync::PoisonError;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -178,6 +176,11 @@ pub enum Executor {
 }
 
 impl Executor {
+    /// Returns the executor of the calling thread.
+    pub(crate) fn current() -> Self {
+        Self::Thread(tokio::runtime::Handle::current())
+    }
+
     /// Runs `future` as a named task on this executor.
     pub fn spawn(
         &self,

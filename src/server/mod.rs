@@ -37,6 +37,7 @@ pub mod clients;
 mod commands;
 mod connection;
 mod handshake;
+mod handshake_queues;
 mod listener;
 mod listener_kind;
 mod lookups;
@@ -53,7 +54,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 pub use auth::password::{Passwords, PasswordsError};
 pub use backend::{
@@ -72,13 +73,12 @@ pub use auth::acl::{Users, UsersError};
 use crate::audit::LogThrottle;
 use crate::config::ClientConfig;
 use crate::metrics::{ServerMetrics, level};
-use crate::pending_connections::PendingConnections;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::server::auth::denial_log::DenialLog;
 use crate::server::auth::throttle::LoginThrottle;
 use crate::server::buffers::Buffers;
-use crate::server::clients::{Client, Clients};
+use crate::server::clients::Clients;
 use crate::server::monitor::Monitors;
 use crate::server::pause::Pause;
 use crate::server::sentinel::events::SentinelEvents;
@@ -100,9 +100,6 @@ struct LiveSettings {
     /// The TLS configuration, or `None` if no port uses TLS.
     tls: Option<ClientTls>,
 }
-
-/// The TLS handshakes in progress.
-type Handshakes = Mutex<PendingConnections<Arc<Client>>>;
 
 /// Converts a size to a gauge value.
 fn size(bytes: ByteSize) -> f64 {
@@ -138,7 +135,9 @@ pub struct Server {
     monitors: Arc<Monitors>,
     cluster_replies: ReplyCache,
     sentinel: SentinelEvents,
-    handshakes: Handshakes,
+    handshakes: handshake_queues::HandshakeQueues,
+    /// The groups of requests that pipelines may have in flight, beyond the first of each.
+    pipeline_window: Semaphore,
     /// Notified when the node has stalled.
     stalled: Notify,
     /// The log throttle for connections closed because client buffers exceeded their budget.
@@ -185,7 +184,8 @@ impl Server {
             monitors: Arc::default(),
             cluster_replies: ReplyCache::default(),
             sentinel: SentinelEvents::default(),
-            handshakes: Handshakes::default(),
+            handshakes: handshake_queues::HandshakeQueues::new(),
+            pipeline_window: Semaphore::new(crate::limits::PIPELINE_WINDOW_GROUPS),
             stalled: Notify::new(),
             closed_largest: Mutex::default(),
             login_throttle: Mutex::default(),

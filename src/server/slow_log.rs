@@ -2,9 +2,9 @@
 //!
 //! The measured time is the time for which a command ran at this node, accurate to a few
 //! milliseconds. As in Redis, it excludes time spent waiting, which here includes waiting for other
-//! nodes. Execution elsewhere is not measured either: that of a proxied command at its primary, or
-//! of a script at another node or on a script thread. As an exception, a long wait for a key lock
-//! gets an entry of its own, whose last argument is `(waited for a lock)`.
+//! nodes. A proxied command is logged at its primary, with the client `peer`. Time on a script
+//! thread is not measured. As an exception, a long wait for a key lock gets an entry of its own,
+//! whose last argument is `(waited for a lock)`.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

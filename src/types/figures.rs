@@ -114,6 +114,10 @@ impl FigureId {
     pub const KEY_OPERATIONS: Self = Self(20);
     /// The operations a second on the node's busiest primary slot.
     pub const BUSIEST_SLOT_OPERATIONS: Self = Self(21);
+    /// 1 if commands have mostly had to wait for a shard thread in the last seconds.
+    pub const OVERLOADED: Self = Self(30);
+    /// One more than the tag of the first peer that the node reaches only through a relay.
+    pub const RELAYED_PEER: Self = Self(31);
 }
 
 impl Figures {

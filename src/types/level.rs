@@ -40,6 +40,8 @@ pub(crate) enum Feature {
     Sentinel,
     /// Operations and replies with typed fields for their context and details.
     TypedOperations,
+    /// Heartbeats, roll calls and relays: calls wait for a busy peer, and avoid a broken link.
+    LivenessChecks,
 }
 
 impl Feature {
@@ -59,7 +61,7 @@ impl Feature {
             | Self::Summaries
             | Self::RedisDumps
             | Self::Sentinel => 2,
-            Self::TypedOperations => 3,
+            Self::TypedOperations | Self::LivenessChecks => 3,
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod administration;
 mod applications;
+mod busy;
 mod changes;
 mod channels;
 mod cli;

@@ -51,6 +51,12 @@ pub(crate) enum Kind {
         /// Whether its outgoing traffic is dropped, rather than its incoming traffic.
         mute: bool,
     },
+    /// The link between the node and the one after it is cut. Never drawn at random: only the
+    /// fixed scripts in `stories` use this.
+    BrokenLink {
+        /// Whether only the node's outgoing traffic is dropped.
+        one_way: bool,
+    },
     /// The process is suspended. Its traffic is held, then delivered at once, and its clock jumps
     /// forward.
     Stall,
@@ -262,6 +268,13 @@ impl Fault {
             Kind::Cut | Kind::Flap => {
                 self.others(names).for_each(|other| sim.partition(own, other));
             }
+            Kind::BrokenLink { one_way } => {
+                let next = names.nodes[self.node + 1].as_str();
+                sim.partition_oneway(own, next);
+                if !one_way {
+                    sim.partition_oneway(next, own);
+                }
+            }
             Kind::OneWay { mute: true } => {
                 self.others(names).for_each(|other| sim.partition_oneway(own, other));
             }
@@ -306,6 +319,13 @@ impl Fault {
         match self.kind {
             Kind::Crash | Kind::Burn | Kind::Restart | Kind::Stop => sim.bounce(own),
             Kind::Cut | Kind::Flap => self.others(names).for_each(|other| sim.repair(own, other)),
+            Kind::BrokenLink { one_way } => {
+                let next = names.nodes[self.node + 1].as_str();
+                sim.repair_oneway(own, next);
+                if !one_way {
+                    sim.repair_oneway(next, own);
+                }
+            }
             Kind::OneWay { mute: true } => {
                 self.others(names).for_each(|other| sim.repair_oneway(own, other));
             }

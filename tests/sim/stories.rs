@@ -412,3 +412,12 @@ fn a_slow_disk_fences_nobody() {
 fn a_node_joins_over_a_slow_link() {
     run_story(&strict(&[&[fault(Kind::Narrow, 3, 0), fault(Kind::Join, 3, 0)]]));
 }
+
+/// Cuts one link in both directions and then in one, and kills the third node while it relays.
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn a_broken_link_loses_no_acknowledged_write() {
+    let broken = |one_way| fault(Kind::BrokenLink { one_way }, 0, 6_000);
+    let crash = Fault { after: 3_000, ..fault(Kind::Crash, 2, 900) };
+    run_story(&strict(&[&[broken(false)], &[broken(true)], &[broken(false), crash]]));
+}

@@ -405,6 +405,7 @@ impl World {
             Kind::Cut
             | Kind::Flap
             | Kind::OneWay { .. }
+            | Kind::BrokenLink { .. }
             | Kind::Stall
             | Kind::Lag
             | Kind::Crawl
@@ -428,6 +429,7 @@ impl World {
             | Kind::Cut
             | Kind::Flap
             | Kind::OneWay { .. }
+            | Kind::BrokenLink { .. }
             | Kind::Lag
             | Kind::Crawl
             | Kind::Noise

@@ -75,8 +75,15 @@ impl SlotExecutor {
             }
             !is_busy
         };
+        let began = self.context.clock.roughly();
         let executed =
             self.execute_locally(operation, ReplyTo { out, grows: Some(&mut grows), details });
+        let took = self.context.clock.roughly().saturating_sub(began);
+        if !took.is_zero()
+            && let Some(log) = self.observers.slow_log.get()
+        {
+            log(&operation.run.args, took);
+        }
         if is_busy { ExecutionResult::MemoryBusy } else { executed }
     }
 

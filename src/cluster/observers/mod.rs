@@ -10,7 +10,8 @@ pub(super) mod field_expiry;
 mod removals;
 pub(super) mod wait_queues;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use crate::cluster::context::NodeContext;
 use crate::pubsub::Channels;
@@ -19,6 +20,9 @@ use event_log::EventLog;
 use field_expiry::FieldExpiryIndex;
 use removals::RemovalCounts;
 use wait_queues::WaitQueues;
+
+/// A function that receives the arguments of a command, and the time for which it ran.
+pub(crate) type SlowLogSink = Box<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
 
 /// The parts of a node that are told when keys change.
 pub(super) struct Observers {
@@ -31,6 +35,8 @@ pub(super) struct Observers {
     pub(super) removals: RemovalCounts,
     /// The pub/sub subscriptions of this node's clients.
     pub(super) channels: Arc<Channels>,
+    /// The slow log, for commands that this node executes for other nodes.
+    pub(super) slow_log: OnceLock<SlowLogSink>,
 }
 
 impl Observers {
@@ -41,6 +47,7 @@ impl Observers {
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
             channels: Arc::default(),
+            slow_log: OnceLock::new(),
         })
     }
 }

@@ -9,10 +9,12 @@ use crate::cluster::link::quorum::{AckCounter, PendingWrite};
 use crate::cluster::link::{Link, OutgoingGroup, ToDrive};
 use crate::cluster::view::View;
 use crate::config::AcksShortfall;
+use crate::limits::BUSY_WAIT_MAX;
 use crate::peer::wire::replication;
 use crate::resp::errors;
 use crate::store::{Shard, Store};
 use crate::types::Slot;
+use crate::types::level::Feature;
 
 use super::Replication;
 
@@ -74,7 +76,12 @@ impl Replication {
                 queue_for(&self.context.store, link, OutgoingGroup { acks, ..outgoing }, to_drive);
             }
         }
-        Some(PendingWrite::new(acks, self.context.op_timeout_for(items.max_bytes())))
+        let mut timeout = self.context.op_timeout_for(items.max_bytes());
+        if Feature::LivenessChecks.is_at(view.table.level.current) {
+            // The delivery gives up on a silent replica, so only a busy one uses this time.
+            timeout += BUSY_WAIT_MAX;
+        }
+        Some(PendingWrite::new(acks, timeout))
     }
 
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.

@@ -32,6 +32,7 @@ mod admission;
 mod exchange;
 mod facts;
 mod forming;
+mod heartbeats;
 mod joining;
 mod key_ring;
 mod level;
@@ -54,6 +55,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::GossipProfile;
 use crate::limits::MEMBER_COMMANDS_MAX;
 use crate::metrics::GossipMetrics;
+use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::wire::keys::KeyRingRecord;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
@@ -157,6 +159,8 @@ pub(crate) struct MembersParts {
     pub datagrams: Arc<dyn Datagrams>,
     /// The client for calls to peers.
     pub peers: Arc<dyn Peers>,
+    /// The source of requests for heartbeats, and of the answers to those of peers.
+    pub vitals: Arc<Vitals>,
     /// The resolver for seed names.
     pub resolver: Arc<dyn Resolve>,
     /// The gossip metrics.
@@ -424,5 +428,17 @@ impl Directory for Members {
 
     fn level(&self) -> u16 {
         self.table.borrow().level.current
+    }
+
+    fn relays(&self, node: NodeId) -> Vec<NodeId> {
+        let table = self.table();
+        // SWIM keeps a member alive while any other member reaches it.
+        let is_alive = |member: &&MemberInfo| member.state == MemberState::Alive;
+        if !table.get(node).as_ref().is_some_and(is_alive) {
+            return Vec::new();
+        }
+        let active =
+            table.members.iter().filter(is_alive).filter(|it| it.identity.phase == Phase::Active);
+        active.map(|it| it.identity.node).filter(|it| ![node, table.me].contains(it)).collect()
     }
 }

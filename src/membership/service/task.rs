@@ -24,7 +24,7 @@ use crate::peer::wire::keys::KeyRingRecord;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::{CallError, Caller};
 use crate::runtime::clock::sleep_until;
-use crate::runtime::tasks::Latch;
+use crate::runtime::tasks::{Executor, Latch};
 use crate::types::{
     ClusterFacts, Generation, Instant, MemberState, NodeId, NodeMeta, Phase, WallMillis,
 };
@@ -55,12 +55,12 @@ pub(crate) struct MemberService {
 
 impl MemberService {
     /// Starts the service's task on the current runtime.
-    pub(crate) fn start(self, parts: MembersParts) {
+    pub(crate) fn start(self, executor: &Executor, parts: MembersParts) {
         let Self { options, commands, publisher } = self;
         let (sender, outcomes) = mpsc::channel(MEMBER_CALLS_MAX);
         let tasks = parts.tasks.clone();
         let task = MembershipTask::new(options, parts, publisher, sender);
-        tasks.spawn("members", task.run(commands, outcomes));
+        tasks.spawn_on(executor, "members", task.run(commands, outcomes));
     }
 }
 
@@ -253,6 +253,7 @@ impl MembershipTask {
         let mut stop = self.parts.tasks.stop_signal();
         let clock = Arc::clone(&self.parts.clock);
         let datagrams = Arc::clone(&self.parts.datagrams);
+        let vitals = Arc::clone(&self.parts.vitals);
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         loop {
             self.handle_timers();
@@ -265,6 +266,7 @@ impl MembershipTask {
                 got = datagrams.receive(&mut buffer), if listening => {
                     self.handle_datagrams(got, &mut buffer);
                 }
+                nodes = vitals.next_requests() => self.request_heartbeats(nodes),
                 Some(outcome) = outcomes.recv() => self.handle_outcome(outcome),
                 Some(command) = commands.recv() => self.handle_command(command),
                 () = sleep_until(&*clock, wake) => {}
@@ -302,6 +304,7 @@ impl MembershipTask {
                 Ok((length, from)) => {
                     if let Some(datagram) = buffer.get_mut(..length) {
                         self.core.handle_packet(now, from, datagram);
+                        self.handle_heartbeat();
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,

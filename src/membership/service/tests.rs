@@ -235,7 +235,8 @@ impl World {
         let tasks = TaskGroup::new();
         let (members, service) = Members::prepare(options);
         front.0.set(members.clone()).unwrap();
-        service.start(MembersParts {
+        let parts = MembersParts {
+            vitals: Vitals::new(Arc::clone(&self.clock), &[]),
             clock: Arc::clone(&self.clock),
             randomness: self.randomness.clone(),
             datagrams: Arc::new(self.ether.bind(gossip)),
@@ -243,7 +244,8 @@ impl World {
             resolver: setup.names,
             metrics: GossipMetrics::unregistered(),
             tasks: tasks.clone(),
-        });
+        };
+        service.start(&crate::runtime::tasks::Executor::Caller, parts);
         Node { id, members, tasks, gossip }
     }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::heartbeat::Heartbeat;
 use foca::{Foca, Notification, Timer};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -196,6 +197,8 @@ pub struct Membership {
     pub(super) renewal_above: Option<Generation>,
     pub(super) notices: BTreeMap<NodeId, (Generation, Instant)>,
     transmits: VecDeque<Transmit>,
+    /// The last packet and its sender, if it was a heartbeat.
+    heartbeat: Option<(SocketAddr, Heartbeat)>,
     health: Health,
     incarnation: u16,
     pub(super) refutations: u64,
@@ -253,6 +256,7 @@ impl Membership {
             renewal_above: None,
             notices: BTreeMap::new(),
             transmits: VecDeque::new(),
+            heartbeat: None,
             health: Health::default(),
             incarnation: 0,
             refutations: 0,
@@ -287,6 +291,10 @@ impl Membership {
 
     /// Handles a decrypted packet.
     fn handle_opened(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
+        if let Some(heartbeat) = Heartbeat::decode(packet) {
+            self.heartbeat = Some((from, heartbeat));
+            return;
+        }
         let mut outbox = Outbox::default();
         let understood = self.swim.handle_data(packet, &mut outbox);
         self.packets_opened = self.packets_opened.saturating_add(1);
@@ -343,6 +351,22 @@ impl Membership {
         self.transmits.pop_front()
     }
 
+    /// Returns the last packet and its sender, if it was a heartbeat.
+    pub(crate) const fn poll_heartbeat(&mut self) -> Option<(SocketAddr, Heartbeat)> {
+        self.heartbeat.take()
+    }
+
+    pub(crate) fn send_heartbeat(&mut self, to: SocketAddr, heartbeat: Heartbeat) {
+        self.transmit(to, &heartbeat.encode());
+    }
+
+    fn transmit(&mut self, to: SocketAddr, packet: &[u8]) {
+        let bytes = self.sealer.seal(packet);
+        self.metrics.packets_sent.increment(1);
+        self.metrics.bytes_sent.increment(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
+        self.transmits.push_back(Transmit { to, bytes });
+    }
+
     /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
@@ -363,10 +387,7 @@ impl Membership {
 
     fn collect(&mut self, now: Instant, outbox: Outbox) {
         for (to, packet) in outbox.sends {
-            let bytes = self.sealer.seal(&packet);
-            self.metrics.packets_sent.increment(1);
-            self.metrics.bytes_sent.increment(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
-            self.transmits.push_back(Transmit { to, bytes });
+            self.transmit(to, &packet);
         }
         self.watch_health();
         for (timer, after) in outbox.timers {

@@ -38,6 +38,7 @@ mod engine;
 #[cfg(test)]
 mod golden;
 mod health;
+pub(crate) mod heartbeat;
 mod identity;
 mod member;
 mod merge;

@@ -27,6 +27,8 @@ use crate::types::text::escape_and_truncate;
 use super::connections::{Direction, RegisteredConnection};
 use super::endpoint::{close, refusal};
 use super::freshness::Freshness;
+use super::liveness::PeerTimer;
+use super::relay::RelayRequest;
 use super::stream::{self, ReadError};
 use super::{Context, answer, bulk};
 
@@ -190,6 +192,7 @@ struct AcceptedPeer {
     recv: RecvStream,
     from: Caller,
     purpose: Purpose,
+    protocol: u16,
 }
 
 /// Performs the TLS handshake and answers the hello. The error is the cause of the failure, as text
@@ -222,7 +225,12 @@ async fn handshake(context: &Arc<Context>, incoming: Incoming) -> Result<Accepte
     stream::write(&mut send, hello::encode(&ack).into())
         .await
         .map_err(|error| error.to_string())?;
-    Ok(AcceptedPeer { registered, send, recv, from, purpose: hello.purpose })
+    let from = if let Purpose::Relayed { node, generation, .. } = hello.purpose {
+        Caller { node, generation }
+    } else {
+        from
+    };
+    Ok(AcceptedPeer { registered, send, recv, from, purpose: hello.purpose, protocol })
 }
 
 fn check_hello(
@@ -241,25 +249,32 @@ fn check_hello(
 }
 
 async fn serve_connection(context: Arc<Context>, accepted: AcceptedPeer, serve: Arc<dyn Serve>) {
-    let AcceptedPeer { registered, send, recv, from, purpose } = accepted;
+    let AcceptedPeer { registered, send, recv, from, purpose, protocol } = accepted;
     match purpose {
-        Purpose::Lane => {
+        Purpose::Relay { to, is_bulk } => {
+            let request = RelayRequest { connection: registered.connection(), from, to, is_bulk };
+            Box::pin(request.serve(context, send, recv)).await;
+        }
+        Purpose::Lane | Purpose::Relayed { is_bulk: false, .. } => {
             let connection = registered.connection();
-            answer::serve_lane(&context, connection, send, recv, from, serve).await;
+            answer::LaneServer::new(&context, connection, from, serve, protocol)
+                .run(send, recv)
+                .await;
         }
         Purpose::Address => {
             let connection = registered.connection();
             // `Freshness` detects a request that was delayed in transit by comparing it with
             // earlier ones. This connection has only one request, so it never counts as delayed.
             let freshness = Freshness::new(REQUEST_STALE);
-            let answered =
-                answer::serve_stream(send, recv, from, &*serve, &*context.clock, &freshness);
+            let timer = PeerTimer::without_lane(&context, from.node);
+            let answered = answer::serve_stream(send, recv, from, &*serve, &timer, &freshness);
             if timeout(CALL_TIMEOUT, answered).await.is_ok() {
                 let _closed_or_late = timeout(LINGER, connection.closed()).await;
             }
         }
-        Purpose::Bulk => {
-            let (stream, pump) = bulk::pump(&context, registered, send, recv, Direction::In);
+        Purpose::Bulk | Purpose::Relayed { is_bulk: true, .. } => {
+            let (stream, pump) =
+                bulk::pump(&context, from.node, registered, send, recv, Direction::In);
             serve.serve_bulk(from, stream);
             pump.await;
         }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::io::AsyncReadExt;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::limits::{
     BATCH_TIME, DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX, LANE_PAYLOAD_MAX, LANE_READ_BUFFER,
@@ -23,12 +23,16 @@ use crate::limits::{
 };
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
 use crate::peer::{Caller, Serve, ServerAnswer};
-use crate::runtime::clock::{Clock, within};
+use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture};
+use crate::types::Instant;
+use crate::types::level::Feature;
 
 use super::Context;
 use super::endpoint::close;
 use super::freshness::{Freshness, Timeliness};
+use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
+use super::roll_call::RollCall;
 use super::stream::{self, ReadError};
 
 /// The minimum free space in the read buffer, so that few reads split a frame.
@@ -43,50 +47,23 @@ const DEFERRED_PER_TASK: usize = 64;
 /// The interval at which deferred answers are polled without a wake-up.
 const DEFERRED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves a lane until its connection ends.
-pub(super) async fn serve_lane(
-    context: &Arc<Context>,
-    connection: &Connection,
-    send: SendStream,
-    recv: RecvStream,
-    from: Caller,
-    serve: Arc<dyn Serve>,
-) {
-    let lane = LaneServer::new(context, connection, from, serve);
-    let error = tokio::select! {
-        biased;
-        error = lane.read_requests(recv) => error,
-        error = lane.write_answers(send) => error,
-        error = lane.accept_large_requests() => error,
-    };
-    if let ReadError::Frame(broken) = &error {
-        let reason = broken.to_string();
-        tracing::warn!(node = %from.node, reason, "peer broke the protocol");
-        connection.close(close::PROTOCOL, reason.as_bytes());
-    } else if matches!(error, ReadError::Stale) {
-        // A request is *stale* if it is too old to be executed. Its age is estimated as its delay
-        // minus the connection's *baseline*, the smallest recent delay on the connection. If the
-        // baseline is wrong, later requests would appear too old as well. So close the connection:
-        // the next one gets a new baseline.
-        tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
-        connection.close(close::DONE, b"stale");
-    } else {
-        tracing::debug!(node = %from.node, %error, "peer's lane ended");
-    }
-}
-
 /// Answers the single request of a dedicated stream, on that stream.
 pub(super) async fn serve_stream(
     mut send: SendStream,
     mut recv: RecvStream,
     from: Caller,
     serve: &dyn Serve,
-    clock: &dyn Clock,
+    timer: &PeerTimer,
     freshness: &Freshness,
 ) -> Result<(), ReadError> {
+    let clock = &timer.context.clock;
+    // An echo has no header. Returning ends the stream, which is the answer to it.
     let header = stream::read_header(&mut recv).await?;
-    let is_fresh = freshness.is_fresh(clock.now(), header.sent);
-    let request = stream::read_payload(&mut recv, header.payload_len).await?;
+    let now = clock.now();
+    let earlier = Instant::from_origin(now.since_origin().saturating_sub(REQUEST_STALE / 2));
+    let is_fresh = freshness.is_fresh(now, header.sent)
+        || timer.context.vitals.has_kept_waiting(from.node, earlier, now);
+    let request = stream::read_payload(timer, &mut recv, header.payload_len).await?;
     serve.wake(clock.now());
     if !is_fresh {
         return Err(ReadError::Stale);
@@ -101,11 +78,14 @@ pub(super) async fn serve_stream(
     };
     drop(request);
     let header = FrameHeader::answer(header.id, answer.len());
-    stream::write_frame(&mut send, header, answer).await
+    stream::write_frame(timer, &mut send, header, answer).await
 }
 
 /// The server side of one lane.
-struct LaneServer {
+pub(super) struct LaneServer {
+    timer: Arc<PeerTimer>,
+    /// Whether the caller answers roll calls.
+    has_roll_calls: bool,
     context: Arc<Context>,
     connection: Connection,
     from: Caller,
@@ -120,6 +100,8 @@ enum BufferRemainder {
     Incomplete,
     /// At least one complete request, which was not served because the batch ran out of time.
     MoreRequests,
+    /// A request that is past its budget, although the caller may still be waiting for it.
+    LateRequest,
 }
 
 /// The unsent answers. Outlives the lane while deferred answers are pending.
@@ -135,14 +117,23 @@ struct Outbox {
 }
 
 impl LaneServer {
-    fn new(
+    pub(super) fn new(
         context: &Arc<Context>,
         connection: &Connection,
         from: Caller,
         serve: Arc<dyn Serve>,
+        protocol: u16,
     ) -> Self {
         Self {
             context: Arc::clone(context),
+            timer: PeerTimer {
+                context: Arc::clone(context),
+                node: from.node,
+                lane: Some(connection.clone()),
+                write_turn: Semaphore::new(1).into(),
+            }
+            .into(),
+            has_roll_calls: Feature::LivenessChecks.is_at(protocol),
             connection: connection.clone(),
             from,
             serve,
@@ -151,9 +142,53 @@ impl LaneServer {
         }
     }
 
+    /// Serves the lane until its connection ends.
+    pub(super) async fn run(self, send: SendStream, recv: RecvStream) {
+        let Self { connection, from, .. } = &self;
+        let _noticed_by_the_first_write = send.set_priority(URGENT);
+        let error = tokio::select! {
+            biased;
+            error = self.read_requests(recv) => error,
+            error = self.write_answers(send) => error,
+            error = self.accept_large_requests() => error,
+        };
+        if let ReadError::Frame(broken) = &error {
+            let reason = broken.to_string();
+            tracing::warn!(node = %from.node, reason, "peer broke the protocol");
+            connection.close(close::PROTOCOL, reason.as_bytes());
+        } else if matches!(error, ReadError::Stale) {
+            // A request is *stale* if it is too old to be executed. Its age is estimated as its
+            // delay minus the connection's *baseline*, the smallest recent delay on the connection.
+            // If the baseline is wrong, later requests would appear too old as well. So close the
+            // connection: the next one gets a new baseline.
+            tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
+            connection.close(close::DONE, b"stale");
+        } else {
+            tracing::debug!(node = %from.node, %error, "peer's lane ended");
+        }
+    }
+
+    /// Asks the caller which requests it still waits for.
+    async fn call_roll(&self) -> Result<RollCall, ReadError> {
+        let clock = &*self.context.clock;
+        let mut roll = RollCall::ask(&self.connection, clock).await.ok_or(ReadError::CutOff)?;
+        let now = clock.now();
+        let is_recent = self.freshness.check(now, roll.stamp, SIGN_HOLDS / 2) == Timeliness::InTime;
+        if is_recent || self.context.vitals.has_kept_waiting(self.from.node, roll.valid_until, now)
+        {
+            roll.extend(now);
+        }
+        // If an answer that came at once seems late too, the baseline is wrong.
+        if !is_recent && roll.round_trip < SIGN_HOLDS / 4 {
+            return Err(ReadError::Stale);
+        }
+        Ok(roll)
+    }
+
     async fn read_requests(&self, mut recv: RecvStream) -> ReadError {
         let mut buffer = BytesMut::with_capacity(LANE_READ_BUFFER);
         let mut answers = BytesMut::new();
+        let mut roll = None;
         loop {
             if buffer.capacity() - buffer.len() < READ_SPACE_MIN {
                 buffer.reserve(LANE_READ_BUFFER);
@@ -164,13 +199,17 @@ impl LaneServer {
             }
             loop {
                 let mut later = Vec::new();
-                let served = self.serve_some(&mut buffer, &mut answers, &mut later);
+                let served = self.serve_some(&mut buffer, &mut answers, &mut later, roll.as_ref());
                 self.answer_later(later);
                 self.outbox.put(&mut answers);
                 match served {
                     Ok(BufferRemainder::Incomplete) => break,
                     // Let the other tasks of this thread run.
                     Ok(BufferRemainder::MoreRequests) => tokio::task::yield_now().await,
+                    Ok(BufferRemainder::LateRequest) => match self.call_roll().await {
+                        Ok(answer) => roll = Some(answer),
+                        Err(error) => return error,
+                    },
                     Err(error) => return error,
                 }
             }
@@ -184,6 +223,7 @@ impl LaneServer {
         buffer: &mut BytesMut,
         answers: &mut BytesMut,
         later: &mut Vec<DeferredAnswer>,
+        roll: Option<&RollCall>,
     ) -> Result<BufferRemainder, ReadError> {
         let received = self.context.clock.now();
         let mut now = received;
@@ -202,12 +242,19 @@ impl LaneServer {
             if count % READ_AHEAD_MAX == 1 && buffer.len() > header.frame_len() {
                 self.serve.prepare(&mut payloads(buffer).take(READ_AHEAD_MAX));
             }
-            let budget = header.budget.saturating_sub(now.saturating_since(received));
+
             let payload = buffer.get(HEADER_LEN..header.frame_len());
-            if let (Some(payload), FrameKind::Request) = (payload, header.kind)
-                && !budget.is_zero()
-            {
-                match self.freshness.check(now, header.sent, header.budget) {
+            if let (Some(payload), FrameKind::Request) = (payload, header.kind) {
+                let mut timeliness = self.freshness.check(now, header.sent, header.budget);
+                if timeliness != Timeliness::InTime && self.has_roll_calls {
+                    timeliness = match roll.and_then(|roll| roll.is_awaited(&header, now)) {
+                        Some(true) => Timeliness::InTime,
+                        Some(false) => Timeliness::Late,
+                        None => return Ok(BufferRemainder::LateRequest),
+                    };
+                }
+                let budget = header.budget.saturating_sub(now.saturating_since(received));
+                match timeliness {
                     Timeliness::InTime => {
                         let answer = self.serve.serve(self.from, payload, budget);
                         self.answer(header.id, answer, answers, later);
@@ -236,7 +283,7 @@ impl LaneServer {
                 encode_frame(FrameHeader::answer(id, answer.len()), &answer, answers);
             }
             ServerAnswer::Now(answer) => {
-                send_large(self.connection.clone(), id, answer, PendingGuard::new(&self.outbox));
+                send_large(Arc::clone(&self.timer), id, answer, PendingGuard::new(&self.outbox));
             }
             ServerAnswer::Later(answer) => {
                 later.push(DeferredAnswer { id, answer, guard: PendingGuard::new(&self.outbox) });
@@ -249,11 +296,11 @@ impl LaneServer {
     fn answer_later(&self, mut later: Vec<DeferredAnswer>) {
         while !later.is_empty() {
             let mut together = later.split_off(later.len().saturating_sub(DEFERRED_PER_TASK));
-            let connection = self.connection.clone();
+            let timer = Arc::clone(&self.timer);
             tasks::spawn("later answers", async move {
                 while !together.is_empty() {
                     let all = poll_fn(|context| {
-                        together.retain_mut(|later| later.poll(&connection, context).is_pending());
+                        together.retain_mut(|later| later.poll(&timer, context).is_pending());
                         if together.is_empty() { Poll::Ready(()) } else { Poll::Pending }
                     });
                     // A deferred answer checks its deadline only when it is polled, and sets no
@@ -291,10 +338,10 @@ impl LaneServer {
             };
             let from = self.from;
             let serve = Arc::clone(&self.serve);
-            let clock = Arc::clone(&self.context.clock);
+            let timer = Arc::clone(&self.timer);
             let freshness = Arc::clone(&self.freshness);
             tasks::spawn("large request", async move {
-                let served = serve_stream(send, recv, from, &*serve, &*clock, &freshness).await;
+                let served = serve_stream(send, recv, from, &*serve, &timer, &freshness).await;
                 if let Err(error) = served {
                     tracing::debug!(node = %from.node, %error, "large request was not answered");
                 }
@@ -323,13 +370,13 @@ struct DeferredAnswer {
 
 impl DeferredAnswer {
     /// Sends the answer if it is ready.
-    fn poll(&mut self, connection: &Connection, context: &mut Polling<'_>) -> Poll<()> {
+    fn poll(&mut self, timer: &Arc<PeerTimer>, context: &mut Polling<'_>) -> Poll<()> {
         let answer = ready!(self.answer.as_mut().poll(context));
         let outbox = &self.guard.0;
         if answer.len() <= LANE_PAYLOAD_MAX {
             outbox.put_one(FrameHeader::answer(self.id, answer.len()), &answer);
         } else {
-            send_large(connection.clone(), self.id, answer, PendingGuard::new(outbox));
+            send_large(Arc::clone(timer), self.id, answer, PendingGuard::new(outbox));
         }
         Poll::Ready(())
     }
@@ -337,11 +384,13 @@ impl DeferredAnswer {
 
 /// Sends an answer on a dedicated stream. A failure is not reported to the calling node, which sees
 /// a lost connection or a timeout.
-fn send_large(connection: Connection, id: u64, answer: Bytes, guard: PendingGuard) {
+fn send_large(timer: Arc<PeerTimer>, id: u64, answer: Bytes, guard: PendingGuard) {
     tasks::spawn("large answer", async move {
-        if let Ok(mut send) = connection.open_uni().await {
+        if let Some(lane) = &timer.lane
+            && let Ok(mut send) = lane.open_uni().await
+        {
             let header = FrameHeader::answer(id, answer.len());
-            if let Err(error) = stream::write_frame(&mut send, header, answer).await {
+            if let Err(error) = stream::write_frame(&timer, &mut send, header, answer).await {
                 tracing::debug!(%error, "large answer was not sent");
             }
         }

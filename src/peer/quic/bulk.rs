@@ -26,6 +26,7 @@ use super::accept::LINGER;
 use super::connections::{Direction, RegisteredConnection};
 use super::endpoint::{Dialer, Target, close};
 use super::freshness::{Freshness, stamp};
+use super::liveness::PeerTimer;
 use super::stream::{self, ReadError};
 
 /// The error code for aborting a half of a stream.
@@ -43,10 +44,10 @@ pub(super) async fn open(
 ) -> Result<BulkStream, CallError> {
     let unknown = || CallError::Unreachable("address is not known".to_owned());
     let address = context.directory.locate(to).ok_or_else(unknown)?;
-    let dialled =
-        dialer.dial(address, Target::Node(to), Purpose::Bulk, context.stretch(budget)).await?;
+    let direct = dialer.dial(address, Target::Node(to), Purpose::Bulk, context.stretch(budget));
+    let dialled = dialer.or_relayed(to, Purpose::Bulk, direct).await?;
     let (stream, pump) =
-        pump(&context, dialled.registered, dialled.send, dialled.recv, Direction::Out);
+        pump(&context, to, dialled.registered, dialled.send, dialled.recv, Direction::Out);
     context.tasks.spawn("bulk stream", pump);
     Ok(stream)
 }
@@ -54,6 +55,7 @@ pub(super) async fn open(
 /// Returns a bulk stream, and the future that transfers its messages.
 pub(super) fn pump(
     context: &Arc<Context>,
+    peer: NodeId,
     registered: RegisteredConnection,
     send: SendStream,
     recv: RecvStream,
@@ -61,10 +63,10 @@ pub(super) fn pump(
 ) -> (BulkStream, BoxFuture<'static, ()>) {
     let (outgoing, source) = mpsc::channel(BULK_QUEUE_MAX);
     let (sink, incoming) = mpsc::channel(BULK_QUEUE_MAX);
-    let context = Arc::clone(context);
+    let timer = PeerTimer::without_lane(context, peer);
     let pump = async move {
         let connection = registered.connection();
-        tokio::join!(send_all(connection, send, source), receive_all(&context, recv, sink));
+        tokio::join!(send_all(connection, send, source), receive_all(&timer, recv, sink));
         // Both directions are done. The side that opened the connection closes it first, so the
         // accepting side waits for that, for at most `LINGER`.
         if direction == Direction::In {
@@ -111,7 +113,8 @@ async fn send_all(
 
 /// Forwards received messages until the peer finishes or aborts its half. Aborts the stream on a
 /// stale message: one that was delayed by more than `BULK_STALE` after the sender read its content.
-async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender<Answer>) {
+async fn receive_all(timer: &PeerTimer, mut recv: RecvStream, sink: mpsc::Sender<Answer>) {
+    let context = &timer.context;
     let freshness = Freshness::new(BULK_STALE);
     loop {
         let message = tokio::select! {
@@ -120,7 +123,7 @@ async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender
                 let _already_closed = recv.stop(ABORTED);
                 return;
             }
-            message = read_message(&mut recv) => message,
+            message = read_message(timer, &mut recv) => message,
         };
         let message = match message {
             Ok(Some((sent, _))) if !freshness.is_fresh(context.clock.now(), sent) => {
@@ -141,7 +144,10 @@ async fn receive_all(context: &Context, mut recv: RecvStream, sink: mpsc::Sender
 }
 
 /// Reads the next message and its sender's clock; `None` at the end of the half.
-async fn read_message(recv: &mut RecvStream) -> Result<Option<(u32, Bytes)>, ReadError> {
+async fn read_message(
+    timer: &PeerTimer,
+    recv: &mut RecvStream,
+) -> Result<Option<(u32, Bytes)>, ReadError> {
     let mut head = [0; HEAD_LEN];
     match recv.read_exact(&mut head).await {
         Ok(()) => {}
@@ -153,6 +159,6 @@ async fn read_message(recv: &mut RecvStream) -> Result<Option<(u32, Bytes)>, Rea
     if length > BULK_MESSAGE_MAX {
         return Err(ReadError::CutOff);
     }
-    let message = stream::read_payload(recv, length).await?;
+    let message = stream::read_payload(timer, recv, length).await?;
     Ok(Some((u32::from_le_bytes(sent), message)))
 }

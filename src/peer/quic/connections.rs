@@ -181,13 +181,16 @@ impl Connections {
 
     /// Returns the traffic since the previous call, and closes the *silent* connections: those on
     /// which this node has sent data and then received nothing for several seconds.
-    pub(super) fn collect(&self, now: Instant) -> Traffic {
+    /// A connection stays if `is_busy` says that either end is too busy to read it.
+    pub(super) fn collect(&self, now: Instant, is_busy: impl Fn(NodeId) -> bool) -> Traffic {
         let mut registry = lock(&self.registry);
         let mut traffic = std::mem::take(&mut registry.by_closed);
         for entry in registry.open.values_mut() {
             let stats = entry.connection.stats();
             let sent = stats.frame_tx.stream + stats.frame_tx.ping;
-            if entry.silence.is_silent(now, sent, stats.udp_rx.datagrams) {
+            let is_silent = entry.silence.is_silent(now, sent, stats.udp_rx.datagrams);
+            let is_excused = entry.silence.is_waiting() && is_busy(entry.node);
+            if is_silent && !is_excused {
                 tracing::debug!(node = %entry.node, "silent connection closed");
                 entry.connection.close(close::DONE, b"no acknowledgement");
             }

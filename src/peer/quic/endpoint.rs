@@ -23,6 +23,7 @@ use crate::peer::{CallError, Caller};
 use crate::runtime::clock::SharedClock;
 use crate::runtime::net::outgoing_address;
 use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::Executor;
 use crate::tls::{self, Credentials, Side, describe_alert, seed_server_name};
 use crate::types::NodeId;
 use crate::types::text::escape_and_truncate;
@@ -243,7 +244,7 @@ pub(super) struct OutgoingConnection {
     pub(super) registered: RegisteredConnection,
     pub(super) send: SendStream,
     pub(super) recv: RecvStream,
-    /// The authenticated peer.
+    /// The authenticated peer, which is the relay if there is one.
     pub(super) peer: Caller,
 }
 
@@ -256,7 +257,9 @@ impl OutgoingConnection {
 /// A client endpoint, which runs on the thread that created it.
 pub(super) struct Dialer {
     endpoint: Endpoint,
-    context: Arc<Context>,
+    pub(super) context: Arc<Context>,
+    /// The thread of the endpoint, which also runs its lanes.
+    pub(super) executor: Executor,
     lane_dials: Semaphore,
 }
 
@@ -273,7 +276,12 @@ impl Dialer {
         let socket = context.net.bind_quic(address, UDP_BUFFER)?.socket;
         let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new_with_abstract_socket(config, None, socket, runtime)?;
-        Ok(Self { endpoint, context, lane_dials: Semaphore::new(LANE_DIALS_MAX) })
+        Ok(Self {
+            endpoint,
+            context,
+            executor: Executor::current(),
+            lane_dials: Semaphore::new(LANE_DIALS_MAX),
+        })
     }
 
     /// Closes every connection of this endpoint.
@@ -344,7 +352,13 @@ impl Dialer {
             Target::Anyone => seed_server_name(cluster),
         };
         let mut config = ClientConfig::clone(&self.context.client.load());
-        if purpose != Purpose::Lane {
+        let is_lane = matches!(
+            purpose,
+            Purpose::Lane
+                | Purpose::Relay { is_bulk: false, .. }
+                | Purpose::Relayed { is_bulk: false, .. }
+        );
+        if !is_lane {
             config.transport_config(Arc::clone(&self.context.keep_alive_settings));
         }
         let connecting = self
@@ -406,7 +420,9 @@ impl Context {
     pub(super) fn protocols_for(&self, purpose: Purpose) -> Protocols {
         match purpose {
             Purpose::Address => self.protocols,
-            Purpose::Lane | Purpose::Bulk => self.protocols.at_level(self.directory.level()),
+            Purpose::Lane | Purpose::Bulk | Purpose::Relay { .. } | Purpose::Relayed { .. } => {
+                self.protocols.at_level(self.directory.level())
+            }
         }
     }
 

@@ -74,6 +74,12 @@ impl InFlight {
         earliest
     }
 
+    /// Returns the ids of the calls in flight.
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        let used = (0u64..).zip(&self.entries).filter(|(_, entry)| entry.call.is_some());
+        used.map(|(index, entry)| u64::from(entry.uses) << 32 | index)
+    }
+
     /// Removes all calls.
     pub(super) fn drain(&mut self) -> Vec<Waiter> {
         let mut all = Vec::new();

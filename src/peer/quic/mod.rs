@@ -25,19 +25,23 @@
 //! - `handshake_times`: the timeouts of handshakes under overload.
 //! - `pool`, `lane`, `in_flight`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
+//! - `liveness`, `roll_call`: waiting for a busy peer.
+//! - `relay`: connections around a broken link.
 //! - `bulk`: bulk streams.
 //! - `stream`, `freshness`: whole messages on a stream, and the detection of messages that arrive
 //!   too late.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use thiserror::Error;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::metrics::TransportMetrics;
+use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::{CallError, Caller, Directory, Peers};
 use crate::runtime::beat;
@@ -46,6 +50,7 @@ use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{Latch, TaskGroup};
 use crate::tls::{self, ConfigError, Credentials, IdentityError, Possession, Proof, Secret};
+use crate::types::level::Feature;
 use crate::types::{ClusterName, NodeId, WallMillis};
 
 mod accept;
@@ -57,7 +62,10 @@ mod freshness;
 mod handshake_times;
 mod in_flight;
 mod lane;
+mod liveness;
 mod pool;
+mod relay;
+mod roll_call;
 mod silence;
 mod stream;
 #[cfg(test)]
@@ -98,6 +106,8 @@ pub(crate) struct TransportOptions {
     pub credentials: Option<Credentials>,
     /// The source of peer addresses.
     pub directory: Arc<dyn Directory>,
+    /// The source of heartbeats.
+    pub vitals: Arc<Vitals>,
     /// The node's clock.
     pub clock: SharedClock,
     /// The node's randomness. In a simulation it also seeds QUIC.
@@ -183,8 +193,17 @@ struct Context {
     possession: Possession,
     connections: Connections,
     handshake_times: HandshakeTimes,
+    vitals: Arc<Vitals>,
+    relay_dials: Semaphore,
     /// A latch that is released when the transport closes.
     closed: Latch,
+}
+
+impl Context {
+    /// Returns whether the cluster level has heartbeats, roll calls and relays.
+    fn checks_liveness(&self) -> bool {
+        Feature::LivenessChecks.is_at(self.directory.level())
+    }
 }
 
 /// A node's QUIC transport: its peer port, and the lanes of its threads.
@@ -241,6 +260,8 @@ impl Transport {
             possession,
             connections: Connections::default(),
             handshake_times: HandshakeTimes::default(),
+            vitals: options.vitals,
+            relay_dials: Semaphore::new(relay::RELAY_DIALS_MAX),
             closed: Latch::new(),
         });
         let lanes = if options.lanes == 0 { LANES_DEFAULT } else { options.lanes };
@@ -371,6 +392,13 @@ impl Transport {
         stats.into_values().collect()
     }
 
+    /// Returns the peers that a lane reaches through a relay.
+    pub(crate) fn relayed_peers(&self) -> BTreeSet<NodeId> {
+        let pools = self.lock();
+        let loads = pools.iter().flat_map(|(_, pool)| pool.loads());
+        loads.filter_map(|(node, load)| load.relay.and(Some(node))).collect()
+    }
+
     /// Fails all calls, closes all connections and notifies the peers. Later calls fail.
     pub(crate) async fn close(&self) {
         self.context.closed.open();
@@ -397,9 +425,14 @@ impl Transport {
             }
         }
         metrics.connections.set(as_gauge(self.context.connections.len()));
+        metrics.relayed.set(as_gauge(self.relayed_peers().len()));
         metrics.in_flight.set(as_gauge(in_flight));
         metrics.queued_bytes.set(as_gauge(queued));
-        let traffic = self.context.connections.collect(self.context.clock.now());
+        let is_busy = |node| {
+            self.context.was_busy(node, 2 * OBSERVE_EVERY)
+                || self.context.vitals.shard_delay() >= OBSERVE_EVERY
+        };
+        let traffic = self.context.connections.collect(self.context.clock.now(), is_busy);
         metrics.lost_packets.increment(traffic.lost_packets);
         metrics.congestion_events.increment(traffic.congestion_events);
         metrics.bytes_sent.increment(traffic.bytes_sent);

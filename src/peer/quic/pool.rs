@@ -20,6 +20,7 @@ use crate::types::NodeId;
 use super::endpoint::{Dialer, Target, close};
 use super::freshness::stamp;
 use super::lane::{Lane, Load};
+use super::liveness::PeerTimer;
 use super::{Context, bulk, stream};
 
 /// One thread's lanes. The pool's QUIC endpoints run on the runtime that created the pool.
@@ -100,7 +101,9 @@ impl Peers for Pool {
             let now = context.clock.now();
             let left = deadline.saturating_since(now);
             let sent = stamp(now);
-            let exchange = stream::exchange(&mut send, &mut recv, left, sent, request).await;
+            let timer = PeerTimer::without_lane(&context, peer.node);
+            let exchange =
+                stream::exchange(&timer, &mut send, &mut recv, left, sent, request).await;
             connection.close(close::DONE, b"");
             Ok((peer, exchange?))
         })

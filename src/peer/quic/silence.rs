@@ -24,6 +24,11 @@ pub(super) struct SilenceDetector {
 }
 
 impl SilenceDetector {
+    /// Returns whether sent data is unacknowledged.
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.waiting_since.is_some()
+    }
+
     /// Records the numbers of `sent` frames that need an acknowledgement, and of `received`
     /// datagrams. Returns whether the peer has been silent for too long.
     ///

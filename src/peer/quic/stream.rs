@@ -9,15 +9,16 @@
 
 use std::time::Duration;
 
+use super::liveness::PeerTimer;
 use bytes::{Bytes, BytesMut};
 use quinn::{ConnectionError, ReadExactError, RecvStream, SendStream, WriteError};
 use thiserror::Error;
-use tokio::time::timeout;
 
 use crate::limits::{CALL_PAYLOAD_MAX, TRANSFER_STALL};
 use crate::peer::CallError;
 use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
 use crate::peer::wire::hello::{self, HelloRefusal};
+use crate::runtime::tasks::requeue;
 use crate::types::text::escape_and_truncate;
 
 /// The maximum size of one read from a stream.
@@ -89,15 +90,19 @@ pub(super) async fn read_hello(recv: &mut RecvStream) -> Result<Vec<u8>, ReadErr
 }
 
 /// Reads exactly `length` bytes. There is no time limit as long as bytes keep arriving.
-pub(super) async fn read_payload(recv: &mut RecvStream, length: usize) -> Result<Bytes, ReadError> {
+pub(super) async fn read_payload(
+    timer: &PeerTimer,
+    recv: &mut RecvStream,
+    length: usize,
+) -> Result<Bytes, ReadError> {
     let mut payload = BytesMut::new();
     loop {
         let missing = length.saturating_sub(payload.len());
         if missing == 0 {
             return Ok(payload.freeze());
         }
-        let chunk = timeout(TRANSFER_STALL, recv.read_chunk(missing.min(CHUNK), true));
-        let chunk = chunk.await.map_err(|_| ReadError::Stalled)??.ok_or(ReadError::CutOff)?;
+        let chunk = timer.within(TRANSFER_STALL, recv.read_chunk(missing.min(CHUNK), true));
+        let chunk = chunk.await.ok_or(ReadError::Stalled)??.ok_or(ReadError::CutOff)?;
         if chunk.bytes.len() == length {
             return Ok(chunk.bytes);
         }
@@ -114,18 +119,22 @@ pub(super) async fn read_header(recv: &mut RecvStream) -> Result<FrameHeader, Re
 
 /// Writes a frame on a stream of its own, and ends the stream.
 pub(super) async fn write_frame(
+    timer: &PeerTimer,
     send: &mut SendStream,
     header: FrameHeader,
     payload: Bytes,
 ) -> Result<(), ReadError> {
     let mut head = BytesMut::with_capacity(HEADER_LEN);
     header.encode(&mut head);
-    let mut chunks = [head.freeze(), payload];
-    let mut left = &mut chunks[..];
-    while !left.iter().all(Bytes::is_empty) {
-        let written = timeout(TRANSFER_STALL, send.write_chunks(left));
-        let whole = written.await.map_err(|_| ReadError::Stalled)??.chunks;
-        left = left.get_mut(whole..).unwrap_or_default();
+    let starts = (0..payload.len()).step_by(CHUNK);
+    let pieces = starts.map(|at| payload.slice(at..at.saturating_add(CHUNK).min(payload.len())));
+    for piece in std::iter::once(head.freeze()).chain(pieces) {
+        // All streams of a connection share its window. With many writers waiting for it, small
+        // calls would rarely get a part.
+        let _turn = timer.write_turn.acquire().await;
+        requeue().await;
+
+        timer.within(TRANSFER_STALL, send.write_chunk(piece)).await.ok_or(ReadError::Stalled)??;
     }
     let _already_ended = send.finish();
     Ok(())
@@ -135,6 +144,7 @@ pub(super) async fn write_frame(
 /// to the start of the answer. `sent` is this node's monotonic clock in milliseconds, for the
 /// frame's header.
 pub(super) async fn exchange(
+    timer: &PeerTimer,
     send: &mut SendStream,
     recv: &mut RecvStream,
     budget: Duration,
@@ -142,20 +152,20 @@ pub(super) async fn exchange(
     request: Bytes,
 ) -> Result<Bytes, CallError> {
     let header = FrameHeader::request(0, budget, sent, request.len());
-    write_frame(send, header, request).await?;
+    write_frame(timer, send, header, request).await?;
     // The write returns when QUIC has buffered the request, so up to one flow control window of it
     // may still be in transit. The budget therefore starts only when the peer has received it all,
     // or after `TRANSFER_STALL` at the latest.
     let late = async {
-        let _arrived_or_lost = timeout(TRANSFER_STALL, send.stopped()).await;
-        tokio::time::sleep(budget).await;
+        let _arrived_or_lost = timer.within(TRANSFER_STALL, send.stopped()).await;
+        timer.within(budget, std::future::pending::<()>()).await;
     };
     let header = tokio::select! {
         biased;
         header = read_header(recv) => header?,
         () = late => return Err(CallError::TimedOut),
     };
-    Ok(read_payload(recv, header.payload_len).await?)
+    Ok(read_payload(timer, recv, header.payload_len).await?)
 }
 
 /// Converts the error of a call on a dedicated stream. The request may have arrived, so the result

@@ -78,6 +78,22 @@ pub enum Purpose {
     Bulk,
     /// One call to an address, regardless of the node that listens there.
     Address,
+    /// A lane or bulk stream that the listener is to relay. Since level 3.
+    Relay {
+        /// The target.
+        to: NodeId,
+        /// Whether it is a bulk stream.
+        is_bulk: bool,
+    },
+    /// A lane or bulk stream that the dialler relays for another node. Since level 3.
+    Relayed {
+        /// The node whose connection it is.
+        node: NodeId,
+        /// That node's generation.
+        generation: Generation,
+        /// Whether it is a bulk stream.
+        is_bulk: bool,
+    },
 }
 
 /// The dialler's first message.

@@ -250,6 +250,13 @@ impl<B: Backend> RequestContext<'_, B> {
 }
 
 impl Server {
+    /// Adds a command that this node has executed for another node to the slow log, if it was slow.
+    pub(crate) fn log_proxied(&self, args: &[&[u8]], took: Duration) {
+        if self.slow.is_slow(took) {
+            self.slow.add(self.clock.wall(), took, args, "peer".to_owned(), Vec::new());
+        }
+    }
+
     /// Adds a command of `client` to the slow log.
     fn log_slow(&self, args: &[&[u8]], took: Duration, client: &Client) {
         let address = client.from().to_string();

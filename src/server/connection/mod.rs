@@ -14,6 +14,10 @@
 //!
 //! All replies of the batch are then sent in one write.
 //!
+//! Once a batch waits for other nodes, each further group needs a share of the node's *pipeline
+//! window*. Without one the batch ends, and the connection reads nothing until its replies arrive.
+//! The first group needs no share, so no client waits for the window.
+//!
 //! In reading order:
 //!
 //! - `io` reads from the socket and writes to it, and `requests` parses the input.
@@ -44,6 +48,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::SemaphorePermit;
 
 use crate::cluster::{OperationOutcome, outcome_of};
 use crate::command::{CommandSpec, Flags, Runs};
@@ -338,6 +343,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut consumed = 0;
         let mut last = None;
         let mut next = NextStep::Run;
+        let mut shares = None;
         for _group in 0..limits::BATCH_REQUESTS_MAX / limits::READ_AHEAD_MAX {
             let db = self.session.db;
             let input = &self.io.input;
@@ -368,6 +374,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 || self.is_full()
                 || last.is_some_and(ends_batch)
                 || self.is_overdue()
+                || self.replies.awaits_peers() && !self.take_window_share(&mut shares)
             {
                 break;
             }
@@ -385,6 +392,16 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.session.publish(&self.client);
         }
         next
+    }
+
+    /// Adds a share of the pipeline window to `shares`. Returns `false` if the window is full.
+    fn take_window_share(&self, shares: &mut Option<SemaphorePermit<'a>>) -> bool {
+        let Ok(share) = self.server.pipeline_window.try_acquire() else { return false };
+        match shares {
+            Some(shares) => shares.merge(share),
+            None => *shares = Some(share),
+        }
+        true
     }
 
     /// Adds long waits for key locks to the slow log, and counts the errors among the replies that

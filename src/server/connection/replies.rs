@@ -225,6 +225,11 @@ impl Replies {
         self.waiting.is_empty()
     }
 
+    /// Returns whether a reply or the acknowledgement of a write is in flight.
+    pub(super) const fn awaits_peers(&self) -> bool {
+        !self.waiting.is_empty() || !self.writes.is_empty()
+    }
+
     /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
     /// `max` bytes. Meanwhile it calls `holds` with the total size of the replies received so far.
     pub(super) async fn await_all(

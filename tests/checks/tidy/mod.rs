@@ -60,7 +60,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("peer/wire", &["types", "limits", "resp", "command"]),
     ("usage", &["types", "ring", "peer/wire"]),
     ("membership/swim", &["types", "limits", "config", "metrics", "audit"]),
-    ("peer", &["types", "limits", "peer/wire", "runtime/tasks"]),
+    ("peer", &["types", "limits", "peer/wire", "runtime/clock", "runtime/tasks"]),
     ("membership/service", &[VOCABULARY, "membership/swim", "peer/wire", "peer"]),
     ("pubsub", &["types", "limits", "runtime/tasks", "resp", "command", "peer/wire"]),
     (

@@ -73,7 +73,7 @@ impl Simulation {
             let view = shared.view();
             let held = Slot::all().filter(|slot| view.placement.holds(*node, *slot));
             held.for_each(|slot| {
-                shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC
+                shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
             });
             shared.roles.reports().changed();
         }

@@ -6,6 +6,7 @@ use quinn::{Connection, RecvStream};
 
 use crate::peer::CallError;
 use crate::peer::quic::freshness::stamp;
+use crate::peer::quic::liveness::PeerTimer;
 use crate::peer::quic::stream::{self, ReadError};
 use crate::peer::wire::frame::FrameHeader;
 
@@ -16,13 +17,14 @@ impl Lane {
     pub(super) async fn large_call(self: Arc<Self>, connection: Connection, call: QueuedCall) {
         let budget = call.deadline.saturating_since(self.context.clock.now());
         let sent = stamp(self.context.clock.now());
+        let timer = self.timer(&connection);
         let exchange = async {
-            let streams = tokio::time::timeout(budget, connection.open_bi());
+            let streams = timer.within(budget, connection.open_bi());
             let (mut send, mut recv) = match streams.await {
-                Ok(opened) => opened.map_err(|_| CallError::Lost)?,
-                Err(_) => return Err(unsent()),
+                Some(opened) => opened.map_err(|_| CallError::Lost)?,
+                None => return Err(unsent()),
             };
-            stream::exchange(&mut send, &mut recv, budget, sent, call.payload).await
+            stream::exchange(&timer, &mut send, &mut recv, budget, sent, call.payload).await
         };
         let outcome = exchange.await;
         self.lock().large -= 1;
@@ -47,9 +49,10 @@ impl Lane {
                 Err(error) => return error.into(),
             };
             let lane = Arc::clone(self);
+            let timer = self.timer(connection);
             self.context.tasks.spawn("large answer", async move {
                 if let Ok(header) = stream::read_header(&mut recv).await {
-                    lane.read_large_answer(header, recv).await;
+                    lane.read_large_answer(&timer, header, recv).await;
                 }
             });
         }
@@ -57,7 +60,12 @@ impl Lane {
 
     /// Reads an answer from a dedicated stream. Once the answer has begun to arrive, the call's
     /// deadline no longer applies.
-    async fn read_large_answer(&self, header: FrameHeader, mut recv: RecvStream) {
+    async fn read_large_answer(
+        &self,
+        timer: &PeerTimer,
+        header: FrameHeader,
+        mut recv: RecvStream,
+    ) {
         let waiter = {
             let mut state = self.lock();
             let waiter = state.in_flight.remove(header.id);
@@ -66,7 +74,7 @@ impl Lane {
         };
         // The call has already timed out or failed. Dropping the stream stops the transfer.
         let Some(waiter) = waiter else { return };
-        let outcome = stream::read_payload(&mut recv, header.payload_len).await;
+        let outcome = stream::read_payload(timer, &mut recv, header.payload_len).await;
         self.lock().arriving -= 1;
         let _caller_may_have_gone = waiter.send(outcome.map_err(CallError::from));
     }

@@ -15,21 +15,25 @@
 //! out before it is written is *certainly* not executed.
 
 mod large;
+mod route;
+mod timeouts;
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::io::AsyncReadExt;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::limits::{
-    CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX,
-    LANE_READ_BUFFER, LARGE_CALLS_MAX, REQUEST_STALE,
+    BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
+    LANE_QUEUED_MAX, LANE_READ_BUFFER, LARGE_CALLS_MAX, REQUEST_STALE,
 };
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
+use crate::peer::wire::hello::Purpose;
 use crate::peer::{Call, CallError};
 use crate::runtime::clock::sleep_until;
 use crate::types::{Instant, NodeId};
@@ -38,6 +42,7 @@ use super::Context;
 use super::endpoint::{Dialer, OutgoingConnection, close};
 use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
+use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::stream::ReadError;
 
 /// A lane without a call for this long is closed. The time is long because the rounds of a large,
@@ -51,12 +56,6 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// The longest backoff after a failed dial.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-
-/// The shortest interval between two sweeps for expired calls.
-const SWEEP_MIN: Duration = Duration::from_millis(1);
-
-/// The sweep's sleep time when no call is pending. A new call wakes it.
-const SWEEP_NEVER: Duration = Duration::from_hours(1);
 
 /// The extra budget that a call gets for each call pending before it. A busy peer answers late, but
 /// must not be treated as unresponsive.
@@ -81,10 +80,23 @@ pub(super) struct Lane {
     work: Notify,
     /// Notified when a call's deadline is before the next sweep.
     earlier_deadline: Notify,
+    /// Notified when calls have expired because the peer is silent.
+    silent: Notify,
+    /// Whether the lane is to stop writing, because it has a successor.
+    is_moving: AtomicBool,
+    write_turn: Arc<Semaphore>,
 }
 
 struct State {
     phase: Phase,
+    /// The connection, while the lane is up.
+    connection: Option<Connection>,
+    /// The member through which that connection leads.
+    relay: Option<NodeId>,
+    /// A better connection, to which the lane moves after its current write.
+    successor: Option<OutgoingConnection>,
+    /// The time until which the peer relies on the answer to its last roll call.
+    promised_until: Instant,
     waiting: VecDeque<QueuedCall>,
     /// The queued payload bytes, excluding large calls.
     waiting_bytes: usize,
@@ -126,12 +138,17 @@ struct QueuedCall {
 pub(super) struct Load {
     pub(super) in_flight: usize,
     pub(super) queued_bytes: usize,
+    pub(super) relay: Option<NodeId>,
 }
 
 impl Lane {
     pub(super) fn new(node: NodeId, context: Arc<Context>, dialer: Arc<Dialer>) -> Self {
         let state = State {
             phase: Phase::Idle,
+            connection: None,
+            relay: None,
+            successor: None,
+            promised_until: Instant::default(),
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             in_flight: InFlight::default(),
@@ -143,7 +160,17 @@ impl Lane {
             dial_error: None,
         };
         let state = Mutex::new(state);
-        Self { node, context, dialer, state, work: Notify::new(), earlier_deadline: Notify::new() }
+        Self {
+            node,
+            context,
+            dialer,
+            state,
+            work: Notify::new(),
+            earlier_deadline: Notify::new(),
+            silent: Notify::new(),
+            is_moving: AtomicBool::new(false),
+            write_turn: Semaphore::new(1).into(),
+        }
     }
 
     /// Starts a call. On return, the call is either queued or has already failed.
@@ -193,7 +220,7 @@ impl Lane {
         state.push(call);
         drop(state);
         if start {
-            self.context.tasks.spawn("peer lane", Arc::clone(self).run());
+            self.context.tasks.spawn_on(&self.dialer.executor, "peer lane", Arc::clone(self).run());
         } else {
             if first {
                 self.work.notify_one();
@@ -214,7 +241,7 @@ impl Lane {
 
     pub(super) fn load(&self) -> Load {
         let state = self.lock();
-        Load { in_flight: state.pending(), queued_bytes: state.waiting_bytes }
+        Load { in_flight: state.pending(), queued_bytes: state.waiting_bytes, relay: state.relay }
     }
 
     /// Returns the error of the latest dial, if it failed.
@@ -246,18 +273,21 @@ impl Lane {
     async fn connect(self: &Arc<Self>) {
         loop {
             let first = self.context.connections.next();
+            let dial = Box::pin(self.dialer.or_relayed(self.node, Purpose::Lane, self.dial()));
             let dialled = tokio::select! {
                 biased;
-                dialled = self.dial() => dialled,
+                dialled = dial => dialled,
                 dialled = Box::pin(self.dial_back(first)) => dialled,
             };
             match dialled {
-                Ok(dialled) => {
-                    self.came_up();
-                    let connection = dialled.connection().clone();
-                    self.work(&connection, dialled.send, dialled.recv).await;
-                    connection.close(close::DONE, b"");
-                    drop(dialled.registered);
+                Ok(mut dialled) => {
+                    while let Some(successor) = self.work(dialled).await {
+                        dialled = successor;
+                    }
+                }
+                // A busy peer completes no handshake. The queued calls keep waiting for it.
+                Err(CallError::Unreachable(_)) if self.context.was_busy(self.node, SIGN_HOLDS) => {
+                    tokio::time::sleep(BACKOFF_MIN).await;
                 }
                 Err(error) => self.back_off(error, first).await,
             }
@@ -283,12 +313,18 @@ impl Lane {
         self.dial().await
     }
 
-    fn came_up(&self) {
+    fn came_up(&self, connection: &Connection, relay: Option<NodeId>) {
         let mut state = self.lock();
+        state.connection = Some(connection.clone());
+        state.relay = relay;
         state.phase = Phase::Up;
         state.failures = 0;
         state.dial_error = None;
-        tracing::debug!(node = %self.node, "lane came up");
+        if let Some(relay) = relay {
+            tracing::warn!(node = %self.node, %relay, "link to a peer is broken: using a relay");
+        } else {
+            tracing::debug!(node = %self.node, "lane came up");
+        }
     }
 
     /// Fails the queued calls and backs off. The backoff ends early if the peer dials this node
@@ -319,31 +355,58 @@ impl Lane {
         }
     }
 
-    /// Fails the calls in flight as lost. Returns `true` and becomes idle if no call is queued;
-    /// otherwise the lane is dialled again.
+    /// Returns `true` and becomes idle if no call is queued; otherwise the lane is dialled again.
     fn reset_after_disconnect(&self) -> bool {
-        let (lost, idle) = {
-            let mut state = self.lock();
-            let idle = state.waiting.is_empty();
-            state.phase = if idle { Phase::Idle } else { Phase::Dialling };
-            (state.in_flight.drain(), idle)
-        };
-        for waiter in lost {
-            end(waiter, CallError::Lost);
-        }
+        let mut state = self.lock();
+        let idle = state.waiting.is_empty();
+        state.phase = if idle { Phase::Idle } else { Phase::Dialling };
+        state.connection = None;
+        state.relay = None;
         idle
     }
 
-    /// Carries calls and answers until the connection is lost or idle for too long.
-    async fn work(self: &Arc<Self>, connection: &Connection, send: SendStream, recv: RecvStream) {
-        let error = tokio::select! {
+    /// Carries calls and answers until the connection is lost, idle for too long, or replaced.
+    /// Returns the replacement.
+    async fn work(self: &Arc<Self>, dialled: OutgoingConnection) -> Option<OutgoingConnection> {
+        let connection = dialled.connection().clone();
+        let OutgoingConnection { registered, mut send, recv, peer } = dialled;
+        let relay = (peer.node != self.node).then_some(peer.node);
+        self.came_up(&connection, relay);
+        let mut receiving = Box::pin(Arc::clone(self).receive(connection.clone(), recv));
+
+        let ended = tokio::select! {
+            biased;
+            error = &mut receiving => Err(error),
+            flushed = self.write_calls(&connection, &mut send) => flushed,
+            error = Box::pin(self.watch_route(&connection, relay)) => Err(error),
+            () = self.idle_timeout() => Err(ReadError::CutOff),
+        };
+        if let Err(error) = ended {
+            tracing::debug!(node = %self.node, %error, "lane ended");
+            connection.close(close::DONE, b"");
+            let lost = self.lock().in_flight.drain();
+            for waiter in lost {
+                end(waiter, CallError::Lost);
+            }
+        } else {
+            // Deferred answers still arrive on the replaced connection.
+            self.context.tasks.spawn("replaced lane", async move {
+                let _lost_or_done = tokio::time::timeout(BUSY_WAIT_MAX, receiving).await;
+                registered.connection().close(close::DONE, b"");
+                drop(send);
+            });
+        }
+        self.is_moving.store(false, Ordering::Relaxed);
+        self.lock().successor.take()
+    }
+
+    async fn receive(self: Arc<Self>, connection: Connection, recv: RecvStream) -> ReadError {
+        tokio::select! {
             biased;
             error = self.read_answers(recv) => error,
-            error = self.write_calls(connection, send) => error,
-            error = self.accept_large_answers(connection) => error,
-            () = self.idle_timeout() => return,
-        };
-        tracing::debug!(node = %self.node, %error, "lane was lost");
+            error = self.accept_large_answers(&connection) => error,
+            error = self.answer_roll_calls(&connection) => error,
+        }
     }
 
     async fn read_answers(&self, mut recv: RecvStream) -> ReadError {
@@ -386,13 +449,19 @@ impl Lane {
         }
     }
 
+    /// Writes calls until the lane has a successor, and the peer has started all that were written.
     async fn write_calls(
         self: &Arc<Self>,
         connection: &Connection,
-        mut send: SendStream,
-    ) -> ReadError {
+        send: &mut SendStream,
+    ) -> Result<(), ReadError> {
+        let timer = self.timer(connection);
+        let _noticed_by_the_first_write = send.set_priority(URGENT);
         let mut out = BytesMut::new();
         loop {
+            if self.is_moving.load(Ordering::Relaxed) {
+                return self.flush(send).await.then_some(()).ok_or(ReadError::Stalled);
+            }
             if !self.encode_waiting(connection, &mut out) {
                 self.work.notified().await;
                 self.gather().await;
@@ -401,11 +470,10 @@ impl Lane {
                 // A write that waits for flow control sends nothing, so the module `silence`, which
                 // looks for unacknowledged packets, cannot tell whether the peer is still there.
                 // The write therefore needs its own timeout.
-                match tokio::time::timeout(REQUEST_STALE, send.write_all(&out)).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(error)) => return error.into(),
-                    Err(_) => return ReadError::Stalled,
-                }
+                timer
+                    .within(REQUEST_STALE, send.write_all(&out))
+                    .await
+                    .ok_or(ReadError::Stalled)??;
                 out.clear();
             }
         }
@@ -434,8 +502,15 @@ impl Lane {
         {
             let mut state = self.lock();
             while out.len() < LANE_FLUSH_MAX
-                && let Some(call) = state.pop()
+                && let Some(mut call) = state.pop()
             {
+                if call.deadline <= now
+                    && self.context.checks_liveness()
+                    && call.deadline > self.context.expired_up_to(now, false)
+                {
+                    // The call was queued behind other work, and the peer is not silent.
+                    call.deadline = now + SIGN_HOLDS;
+                }
                 let budget = call.deadline.saturating_since(now);
                 if budget.is_zero() {
                     late.push(call);
@@ -459,27 +534,12 @@ impl Lane {
         any
     }
 
-    /// Fails calls at their deadlines. Never returns.
-    async fn sweep(&self) {
-        loop {
-            let now = self.context.clock.now();
-            let mut late = Vec::new();
-            let (unsent_calls, next) = {
-                let mut state = self.lock();
-                let unsent_calls = state.take_expired(now);
-                let next = state.in_flight.expire(now, &mut late);
-                let next = state.waiting.iter().map(|call| call.deadline).chain(next).min();
-                state.armed = next;
-                (unsent_calls, next)
-            };
-            self.expired(unsent_calls.into_iter().map(|call| call.waiter), &unsent());
-            self.expired(late, &CallError::TimedOut);
-            let wake = next.map_or(now + SWEEP_NEVER, |next| next.max(now + SWEEP_MIN));
-            tokio::select! {
-                biased;
-                () = self.earlier_deadline.notified() => {}
-                () = sleep_until(&*self.context.clock, wake) => {}
-            }
+    fn timer(&self, connection: &Connection) -> PeerTimer {
+        PeerTimer {
+            context: Arc::clone(&self.context),
+            node: self.node,
+            lane: Some(connection.clone()),
+            write_turn: Arc::clone(&self.write_turn),
         }
     }
 

@@ -1,6 +1,8 @@
 //! The contract tests of [`Peers`], run on QUIC over loopback and on the memory network, and the
 //! tests specific to QUIC: authentication, restarts and simulated networks.
 
+mod busy;
+
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -12,6 +14,7 @@ use tokio::sync::oneshot;
 use crate::limits::{CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX};
 use crate::metrics::TransportMetrics;
 use crate::peer::memory::MemoryNetwork;
+use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::{
     BulkMessage, BulkStream, CallError, Caller, Directory, Peers, Serve, ServerAnswer,
@@ -146,6 +149,7 @@ impl Directory for Addresses {
 
 fn options(node: NodeId, generation: u64, directory: &Arc<Addresses>) -> TransportOptions {
     TransportOptions {
+        vitals: Vitals::new(Arc::new(SystemClock::new()), &[]),
         net: Net::Os,
         listen: LOOPBACK,
         own: Caller { node, generation: Generation(generation) },
@@ -513,7 +517,8 @@ async fn a_dead_peer_is_disconnected_at_once_and_stats_show_it() {
     let mut flock = QuicFlock::new();
     flock.start(Arc::new(ScriptedServer::default()));
     let peers = flock.caller();
-    let traffic = || flock.caller.context.connections.collect(flock.caller.context.clock.now());
+    let traffic =
+        || flock.caller.context.connections.collect(flock.caller.context.clock.now(), |_| false);
     assert_eq!(traffic(), Traffic::default());
     let pending = peers.call(PEER, Bytes::from_static(b"never"), LONG_BUDGET);
     peers.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();

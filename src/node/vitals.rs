@@ -1,0 +1,46 @@
+//! Watches the shard threads from the gossip thread, which no command can block.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::limits::SHARD_STUCK;
+use crate::peer::Directory;
+use crate::runtime::beat;
+use crate::types::level::Feature;
+
+use super::NodeState;
+
+const TICK: Duration = Duration::from_millis(250);
+/// A node is overloaded if the delay was at least this long in most of the last 32 ticks.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(10);
+
+/// Records that the node runs, for as long as no shard thread is stuck.
+pub(super) async fn watch_shards(inner: Arc<NodeState>) {
+    let mut stop = inner.tasks.stop_signal();
+    let mut was_stuck = false;
+    let mut delayed_ticks = 0u32;
+    while stop.sleep(beat::pause(TICK)).await {
+        let delay = inner.vitals.shard_delay();
+        delayed_ticks = delayed_ticks << 1 | u32::from(delay >= OVERLOAD_DELAY);
+        let is_overloaded = delayed_ticks.count_ones() > delayed_ticks.count_zeros();
+        inner.is_overloaded.store(is_overloaded, Ordering::Relaxed);
+        inner.metrics.cluster.overloaded.set(u8::from(is_overloaded));
+        inner.metrics.cluster.shard_delay.set(delay.as_secs_f64());
+        let is_stuck = delay >= SHARD_STUCK;
+        if is_stuck && !was_stuck {
+            tracing::error!(?delay, "a shard thread is stuck: other nodes take over the slots");
+        }
+        was_stuck = is_stuck;
+        if is_stuck {
+            continue;
+        }
+        let now = inner.clock.now();
+        inner.vitals.tick(now);
+        // The control thread may be waiting for a lock that a long command holds. That is no reason
+        // for a fence if the peers wait too.
+        if Feature::LivenessChecks.is_at(inner.members.level()) {
+            inner.shared.tick(now);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Moves a lane to a relay when its link breaks, and back when the link works again.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quinn::{Connection, SendStream};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::peer::quic::endpoint::OutgoingConnection;
+use crate::peer::quic::freshness::stamp;
+use crate::peer::quic::liveness::{SIGN_HOLDS, answers_echoes};
+use crate::peer::quic::stream::ReadError;
+use crate::peer::wire::frame::FrameHeader;
+use crate::peer::wire::hello::Purpose;
+use crate::types::NodeId;
+
+use super::Lane;
+
+/// The interval at which a relayed lane tries the direct link.
+const RETURN_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of echoes that a direct link must answer. It is high enough to expose heavy loss.
+const DIRECT_ECHOES: u32 = 32;
+
+impl Lane {
+    /// Looks for a successor of the lane's connection. Returns only if the connection is broken.
+    pub(super) async fn watch_route(
+        &self,
+        connection: &Connection,
+        relay: Option<NodeId>,
+    ) -> ReadError {
+        let successor = match relay {
+            None => Some(self.find_relay(connection).await),
+            Some(_) => self.find_direct(connection).await,
+        };
+        let still_works = relay.is_some() && successor.is_some();
+        self.lock().successor = successor;
+        if !still_works {
+            return ReadError::Stalled;
+        }
+        self.is_moving.store(true, Ordering::Relaxed);
+        self.work.notify_one();
+        std::future::pending().await
+    }
+
+    /// Waits until a relay reaches the peer while the connection `direct` does not.
+    async fn find_relay(&self, direct: &Connection) -> OutgoingConnection {
+        loop {
+            self.silent.notified().await;
+            // The peer may only have stalled, so the direct link is tested after the relay.
+            if let Some(relayed) = self.dialer.dial_relayed(self.node, Purpose::Lane).await
+                && !answers_echoes(direct, DIRECT_ECHOES).await
+                && answers_echoes(relayed.connection(), 1).await
+            {
+                return relayed;
+            }
+        }
+    }
+
+    /// Waits until the direct link works. Returns `None` if the connection `relayed` fails first.
+    async fn find_direct(&self, relayed: &Connection) -> Option<OutgoingConnection> {
+        let failure = async {
+            loop {
+                self.silent.notified().await;
+                if !answers_echoes(relayed, 1).await {
+                    return;
+                }
+            }
+        };
+        let direct = async {
+            loop {
+                tokio::time::sleep(RETURN_INTERVAL).await;
+                if let Some(direct) = self.dialer.dial_member(self.node, Purpose::Lane).await
+                    && answers_echoes(direct.connection(), DIRECT_ECHOES).await
+                {
+                    return direct;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = failure => None,
+            direct = direct => Some(direct),
+        }
+    }
+
+    /// Sends an empty request, and returns whether it was answered. The peer has then started all
+    /// earlier calls, so those on another connection cannot overtake them.
+    pub(super) async fn flush(&self, send: &mut SendStream) -> bool {
+        let now = self.context.clock.now();
+        let (waiter, answer) = oneshot::channel();
+        let id = self.lock().in_flight.insert(now + SIGN_HOLDS, waiter);
+        self.earlier_deadline.notify_one();
+        let mut frame = BytesMut::new();
+        FrameHeader::request(id, SIGN_HOLDS, stamp(now), 0).encode(&mut frame);
+        matches!(timeout(SIGN_HOLDS, send.write_all(&frame)).await, Ok(Ok(())))
+            && matches!(answer.await, Ok(Ok(_)))
+    }
+}

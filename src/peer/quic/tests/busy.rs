@@ -1,0 +1,155 @@
+//! Tests of level 3: calls to a peer whose thread is blocked, and calls through a relay.
+
+use super::*;
+
+const RELAY: NodeId = NodeId(3);
+const BUDGET: Duration = Duration::from_millis(250);
+
+struct LevelThree(Arc<Addresses>);
+
+impl Directory for LevelThree {
+    fn level(&self) -> u16 {
+        3
+    }
+
+    fn locate(&self, node: NodeId) -> Option<SocketAddr> {
+        self.0.locate(node)
+    }
+
+    fn relays(&self, _node: NodeId) -> Vec<NodeId> {
+        vec![RELAY]
+    }
+}
+
+fn at_level_three(node: NodeId, addresses: &Arc<Addresses>) -> TransportOptions {
+    let directory = Arc::new(LevelThree(Arc::clone(addresses)));
+    TransportOptions { directory, ..options(node, 1, addresses) }
+}
+
+/// A server whose thread blocks on the request `wait` until it is released.
+struct BlockingServer {
+    script: ScriptedServer,
+    release: Mutex<std::sync::mpsc::Receiver<()>>,
+}
+
+impl Serve for BlockingServer {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
+        let answer = self.script.serve(from, request, budget);
+        if request == b"wait" {
+            self.release.lock().unwrap().recv().unwrap();
+        }
+        answer
+    }
+
+    fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+}
+
+struct BlockedPeer {
+    caller: Transport,
+    server: Arc<BlockingServer>,
+    release: std::sync::mpsc::SyncSender<()>,
+    _thread: PeerThread,
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(LONG_BUDGET, polling).await.expect("the condition holds in time");
+}
+
+impl BlockedPeer {
+    async fn new() -> Self {
+        let addresses = Arc::default();
+        let (release, released) = std::sync::mpsc::sync_channel(1);
+        let server = Arc::new(BlockingServer {
+            script: ScriptedServer::default(),
+            release: released.into(),
+        });
+        let (thread, address) =
+            run_on_thread(at_level_three(PEER, &addresses), Arc::clone(&server) as _);
+        addresses.set(PEER, address);
+        let caller = Transport::bind(at_level_three(CALLER, &addresses)).unwrap();
+        let peer = Self { caller, server, release, _thread: thread };
+        drop(peer.call("wait", LONG_BUDGET));
+        until(|| !peer.seen().is_empty()).await;
+        peer
+    }
+
+    fn call(&self, request: &'static str, budget: Duration) -> crate::peer::Call {
+        self.caller.peers(0).unwrap().call(PEER, request.into(), budget)
+    }
+
+    fn seen(&self) -> String {
+        String::from_utf8(self.server.script.seen.lock().unwrap().join(&b' ')).unwrap()
+    }
+}
+
+#[tokio::test]
+async fn calls_wait_for_a_busy_peer_and_run_once_in_order() {
+    let peer = BlockedPeer::new().await;
+    let context = Arc::clone(&peer.caller.context);
+    tasks::spawn("heartbeats", async move {
+        loop {
+            context.vitals.next_requests().await;
+            context.vitals.record(PEER, context.clock.now(), true);
+        }
+    });
+    let mut first = peer.call("first", BUDGET);
+    let second = peer.call("second", BUDGET);
+    assert!(tokio::time::timeout(5 * BUDGET, &mut first).await.is_err(), "the call still waits");
+    peer.release.send(()).unwrap();
+    assert_eq!(first.await.unwrap(), "first");
+    assert_eq!(second.await.unwrap(), "second");
+    assert_eq!(peer.seen(), "wait first second");
+}
+
+#[tokio::test]
+async fn a_call_that_timed_out_at_a_silent_peer_never_runs() {
+    let peer = BlockedPeer::new().await;
+    let abandoned = peer.call("abandoned", BUDGET);
+    // The second timeout puts the first request well past its budget.
+    assert_eq!(peer.call("", 4 * BUDGET).await, Err(CallError::TimedOut));
+    assert_eq!(abandoned.await, Err(CallError::TimedOut));
+    peer.release.send(()).unwrap();
+    assert_eq!(peer.call("after", LONG_BUDGET).await.unwrap(), "after");
+    assert!(!peer.seen().contains("abandoned"), "{}", peer.seen());
+}
+
+#[tokio::test]
+async fn a_broken_link_is_relayed_until_it_works_again() {
+    let known = Arc::default();
+    let start =
+        |node| run_on_thread(at_level_three(node, &known), Arc::new(ScriptedServer::default()));
+    let (_peer, peer_address) = start(PEER);
+    let (_relay, relay_address) = start(RELAY);
+    known.set(PEER, peer_address);
+    let black_hole = Net::Os.bind_udp(LOOPBACK, 1 << 16).unwrap();
+    let addresses = Arc::new(Addresses::default());
+    addresses.set(RELAY, relay_address);
+    addresses.set(PEER, black_hole.local_addr().unwrap());
+    let caller = Transport::bind(at_level_three(CALLER, &addresses)).unwrap();
+    let peers = caller.peers(0).unwrap();
+    let call = |request: Bytes| peers.call(PEER, request, LONG_BUDGET);
+
+    assert_eq!(call("small".into()).await.unwrap(), "small");
+    assert_eq!(caller.relayed_peers(), [PEER].into());
+    let large = Bytes::from(vec![b'x'; 3 * LANE_PAYLOAD_MAX]);
+    assert_eq!(call(large.clone()).await.unwrap(), large);
+    assert_eq!(call("big".into()).await.unwrap().len(), 30 * LANE_PAYLOAD_MAX);
+    let mut bulk = peers.open_bulk(PEER, LONG_BUDGET).await.unwrap();
+    bulk.outgoing.send(read_at(0, "bulk".into())).await.unwrap();
+    assert_eq!(bulk.incoming.recv().await.unwrap().unwrap(), "bulk");
+
+    // An answer is deferred at all times, so the move back finds one in flight.
+    addresses.set(PEER, peer_address);
+    let calling = async {
+        while !caller.relayed_peers().is_empty() {
+            assert_eq!(call("later".into()).await.unwrap(), "later");
+        }
+    };
+    tokio::time::timeout(LONG_BUDGET, calling).await.expect("the lane returns to the direct link");
+    assert_eq!(call("direct".into()).await.unwrap(), "direct");
+}
