@@ -30,7 +30,9 @@ fn the_hello_and_its_acknowledgement_keep_their_bytes() {
     let ack = HelloAck { protocol: 302, node: OTHER_NODE, generation: Generation(303), code };
     let pinned = golden.check("HelloAck", &hello::encode(&ack));
     assert_eq!(hello::decode(pinned.split_at(hello::LENGTH_LEN).1), Ok(ack));
-    golden.check_enum("Purpose", &[Purpose::Lane, Purpose::Bulk, Purpose::Address]);
+    let relay = Purpose::Relay { to: NodeId(7), is_bulk: true };
+    let relayed = Purpose::Relayed { node: NodeId(8), generation: Generation(9), is_bulk: false };
+    golden.check_enum("Purpose", &[Purpose::Lane, Purpose::Bulk, Purpose::Address, relay, relayed]);
     golden.finish();
 }
 
