@@ -58,7 +58,8 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     assert_eq!(node.terminate(), Some(0));
     node.program.clone_from(&previous);
     node.start();
-    assert_eq!(node.wait_exit(), Some(1));
+    // An unknown file version is a failure, and an unsupported level an error of configuration.
+    assert_eq!(node.wait_exit(), Some(if old_level == 1 { 1 } else { 2 }));
     // A release without levels knows neither the node file's version nor the seed's exact reason.
     let [of_folder, of_seed] = if old_level == 1 {
         ["was written by a later release", "upgrade the older one"]
