@@ -126,6 +126,18 @@ pub(crate) const SHARD_STUCK: Duration = Duration::from_secs(20);
 
 /// How long a call waits beyond its timeout for a peer that shows signs of life.
 pub(crate) const BUSY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How long a receipt or a cancelled call is kept at most. No call takes longer.
+pub(crate) const RECEIPT_AGE_MAX: Duration = Duration::from_mins(1);
+/// The largest reply that a receipt keeps.
+pub(crate) const RECEIPT_REPLY_MAX: usize = 1024 * 1024;
+/// The most bytes of receipts that a store shard retains in a compaction. They can double until the
+/// next one.
+pub(crate) const RECEIPT_LOG_MAX: usize = 2 * RECEIPT_REPLY_MAX;
+/// Once a second, a node cuts all its receipts to its memory limit divided by this number.
+pub(crate) const RECEIPTS_DIVISOR: usize = 16;
+/// The most cancelled calls that a store shard remembers.
+pub(crate) const CANCELLED_CALLS_MAX: usize = 32 * 1024;
 const _: () = assert!(SHARD_STUCK.as_secs() < BUSY_WAIT_MAX.as_secs());
 
 /// How long a member has to answer a ping before it counts as unreachable. This includes indirect

@@ -83,6 +83,18 @@ pub enum Rule {
     WaitUpward,
     /// Intents whose coordinator has died are applied or discarded.
     Recovery,
+    /// A replica stores the receipt of a write together with the write.
+    Receipts,
+    /// A copy that may have a write without its receipt does not say that the write has not run.
+    ReceiptsAreComplete,
+    /// A call that arrives after an inquiry about it is not executed.
+    LateCalls,
+    /// A write that was reported as not executed does not return from a deposed primary.
+    LostWritesStayLost,
+    /// An operation that is pipelined with a write on its slot gets a receipt.
+    ChainedReceipts,
+    /// A replica gets an intent only after the values that the intent changes.
+    LedgerAfterParts,
 }
 
 impl Rule {
@@ -129,6 +141,16 @@ impl Rule {
         Self::MgetAge,
         Self::WaitUpward,
         Self::Recovery,
+    ];
+
+    /// The rules that make a write run exactly once. Each has a scenario in `transaction::tests`.
+    pub const OF_RECEIPTS: [Self; 6] = [
+        Self::Receipts,
+        Self::ReceiptsAreComplete,
+        Self::LateCalls,
+        Self::LostWritesStayLost,
+        Self::ChainedReceipts,
+        Self::LedgerAfterParts,
     ];
 
     /// Returns whether the rule is broken on this thread.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::call::identity::{CallIds, OpenCall};
 use crate::cluster::context::NodeContext;
 use crate::cluster::links::Links;
 use crate::cluster::roles::Roles;
@@ -19,6 +20,7 @@ pub(super) struct PeerCalls {
     links: Arc<Links>,
     roles: Arc<Roles>,
 
+    ids: Arc<CallIds>,
     pub(super) peers: Arc<dyn Peers>,
 }
 
@@ -33,8 +35,14 @@ impl PeerCalls {
             context: Arc::clone(context),
             links: Arc::clone(links),
             roles: Arc::clone(roles),
+            ids: Arc::default(),
             peers,
         })
+    }
+
+    /// Returns the id for a call with writes, if the cluster keeps receipts.
+    pub(super) fn open_call(&self, node: NodeId) -> Option<OpenCall> {
+        self.ids.open(&self.context, node)
     }
 
     pub(super) fn call(

@@ -163,7 +163,10 @@ impl Serve for PeerService {
             Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
                 self.run(decoded, request, budget)
             }
-            Request::RunAll(Raw(bundle)) => executor.execute_bundle(bundle),
+            Request::RunAll(Raw(bundle)) => executor.execute_bundle(bundle, None),
+            Request::RunAllOnce(Raw(bundle), receipts) => {
+                executor.execute_bundle(bundle, Some(&receipts))
+            }
             Request::Round(round) => {
                 shared.primary.peer_operations.add(1);
                 executor.serve_round(&round)

@@ -437,6 +437,16 @@ family! {
             "Writes whose outcome is not known."
             outcome_unknown;
         }
+        Counter "chickadee_write_inquiries_total" {
+            "Unanswered writes about which this node asked the primary, by the answer."
+            inquiries_executed [result = "executed"] "The write had run.";
+            inquiries_not_executed [result = "not_executed"] "It had not run, and may be resent.";
+            inquiries_unknown [result = "unknown"] "No primary could tell.";
+        }
+        Gauge "chickadee_receipts_bytes" {
+            "Memory of the receipts that record which writes have run."
+            receipt_bytes;
+        }
         Counter "chickadee_handovers_total" {
             "Primary roles that moved to or from this node, by cause."
             handovers [result = "taken"] "Received by a handover.";

@@ -158,6 +158,12 @@ impl SlotCopy {
 
 /// Write sequence numbers. A replica that misses a write sees the gap at the next one.
 impl SlotCopy {
+    /// Returns whether the copy is in sync, and has had the first `writes` writes, as the primary
+    /// of its current term counts them.
+    pub(crate) const fn has_had(&self, writes: u32) -> bool {
+        self.is_in_sync() && self.is_counted && self.writes.wrapping_sub(writes) <= u32::MAX / 2
+    }
+
     /// Counts a write at the primary, and returns its number.
     pub const fn count_write(&mut self) -> u32 {
         self.writes = self.writes.wrapping_add(1);

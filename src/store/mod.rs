@@ -59,6 +59,7 @@ mod place;
 mod prefetch;
 mod put;
 mod queue;
+mod receipts;
 mod reclaim;
 mod removal;
 mod shard;

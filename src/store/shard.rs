@@ -29,6 +29,7 @@ use super::large_values::OutsideValue;
 use super::pages::Log;
 use super::place::KeyPlace;
 use super::queue::{Queue, Target};
+use super::receipts::ReceiptLog;
 use super::shrink::Shrinkage;
 use super::table::{KeyReader, SlotTable};
 use super::{MemoryKinds, Policy, ShardLayout};
@@ -77,6 +78,7 @@ pub struct Shard {
     pub(super) are_sums_stale: bool,
     pub(super) log: Log,
     pub(super) ghost: Ghost,
+    pub(crate) receipts: ReceiptLog,
     clock: Hlc,
     reads: Reads,
     draws: Draws,
@@ -117,6 +119,7 @@ impl Shard {
             are_sums_stale: false,
             log: Log::new(&budget),
             ghost: Ghost::default(),
+            receipts: ReceiptLog::default(),
             clock: Hlc::default(),
             reads: Reads::default(),
             draws: Draws::new(layout.index as u64),

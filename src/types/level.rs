@@ -42,6 +42,10 @@ pub(crate) enum Feature {
     TypedOperations,
     /// Heartbeats, roll calls and relays: calls wait for a busy peer, and avoid a broken link.
     LivenessChecks,
+    /// Ids and receipts of writes, and inquiries about them.
+    Receipts,
+    /// A replica stores a ledger only after the large values that its intents change.
+    LedgerAfterParts,
 }
 
 impl Feature {
@@ -61,7 +65,10 @@ impl Feature {
             | Self::Summaries
             | Self::RedisDumps
             | Self::Sentinel => 2,
-            Self::TypedOperations | Self::LivenessChecks => 3,
+            Self::TypedOperations
+            | Self::LivenessChecks
+            | Self::Receipts
+            | Self::LedgerAfterParts => 3,
         }
     }
 

@@ -20,7 +20,8 @@ pub mod level;
 pub mod member;
 pub mod node;
 pub mod notices;
-pub mod record;
+pub mod receipt;
+mod record;
 pub mod slot;
 pub mod text;
 pub mod text_file;
@@ -43,6 +44,7 @@ pub use member::{
 };
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
+pub use receipt::{CallId, Receipt, WriteId};
 pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef};
 pub use slot::{SLOTS, Slot, SlotSet};
 pub use time::{Instant, WallMillis};

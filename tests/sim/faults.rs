@@ -51,8 +51,7 @@ pub(crate) enum Kind {
         /// Whether its outgoing traffic is dropped, rather than its incoming traffic.
         mute: bool,
     },
-    /// The link between the node and the one after it is cut. Never drawn at random: only the
-    /// fixed scripts in `stories` use this.
+    /// The link between the node and the one after it is cut.
     BrokenLink {
         /// Whether only the node's outgoing traffic is dropped.
         one_way: bool,
@@ -63,7 +62,6 @@ pub(crate) enum Kind {
     /// Traffic between the node and its peers is held for 200 ms in every 500 ms.
     Lag,
     /// Like `Lag`, but for 800 ms in every second, which exceeds the timeouts of rounds and pings.
-    /// Never drawn at random: only the fixed scripts in `stories` use this.
     Crawl,
     /// Datagrams of all nodes are dropped and duplicated at random.
     Noise,
@@ -136,6 +134,9 @@ pub(crate) struct Script {
     /// Whether every write of the clients is an `MSET` of two keys of one slot.
     #[serde(default)]
     pub(crate) only_pairs: bool,
+    /// Whether the clients that record a history all connect to the first node.
+    #[serde(default)]
+    pub(crate) one_coordinator: bool,
     /// The episodes, in order. Each starts after the world has settled.
     pub(crate) troubles: Vec<Episode>,
 }
@@ -178,6 +179,7 @@ impl Script {
             slow_disks: rng.random_bool(0.2),
             second_level: rng.random_bool(0.2),
             only_pairs: false,
+            one_coordinator: false,
             troubles,
         }
     }
@@ -225,13 +227,15 @@ fn mild_kind(rng: &mut StdRng) -> Kind {
 }
 
 fn harsh_kind(rng: &mut StdRng) -> Kind {
-    match rng.random_range(0..13) {
+    match rng.random_range(0..16) {
         0..3 => Kind::Cut,
         3..5 => Kind::OneWay { mute: rng.random_bool(0.5) },
         5..8 => Kind::Stall,
         8..10 => Kind::Lag,
         10 => Kind::Flap,
         11 => Kind::Skew,
+        12 => Kind::Crawl,
+        13..15 => Kind::BrokenLink { one_way: rng.random_bool(0.5) },
         _ => Kind::Noise,
     }
 }
@@ -269,7 +273,7 @@ impl Fault {
                 self.others(names).for_each(|other| sim.partition(own, other));
             }
             Kind::BrokenLink { one_way } => {
-                let next = names.nodes[self.node + 1].as_str();
+                let next = names.nodes[(self.node + 1) % INITIAL_NODES].as_str();
                 sim.partition_oneway(own, next);
                 if !one_way {
                     sim.partition_oneway(next, own);
@@ -320,7 +324,7 @@ impl Fault {
             Kind::Crash | Kind::Burn | Kind::Restart | Kind::Stop => sim.bounce(own),
             Kind::Cut | Kind::Flap => self.others(names).for_each(|other| sim.repair(own, other)),
             Kind::BrokenLink { one_way } => {
-                let next = names.nodes[self.node + 1].as_str();
+                let next = names.nodes[(self.node + 1) % INITIAL_NODES].as_str();
                 sim.repair_oneway(own, next);
                 if !one_way {
                     sim.repair_oneway(next, own);

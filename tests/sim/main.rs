@@ -169,7 +169,8 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
     // The rules of transactions have scenarios of their own, in `cluster::transaction::tests`.
-    let results = in_parallel(&Rule::ALL, |rule| {
+    let rules = [&Rule::ALL[..], &[Rule::Receipts]].concat();
+    let results = in_parallel(&rules, |rule| {
         let spec = |seed| {
             let spec = WorldSpec::from_seed(seed).without(*rule);
             match rule {
@@ -179,6 +180,7 @@ fn a_broken_rule_is_found() {
                 Rule::FormerReplicaKeeps => spec.with_script(stories::leave_and_crash()),
                 Rule::HighestTerm => spec.with_script(stories::mute_and_leave()),
                 Rule::Groups => spec.with_script(stories::crashes_with_pairs()),
+                Rule::Receipts => spec.with_script(stories::crashes_of_others()),
                 Rule::NodeClock => spec.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())

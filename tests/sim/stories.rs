@@ -30,6 +30,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         saving: false,
         slow_disks: false,
         only_pairs: false,
+        one_coordinator: false,
         troubles,
     }
 }
@@ -420,4 +421,28 @@ fn a_broken_link_loses_no_acknowledged_write() {
     let broken = |one_way| fault(Kind::BrokenLink { one_way }, 0, 6_000);
     let crash = Fault { after: 3_000, ..fault(Kind::Crash, 2, 900) };
     run_story(&strict(&[&[broken(false)], &[broken(true)], &[broken(false), crash]]));
+}
+
+/// Kills the other nodes in turn, while all clients use the first one.
+pub(crate) fn crashes_of_others() -> Script {
+    let troubles = [1, 2, 1, 2].map(|node| [fault(Kind::Crash, node, 1_500)]);
+    Script {
+        strict: false,
+        short_grace: false,
+        one_coordinator: true,
+        ..strict(&troubles.each_ref().map(|faults| &faults[..]))
+    }
+}
+
+/// Without unknown outcomes, a history allows exactly one value for each counter and log.
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn every_write_runs_exactly_once_through_failovers() {
+    for seed in SEEDS {
+        let outcome = WorldSpec::from_seed(seed)
+            .with_script(crashes_of_others())
+            .run(true)
+            .expect("the world passes");
+        assert!(outcome.taken_over > 0 && outcome.counts.unknown == 0, "{outcome}");
+    }
 }

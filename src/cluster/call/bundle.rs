@@ -4,6 +4,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 
+use crate::cluster::call::identity::OpenCall;
 use crate::command::{CommandSpec, Runs};
 use crate::peer::Call;
 use crate::peer::wire::envelope::ReplyDecoder;
@@ -84,4 +85,6 @@ pub(in crate::cluster) struct BundleCall {
     /// The number of calls that the node had answered when this one was made.
     pub(in crate::cluster) answers: u64,
     pub(in crate::cluster) call: Call,
+    /// The id under which the receiver stores receipts.
+    pub(in crate::cluster) identity: Option<OpenCall>,
 }

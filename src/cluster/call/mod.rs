@@ -1,6 +1,7 @@
 //! A client's command as the cluster layer receives it, and the result of starting it.
 
 pub(super) mod bundle;
+pub(super) mod identity;
 pub(super) mod operation;
 pub(super) mod ordering;
 pub(super) mod outcome;

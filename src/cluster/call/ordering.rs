@@ -22,7 +22,7 @@ use std::time::Duration;
 use hashbrown::HashTable;
 use tokio::sync::Notify;
 
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Id, Runs};
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
@@ -124,6 +124,9 @@ struct OrderEntries {
     all: Vec<OrderEntry>,
     /// The index of each slot's last entry.
     last: HashTable<u32>,
+    /// The number of batches for which a read in an early bundle is still expected to be followed
+    /// by a write on its slot.
+    mixed_batches: u8,
 }
 
 #[derive(Debug)]
@@ -137,6 +140,12 @@ struct OrderEntry {
     next: Option<u32>,
     /// Whether all earlier commands on the slot have finished.
     is_first: bool,
+    /// The earliest write among the command and those that it is pipelined behind.
+    first_write: Option<u32>,
+    /// Whether a write is pipelined behind the command.
+    precedes_write: bool,
+    /// Whether it is a read that was sent while its batch could still grow.
+    is_early_read: bool,
     state: EntryState,
     waker: Option<Waker>,
 }
@@ -281,10 +290,21 @@ impl CommandOrder {
         slot: Slot,
         route: Option<Route>,
     ) -> OrderGuard {
+        self.join_as(slot, route, false)
+    }
+
+    /// Like [`Self::join`], for a command that may be a write.
+    pub(in crate::cluster) fn join_as(
+        self: &Arc<Self>,
+        slot: Slot,
+        route: Option<Route>,
+        is_write: bool,
+    ) -> OrderGuard {
         let mut places = lock(&self.entries);
         if self.is_empty() {
             places.all.clear();
             places.last.clear();
+            places.mixed_batches = places.mixed_batches.saturating_sub(1);
         }
         let at = u32::try_from(places.all.len()).unwrap_or(u32::MAX);
         let previous = places.last_of(slot);
@@ -298,12 +318,62 @@ impl CommandOrder {
             Some(_) => EntryState::Sent,
             None => EntryState::Waiting { perhaps_run: false },
         };
-        let place = OrderEntry { slot, route, previous, next: None, is_first, state, waker: None };
+        let mut first_write = (is_write && route.is_some()).then_some(at);
+        if let Some(previous) = previous.filter(|_| !is_first) {
+            if first_write.is_some() {
+                places.note_write_after(previous);
+            }
+            first_write = places.at(previous).first_write.or(first_write);
+        }
+        let place = OrderEntry {
+            slot,
+            route,
+            previous,
+            next: None,
+            is_first,
+            first_write,
+            precedes_write: false,
+            is_early_read: false,
+            state,
+            waker: None,
+        };
         places.all.push(place);
         places.note_last(slot, at);
         self.open.store(self.len() + 1, Ordering::Release);
         drop(places);
         OrderGuard { order: Arc::clone(self), index: at, outcome: CommandOutcome::NotRun }
+    }
+
+    /// Returns the positions of the *chained* commands of a bundle, which need a receipt even if
+    /// they write nothing. A command that precedes a write on its slot cannot run again after that
+    /// write. One that follows a write of an earlier call must not be answered before that write is
+    /// replicated. `is_early` says that later commands of the batch are not known yet.
+    pub(in crate::cluster) fn chained<'g>(
+        &self,
+        members: impl Iterator<Item = (&'g CommandSpec, &'g OrderGuard)>,
+        is_early: bool,
+    ) -> Vec<u16> {
+        let mut chained = Vec::new();
+        let mut places = lock(&self.entries);
+        if !is_early && places.all.len() == places.last.len() {
+            // No slot has two commands.
+            return chained;
+        }
+        let is_mixed = places.mixed_batches > 0;
+        let mut start = None;
+        for (position, (row, guard)) in (0..).zip(members) {
+            let start = *start.get_or_insert(guard.index);
+            let entry = places.at_mut(guard.index);
+            entry.is_early_read = is_early && !row.is_write() && row.runs == Runs::Slot;
+            let may_precede_write = is_early && row.is_write() || entry.is_early_read && is_mixed;
+            if entry.precedes_write
+                || may_precede_write
+                || entry.first_write.is_some_and(|write| write < start)
+            {
+                chained.push(position);
+            }
+        }
+        chained
     }
 }
 
@@ -321,10 +391,22 @@ impl OrderEntries {
     }
 
     fn note_last(&mut self, slot: Slot, at: u32) {
-        let Self { all, last } = self;
+        let Self { all, last, .. } = self;
         let slot_of = |known: &u32| all[*known as usize].slot;
         let is_same = |known: &u32| slot_of(known) == slot;
         last.entry(hash(slot), is_same, |known| hash(slot_of(known))).insert(at);
+    }
+
+    /// Records that a write is pipelined behind a command and its predecessors.
+    fn note_write_after(&mut self, last: u32) {
+        let mut next = Some(last);
+        while let Some(at) = next.filter(|at| !self.at(*at).precedes_write) {
+            if self.at(at).is_early_read {
+                self.mixed_batches = u8::MAX;
+            }
+            self.at_mut(at).precedes_write = true;
+            next = self.at(at).previous;
+        }
     }
 
     /// Stops new commands on the slot from being pipelined behind a command that will be retried:
@@ -423,6 +505,14 @@ impl OrderGuard {
             Poll::Pending
         })
         .await
+    }
+
+    /// Stops new commands from being pipelined behind this one. Returns whether it was itself
+    /// queued behind another.
+    pub(in crate::cluster) fn hold_followers(&self) -> bool {
+        let mut places = lock(&self.order.entries);
+        places.hold_followers(self.index);
+        places.at(self.index).previous.is_some()
     }
 
     /// Returns whether an earlier write on the slot was answered. A read must then see that write.

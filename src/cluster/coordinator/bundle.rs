@@ -17,6 +17,7 @@ use crate::cluster::call::bundle::{
     Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
     INITIAL_CAPACITY, SentBundle, may_be_bundled,
 };
+use crate::cluster::call::identity::OpenCall;
 use crate::cluster::call::ordering::{CommandOutcome, Route};
 use crate::cluster::call::outcome::not_sent;
 use crate::cluster::roles::route::Target;
@@ -25,7 +26,7 @@ use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MA
 use crate::peer::Answer;
 use crate::peer::wire::bundle::{parts, put};
 use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, put_part};
-use crate::peer::wire::message::{HEAD_MAX, Request, Response, SlotOperation};
+use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
 use crate::peer::wire::operation::{OperationContext, ReplyForm};
 use crate::peer::wire::raw::Raw;
 use crate::resp::Proto;
@@ -36,9 +37,13 @@ use crate::types::level::Feature;
 use super::Coordinator;
 use super::retry::AttemptResult;
 
+/// The most bytes that a request for receipts adds: two for each operation of at least twenty.
+const RECEIPTS_MAX: usize = BUNDLE_MAX / 8;
+
 // A bundle can exceed `BUNDLE_MAX` by one operation, and must still fit the ordered lane. Otherwise
 // it would be sent separately, and later commands could overtake it.
-const _: () = assert!(BUNDLE_MAX + BUNDLE_PART_MAX + PART_CONTEXT_MAX <= LANE_PAYLOAD_MAX);
+const _: () =
+    assert!(BUNDLE_MAX + BUNDLE_PART_MAX + PART_CONTEXT_MAX + RECEIPTS_MAX <= LANE_PAYLOAD_MAX);
 
 impl Coordinator {
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
@@ -56,7 +61,7 @@ impl Coordinator {
         if !may_be_bundled(call.row) || !is_understood || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }
-        let turn = call.order.join(run.slot, Some(route));
+        let turn = call.order.join_as(run.slot, Some(route), call.row.is_write());
         let mut gathered = lock(&bundles.0);
         let BundleList { open, sent, next } = &mut *gathered;
         let index = open.iter().position(|bundle| bundle.to == route.node).unwrap_or_else(|| {
@@ -74,7 +79,7 @@ impl Coordinator {
         bundle.members.push(BundledCommand { row: call.row, turn, decoder });
         let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
         if bundle.request.len() >= BUNDLE_MAX {
-            sent.push(self.send_bundle(open.remove(index)));
+            sent.push(self.send_bundle(open.remove(index), true));
         }
         Some(place)
     }
@@ -82,7 +87,7 @@ impl Coordinator {
     /// Sends the connection's open bundles.
     pub(in crate::cluster) fn send_open(&self, bundles: &Bundles) {
         let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
-        sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle)));
+        sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle, true)));
     }
 
     /// Sends the connection's open bundles, and returns all bundles that were sent since the last
@@ -100,26 +105,40 @@ impl Coordinator {
         if open.is_empty() && sent.is_empty() {
             return Vec::new();
         }
-        let calls = sent.drain(..).chain(open.drain(..).map(|bundle| self.send_bundle(bundle)));
+        let calls =
+            sent.drain(..).chain(open.drain(..).map(|bundle| self.send_bundle(bundle, false)));
         calls.map(|call| self.await_bundle(call)).collect()
     }
 
-    fn send_bundle(&self, bundle: Bundle) -> BundleCall {
+    /// Sends a bundle. `is_early` says that its connection may pipeline more commands behind it.
+    fn send_bundle(&self, bundle: Bundle, is_early: bool) -> BundleCall {
         let Bundle { number, to, mut request, members } = bundle;
-        let start = Request::run_all_in_place(&mut request);
+        let turns = members.iter().map(|member| (member.row, &member.turn));
+        let chained = members
+            .first()
+            .map_or_else(Vec::new, |first| first.turn.order().chained(turns, is_early));
+        let needs_receipts = !chained.is_empty() || members.iter().any(|it| it.row.is_write());
+        let identity = if needs_receipts { self.calls.open_call(to) } else { None };
+        let start = match &identity {
+            Some(open) => Request::run_all_once_in_place(
+                &mut request,
+                &BundleReceipts { call: open.id, chained },
+            ),
+            None => Request::run_all_in_place(&mut request),
+        };
         let request = Bytes::from(request).slice(start..);
         let answers = self.links.answers_of(to);
         let call = self.calls.call(to, &request, false, Duration::ZERO);
-        BundleCall { number, to, request, members, answers, call }
+        BundleCall { number, to, request, members, answers, call, identity }
     }
 
     fn await_bundle<R: ReplyForm>(self: &Arc<Self>, bundle: BundleCall) -> SentBundle<R> {
-        let BundleCall { number, to, request, members, answers, call } = bundle;
+        let BundleCall { number, to, request, members, answers, call, identity } = bundle;
         let coordinator = Arc::clone(self);
         let replies = Box::pin(async move {
             let answer = call.await;
             coordinator.calls.note_call(to, answers, &answer);
-            coordinator.split_answer(to, &request, members, &answer)
+            coordinator.split_answer(to, &request, members, identity, &answer)
         });
         SentBundle { number, replies }
     }
@@ -130,6 +149,7 @@ impl Coordinator {
         to: NodeId,
         request: &[u8],
         members: Vec<BundledCommand>,
+        mut identity: Option<OpenCall>,
         answer: &Answer,
     ) -> Vec<BundleReply<R>> {
         let mut replies = Vec::with_capacity(members.len());
@@ -138,12 +158,14 @@ impl Coordinator {
             _ => None,
         });
         let mut answers = parts(response.unwrap_or_default());
-        let request = match Request::decode(request) {
-            Some(Request::RunAll(Raw(runs))) => runs,
-            _ => &[],
+        let (request, chained) = match Request::decode(request) {
+            Some(Request::RunAll(Raw(runs))) => (runs, Vec::new()),
+            Some(Request::RunAllOnce(Raw(runs), receipts)) => (runs, receipts.chained),
+            _ => Default::default(),
         };
+        let mut shared_identity = None;
         let mut served = 0;
-        for (mut member, run) in members.into_iter().zip(parts(request)) {
+        for ((mut member, run), index) in members.into_iter().zip(parts(request)).zip(0..) {
             let part = answers.next().unwrap_or_default();
             if let Ok(bytes) = answer
                 && let Some(reply) = member.decoder.part_reply(bytes, part)
@@ -157,23 +179,31 @@ impl Coordinator {
                 replies.push(BundleReply::Reply(reply));
                 continue;
             }
-            let instead = match (answer, part.split_first()) {
-                (Ok(_), Some((&RESPONSE, response))) => Ok(Response::decode(response)),
-                // The node may have refused the whole bundle.
-                (Ok(bytes), _) => Ok(Response::decode(bytes)),
-                (Err(error), _) => Err(error.clone()),
-            };
-            let tried = AttemptResult::without_reply(instead);
+            let tried = failure_of(answer, part);
             let Some(envelope) = Envelope::of_part(run) else {
                 replies.push(BundleReply::Reply(not_sent(Proto::Resp2).into()));
                 continue;
             };
             let target = Target { node: Some(to), term: envelope.run.term, failover: false };
-            let command = self.proxied_command(&envelope, |_| member.turn);
+            let mut command = self.proxied_command(&envelope, |_| member.turn);
+            if member.row.is_write() || chained.binary_search(&index).is_ok() {
+                shared_identity = shared_identity.or_else(|| identity.take().map(Arc::new));
+                command.identity = shared_identity.clone().map(|call| (call, index));
+            }
             let retry = command.retry(Some((target, tried))).map(R::from);
             replies.push(BundleReply::Retry(Box::pin(retry)));
         }
         self.context.metrics.cluster.proxied_ok.increment(served);
         replies
     }
+}
+
+/// Classifies the part of a bundle's answer that has no reply.
+fn failure_of(answer: &Answer, part: &[u8]) -> AttemptResult {
+    AttemptResult::without_reply(match (answer, part.split_first()) {
+        (Ok(_), Some((&RESPONSE, response))) => Ok(Response::decode(response)),
+        // The node may have refused the whole bundle.
+        (Ok(bytes), _) => Ok(Response::decode(bytes)),
+        (Err(error), _) => Err(error.clone()),
+    })
 }

@@ -101,9 +101,9 @@ impl Coordinator {
                 StartResult::Bundled(place) => in_flight.push_bundled(part.positions, place),
             }
         }
-        for sent in self.send_bundles_as(&bundles) {
-            in_flight.add_bundle(sent);
-        }
+        // Later commands of the connection may follow these parts.
+        self.send_open(&bundles);
+        self.send_bundles_as(&bundles).into_iter().for_each(|sent| in_flight.add_bundle(sent));
         let slots = parts.slots().filter(|_| !can_skip_rest(call.row, &merged));
         let guards: Vec<OrderGuard> = slots.map(|slot| call.order.join(slot, None)).collect();
         if in_flight.is_empty()

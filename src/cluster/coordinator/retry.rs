@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::call::identity::OpenCall;
 use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::call::ordering::{CommandOutcome, Effect, OrderGuard, SendDecision};
 use crate::cluster::call::outcome::acknowledged;
@@ -18,17 +19,22 @@ use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::primary::eviction::edited_len;
 use crate::cluster::primary::execute::Disposition;
 use crate::cluster::roles::route::Target;
+use crate::cluster::transaction::inquiry::WriteFate;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
 use crate::command::CommandSpec;
+use crate::command::table::parse::keys;
 use crate::command::table::parse::{is_repeatable, may_write};
+use crate::command::transaction::steps;
 use crate::config::Acks;
 use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::envelope::{Envelope, ReplyDecoder};
 use crate::peer::wire::message::{PrimaryHint, Response};
-use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails, ReplyForm};
+use crate::peer::wire::operation::{
+    OperationOutcome, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm,
+};
 use crate::peer::{Answer, Call, CallError};
 use crate::resp::{Proto, errors};
-use crate::types::{Instant, NodeId, Slot};
+use crate::types::{Instant, Key, NodeId, Slot, WriteId};
 
 use super::Coordinator;
 
@@ -58,6 +64,8 @@ pub(in crate::cluster) struct ProxiedCommand {
     proto: Proto,
     pub(in crate::cluster) request: Bytes,
     decoder: ReplyDecoder,
+    /// The id of the attempt in flight, if the primary stores a receipt for it.
+    pub(super) identity: Option<AttemptId>,
     /// The transient memory charged for the request. Other commands may have to wait until it is
     /// released.
     permit: Option<MemoryPermit>,
@@ -68,6 +76,20 @@ pub(in crate::cluster) struct ProxiedCommand {
     timeout: Duration,
     deadline: Instant,
     pause: Duration,
+}
+
+/// A call, and the position of an operation in it.
+type AttemptId = (Arc<OpenCall>, u16);
+
+/// Requests a receipt for an operation that is alone in `call`, or none if the call has no id.
+pub(super) fn identify(
+    envelope: &mut Envelope<'_>,
+    call: Option<OpenCall>,
+    is_chained: bool,
+) -> Option<AttemptId> {
+    let id = call.as_ref().map(|call| WriteId { call: call.id, index: 0 });
+    envelope.request_receipt(id.map(|id| ReceiptRequest { id, is_chained }));
+    call.map(|call| (Arc::new(call), 0))
 }
 
 /// The result of one attempt.
@@ -86,6 +108,15 @@ pub(in crate::cluster) enum AttemptResult {
 }
 
 impl AttemptResult {
+    /// Returns whether the attempt leaves open if the operation has taken effect.
+    fn is_in_doubt(&self) -> bool {
+        match self {
+            Self::Reply(reply) => reply.details.outcome == OperationOutcome::Unknown,
+            Self::Failed(error) => !error.is_not_executed(),
+            _ => false,
+        }
+    }
+
     /// Classifies an attempt that brought no reply: another response, an unknown one, or an error.
     pub(super) fn without_reply(answer: Result<Option<Response<'_>>, CallError>) -> Self {
         match answer {
@@ -139,6 +170,7 @@ impl Coordinator {
             turn: take_turn(request.len()),
             request,
             decoder: envelope.reply_decoder(),
+            identity: None,
             permit,
             transfer: transfer_time(bytes),
             timeout,
@@ -159,7 +191,9 @@ impl ProxiedCommand {
     ) -> R {
         let answer = call.await;
         match self.read_answer(target, answers, answer) {
-            AttemptResult::Reply(reply) => self.served(reply).into(),
+            AttemptResult::Reply(reply) if reply.details.outcome != OperationOutcome::Unknown => {
+                self.served(reply).into()
+            }
             tried => Box::pin(self.retry(Some((target, tried)))).await.into(),
         }
     }
@@ -176,11 +210,23 @@ impl ProxiedCommand {
             if let Some((addressee, AttemptResult::Parked(ticket))) = last {
                 last = Some((addressee, self.collect(addressee, ticket).await));
             }
+            let mut restarts_timeout = last.is_none();
+            if let Some(id) = self.identity.take()
+                && last.as_ref().is_some_and(|(_, tried)| tried.is_in_doubt())
+            {
+                let is_queued = self.turn.hold_followers();
+                match Box::pin(self.inquire(id)).await {
+                    WriteFate::Executed(reply) if !reply.is_empty() => return self.replay(reply),
+                    WriteFate::NotExecuted => {
+                        restarts_timeout = is_queued && !self.has_timed_out();
+                        last = None;
+                    }
+                    WriteFate::Executed(_) | WriteFate::Unknown => {}
+                }
+            }
             let was_sent = last.is_some();
-            let failed_at = match &last {
-                Some((addressee, AttemptResult::Failed(_))) => addressee.node,
-                _ => None,
-            };
+            let failed = last.as_ref().filter(|(_, it)| matches!(it, AttemptResult::Failed(_)));
+            let failed_at = failed.and_then(|(addressee, _)| addressee.node);
             let next = match last.map(|(addressee, tried)| self.handle_attempt(addressee, tried)) {
                 Some(ControlFlow::Break(reply)) => return reply,
                 Some(ControlFlow::Continue(elsewhere)) => elsewhere,
@@ -188,7 +234,7 @@ impl ProxiedCommand {
             };
             if !has_turn {
                 match self.turn.wait_for_turn(self.effect, self.perhaps_executed).await {
-                    SendDecision::Go { served_before: true } if !was_sent => {
+                    SendDecision::Go { served_before: true } if restarts_timeout => {
                         self.deadline = self.coordinator.context.clock.now() + self.timeout;
                     }
                     SendDecision::Go { .. } => {}
@@ -214,12 +260,28 @@ impl ProxiedCommand {
             }
             let mut addressee = next.unwrap_or_else(|| self.coordinator.roles.route(self.slot));
             addressee.failover &= !needs_primary;
-            if addressee.node == Some(self.coordinator.context.options.me) {
-                // Release the permit, or the command would compete with itself for memory.
-                self.permit = None;
-            }
             last = Some((addressee, self.try_at(addressee).await));
         }
+    }
+
+    /// Asks whether an unanswered attempt has run. The command counts as in flight meanwhile, so
+    /// that no earlier command on its slot is resent before the answer is known.
+    async fn inquire(&self, (call, index): AttemptId) -> WriteFate {
+        let mut written = Vec::new();
+        if let Some(Envelope { row, run, .. }) = Envelope::decode(&self.request) {
+            for step in steps(row, run.db, &run.args).filter(|step| step.row.is_write()) {
+                written.extend(keys(step.row, step.args).map(|name| Key::new(step.db, name)));
+            }
+        }
+        self.coordinator.transactor.inquire(self.slot, &call, index, written).await
+    }
+
+    /// Ends the command with the reply from its receipt.
+    fn replay(&mut self, reply: Bytes) -> OperationReply {
+        let mut reply = OperationReply::new(OperationOutcome::Answered, reply);
+        // A receipt lacks the ledger's age, so a read over several slots must assume the worst.
+        reply.details.ledger_age = Some(0);
+        self.served(reply)
     }
 
     /// Waits for the response of a command that waits for a lock at another node.
@@ -350,6 +412,8 @@ impl ProxiedCommand {
         let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
         let fails_over = target.failover && self.row.is_write();
         if node == self.coordinator.context.options.me {
+            // Release the permit, or the command would compete with itself for memory.
+            self.permit = None;
             if fails_over {
                 self.coordinator.roles.failover(self.slot, FAILOVER_TIMEOUT).await;
                 if self.has_timed_out() {
@@ -362,7 +426,7 @@ impl ProxiedCommand {
         {
             return AttemptResult::NotPrimary(None);
         }
-        let request = self.request_for(target);
+        let request = self.request_for(node, target);
         let answers = self.coordinator.links.answers_of(node);
         let longer = if self.is_long {
             self.coordinator.transactions.transaction_timeout()
@@ -374,20 +438,22 @@ impl ProxiedCommand {
         self.read_answer(target, answers, answer)
     }
 
-    /// Returns the request, encoded for the given target.
-    fn request_for(&self, Target { term, failover, .. }: Target) -> Bytes {
-        match Envelope::decode(&self.request) {
-            Some(mut envelope)
-                if self.is_long
-                    || (envelope.run.failover, envelope.run.term) != (failover, term) =>
-            {
-                envelope.is_long = self.is_long;
-                envelope.run.failover = failover;
-                envelope.run.term = term;
-                envelope.encode()
-            }
-            _ => self.request.clone(),
+    /// Returns the request, encoded for the given target. A write gets a new id.
+    fn request_for(&mut self, node: NodeId, Target { term, failover, .. }: Target) -> Bytes {
+        let call = if self.row.is_write() { self.coordinator.calls.open_call(node) } else { None };
+        let request = self.request.clone();
+        if let Some(mut envelope) = Envelope::decode(&request)
+            && (call.is_some()
+                || self.is_long
+                || (envelope.run.failover, envelope.run.term) != (failover, term))
+        {
+            envelope.is_long = self.is_long;
+            envelope.run.failover = failover;
+            envelope.run.term = term;
+            self.identity = identify(&mut envelope, call, false);
+            self.request = envelope.encode();
         }
+        self.request.clone()
     }
 
     /// Decodes a node's answer. `answers` is the number of calls that the node had answered when
@@ -416,6 +482,7 @@ impl ProxiedCommand {
         };
         envelope.run.failover = failover;
         envelope.run.term = 0;
+        envelope.request_receipt(None);
         let mut out = Vec::new();
         let mut details = ReplyDetails::default();
         let mut executed = ExecutionResult::Long;

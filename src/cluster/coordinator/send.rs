@@ -14,6 +14,7 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::roles::route::Target;
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::command::Id;
+use crate::command::Runs;
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::SlotOperation;
@@ -23,6 +24,7 @@ use crate::runtime::tasks::BoxFuture;
 use crate::types::{Db, Slot};
 
 use super::Coordinator;
+use super::retry::identify;
 
 impl Coordinator {
     /// Starts an operation in one of three ways. It runs locally if it is routed to this node, and
@@ -99,14 +101,22 @@ impl Coordinator {
             self.send_open(bundles);
         }
         let mut goes_now = before == Predecessors::Nothing;
-        let envelope = Envelope::new(row, run, context, || self.context.level());
-        let command = self.proxied_command(&envelope, |largest| {
+        let mut envelope = Envelope::new(row, run, context, || self.context.level());
+        // The connection pipelines nothing behind a script.
+        let is_chained = call.bundles.is_some() && row.runs != Runs::Script;
+        let receiver = target.node.filter(|_| !target.failover && row.is_write());
+        let identity = identify(
+            &mut envelope,
+            receiver.and_then(|node| self.calls.open_call(node)),
+            is_chained,
+        );
+        let mut command = self.proxied_command(&envelope, |largest| {
             // A large request travels on a stream of its own instead of the ordered lane, and may
             // be refused for lack of capacity. Either could reorder commands. So it is not
             // pipelined behind another command, and none is pipelined behind it.
             let route = target.route().filter(|_| largest <= LANE_PAYLOAD_MAX);
             goes_now |= route.is_some();
-            call.order.join(slot, route)
+            call.order.join_as(slot, route, row.is_write())
         });
         // A write that would request a failover is not sent from here. It goes to the retry loop,
         // which first checks that the replica to be asked answers a ping.
@@ -114,6 +124,7 @@ impl Coordinator {
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
             return StartResult::Waiting(Box::pin(command.retry(None).map(R::from)));
         };
+        command.identity = identity;
         let answers = self.links.answers_of(node);
         let sent = self.calls.call(node, &command.request, false, command.transfer);
         StartResult::Waiting(Box::pin(command.run(target, answers, sent)))

@@ -1,6 +1,7 @@
 //! Applies the writes of a draft at the primary of their slot.
 
 use crate::cluster::call::operation::ExecutionResult;
+use crate::cluster::call::operation::Operation;
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::locks::ledger;
@@ -8,15 +9,18 @@ use crate::cluster::locks::table::Access;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::view::View;
-use crate::command::{CommandError, CommandSpec, Keyspace, WatchedState, table};
-use crate::peer::wire::message::SlotOperation;
+use crate::command::{CommandError, Keyspace, WatchedState, table};
+use crate::types::level::Feature;
+
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{
     Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
 };
 use crate::resp::errors;
 use crate::store::{EntryRef, Shard};
-use crate::types::{BlocksMut, BlocksRef, Db, Key, Kind, Slot, Splices, Version, WallMillis};
+use crate::types::{
+    BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis,
+};
 
 use super::SlotExecutor;
 
@@ -26,12 +30,13 @@ const BLOCKS_AHEAD_MAX: usize = 8;
 /// Bytes that an entry takes apart from its key and value, at most.
 const ENTRY_OVERHEAD: usize = 160;
 
-/// The change that a write makes to the slot's ledger.
+/// The item that follows the writes of a group.
 #[derive(Clone, Copy)]
-pub(super) enum LedgerUpdate<'a> {
-    Keep,
+pub(super) enum GroupEnd<'a> {
+    /// The receipt, if one is requested.
+    Receipt(Option<Receipt<'a>>),
     /// An encoded ledger; `None` if the ledger has no intent or commit record left.
-    Replace(Option<&'a [u8]>),
+    Ledger(Option<&'a [u8]>),
 }
 
 /// Returns the bytes that writes add to the store, roughly.
@@ -146,12 +151,12 @@ impl SlotExecutor {
         &self,
         shard: &mut Shard,
         slot: Slot,
-        ledger: LedgerUpdate<'_>,
+        end: GroupEnd<'_>,
         writes: Option<(&Writes<'_>, &[bool])>,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
         let mut bytes = writes.map_or(0, |(writes, _)| room_for(writes));
-        if let LedgerUpdate::Replace(ledger) = ledger {
+        if let GroupEnd::Ledger(ledger) = end {
             bytes += ledger.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;
         }
         let now = writes.map_or_else(|| self.context.clock.wall(), |(writes, _)| writes.now);
@@ -160,10 +165,13 @@ impl SlotExecutor {
         if let Some((writes, is_included)) = writes {
             apply(&mut keyspace, writes, is_included);
         }
-        if let LedgerUpdate::Replace(ledger) = ledger {
-            keyspace.write_ledger(ledger);
-        }
-        let group = keyspace.end()?;
+        let group = match end {
+            GroupEnd::Receipt(receipt) => keyspace.end_with(receipt)?,
+            GroupEnd::Ledger(ledger) => {
+                keyspace.write_ledger(ledger);
+                keyspace.end()?
+            }
+        };
         self.context.metrics.store.writes_client.increment(u64::from(writes.is_some()));
         self.replication.queue_write(&view, shard, slot, &group, to_drive)
     }
@@ -180,7 +188,7 @@ impl SlotExecutor {
         &self,
         shard: &mut Shard,
         slot: Slot,
-        record: LedgerRecord<'_>,
+        (record, receipt): (LedgerRecord<'_>, Option<Receipt<'_>>),
         mut writes: Writes<'_>,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
@@ -192,7 +200,11 @@ impl SlotExecutor {
             self.keyspace_for_group(&view, shard, slot, self.context.clock.wall(), bytes);
         for written in &mut writes.keys {
             written.base = if written.needs_base {
-                keyspace.renew_version(written.key.0).unwrap_or(written.base)
+                let version = keyspace.renew_version(written.key.0);
+                if Feature::LedgerAfterParts.is_at(view.table.level.current) {
+                    keyspace.require_at_replicas(written.key.0);
+                }
+                version.unwrap_or(written.base)
             } else {
                 written.base.max(Version { term, clock: record.clock, origin: 0 })
             };
@@ -202,12 +214,12 @@ impl SlotExecutor {
         records.retain(|other| other.id != record.id);
         records.push(LedgerRecord { intent: Some(Raw(&intent)), ..record });
         keyspace.write_ledger(Some(&encode_ledger(&records)));
-        let group = keyspace.end()?;
+        let group = keyspace.end_with(receipt)?;
         self.replication.queue_write(&view, shard, slot, &group, to_drive)
     }
 
     /// Returns a keyspace for about `bytes` of writes that are replicated and cannot be refused.
-    fn keyspace_for_group<'k>(
+    pub(super) fn keyspace_for_group<'k>(
         &'k self,
         view: &'k View,
         shard: &'k mut Shard,
@@ -227,11 +239,10 @@ impl SlotExecutor {
     /// `ExecutionResult` says why.
     pub(super) fn commit_unlocked(
         &self,
-        row: &CommandSpec,
-        run: &SlotOperation<'_>,
+        Operation { row, run, now, .. }: Operation<'_, '_>,
         reads: &[(Key, WatchedState)],
         writes: Option<&Writes<'_>>,
-        now: WallMillis,
+        receipt: Option<Receipt<'_>>,
     ) -> Option<Result<ExecutionResult, &'static str>> {
         let mut to_drive = ToDrive::new();
         let mut commit = || {
@@ -240,6 +251,9 @@ impl SlotExecutor {
                 return Some(Err(error));
             }
             let mut shard = self.context.store.lock(slot);
+            if receipt.is_some_and(|it| shard.receipts.is_cancelled(it.id.call)) {
+                return Some(Ok(ExecutionResult::NotPrimary(None)));
+            }
             let written = writes.iter().flat_map(|writes| &writes.keys);
             let written = written.map(|it| (it.key.0.get(1..).unwrap_or_default(), Access::Write));
             let keys = reads.iter().map(|(key, _)| (key.name(), Access::Read)).chain(written);
@@ -254,11 +268,21 @@ impl SlotExecutor {
             if !reads.iter().all(is_unchanged) {
                 return None;
             }
-            let awaited = writes.and_then(|writes| {
+            let awaited = if let Some(writes) = writes {
                 let all = smallvec::SmallVec::<[bool; 16]>::from_elem(true, writes.keys.len());
                 let writes = Some((writes, all.as_slice()));
-                self.write_group(&mut shard, slot, LedgerUpdate::Keep, writes, &mut to_drive)
-            });
+                self.write_group(
+                    &mut shard,
+                    slot,
+                    GroupEnd::Receipt(receipt),
+                    writes,
+                    &mut to_drive,
+                )
+            } else {
+                receipt.and_then(|it| {
+                    self.replication.queue_receipt(&mut shard, slot, it, &mut to_drive)
+                })
+            };
             Some(Ok(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)))
         };
         let executed = commit();

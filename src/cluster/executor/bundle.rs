@@ -9,6 +9,7 @@ use crate::cluster::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
 use crate::cluster::call::operation::{ExecutionResult, Operation};
 use crate::cluster::call::outcome::unknown_outcome;
 use crate::cluster::call::proto_of;
+use crate::cluster::link::quorum::Verdict;
 use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::primary::execute::Disposition;
 use crate::cluster::transient_memory::MemoryPermit;
@@ -17,11 +18,12 @@ use crate::limits::READ_AHEAD_MAX;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::{parts, put};
 use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE};
-use crate::peer::wire::message::{HEAD_MAX, Response};
+use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
+use crate::peer::wire::operation::ReceiptRequest;
 use crate::peer::wire::operation::ReplyDetails;
 use crate::resp::Proto;
 use crate::store::{Access, KeyPlace};
-use crate::types::{Slot, WallMillis};
+use crate::types::{Slot, WallMillis, WriteId};
 
 use super::SlotExecutor;
 
@@ -46,7 +48,11 @@ struct BundleAnswer {
 
 impl SlotExecutor {
     /// Executes the operations of a bundle.
-    pub(in crate::cluster) fn execute_bundle(self: &Arc<Self>, bundle: &[u8]) -> ServerAnswer {
+    pub(in crate::cluster) fn execute_bundle(
+        self: &Arc<Self>,
+        bundle: &[u8],
+        receipts: Option<&BundleReceipts>,
+    ) -> ServerAnswer {
         let store = &self.context.store;
         let mut out = Vec::with_capacity(INITIAL_CAPACITY.max(2 * bundle.len()));
         out.resize(HEAD_MAX, 0);
@@ -69,13 +75,16 @@ impl SlotExecutor {
             answering.numbers.reserve(writes);
             store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
             let now = self.context.clock.wall();
-            for (one, place) in next.iter().zip(&places) {
+            for (one, place) in next.iter_mut().zip(&places) {
+                if let Some((envelope, receipts)) = one.as_mut().zip(receipts) {
+                    envelope.context.receipt = receipt_request(receipts, number);
+                }
                 self.execute_part(number, now, one.as_ref(), place.as_ref(), &mut answering);
                 number += 1;
             }
         }
         self.primary.peer_operations.add(number);
-        answering.into_answer(self)
+        answering.into_answer(self, receipts.is_some())
     }
 
     fn execute_part(
@@ -129,24 +138,42 @@ impl SlotExecutor {
     }
 }
 
+fn receipt_request(receipts: &BundleReceipts, position: usize) -> Option<ReceiptRequest> {
+    let index = u16::try_from(position).ok()?;
+    let is_chained = receipts.chained.binary_search(&index).is_ok();
+    Some(ReceiptRequest { id: WriteId { call: receipts.call, index }, is_chained })
+}
+
 impl BundleAnswer {
-    fn into_answer(mut self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
+    fn into_answer(self, executor: &Arc<SlotExecutor>, has_receipts: bool) -> ServerAnswer {
         if self.written.is_empty() {
             return ServerAnswer::Now(self.finish(executor));
         }
         let executor = Arc::clone(executor);
         ServerAnswer::Later(Box::pin(async move {
             acknowledgements(&self.written).await;
-            let unknown = |(awaited, (number, proto)): (&PendingWrite, &(usize, _))| {
-                Some((*number, unknown_outcome(&executor.context, awaited, *proto)?))
-            };
-            let unknown: Vec<_> =
-                self.written.iter().zip(&self.numbers).filter_map(unknown).collect();
-            if !unknown.is_empty() {
-                self.replace(&unknown);
-            }
-            self.finish(&executor)
+            self.conclude(&executor, has_receipts)
         }))
+    }
+
+    /// Returns the answer, after the wait for the acknowledgements.
+    fn conclude(mut self, executor: &Arc<SlotExecutor>, has_receipts: bool) -> Bytes {
+        if self.written.iter().all(|awaited| awaited.verdict() == Some(Verdict::Enough)) {
+            return self.finish(executor);
+        }
+        // The other replies may depend on a write that does not survive, so none is sent.
+        let may_be_lost = |it: &PendingWrite| matches!(it.verdict(), None | Some(Verdict::Deposed));
+        if has_receipts && self.written.iter().any(may_be_lost) {
+            return Response::Unconfirmed.encode();
+        }
+        let unknown = |(awaited, (number, proto)): (&PendingWrite, &(usize, _))| {
+            Some((*number, unknown_outcome(&executor.context, awaited, *proto)?))
+        };
+        let unknown: Vec<_> = self.written.iter().zip(&self.numbers).filter_map(unknown).collect();
+        if !unknown.is_empty() {
+            self.replace(&unknown);
+        }
+        self.finish(executor)
     }
 
     /// Replaces the replies of the operations at the given positions in the bundle.

@@ -3,11 +3,13 @@
 //! - `local`: the entry point of an operation; `proxied` and `bundle` take those of other nodes.
 //! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
 //! - `participant`, `grant`: the primary's half of a transaction.
+//! - `inquiry`: tells whether an unanswered write has run.
 //! - `queue`: the requests that wait for key locks.
 
 mod apply;
 mod bundle;
 mod grant;
+mod inquiry;
 mod local;
 pub(super) mod participant;
 mod proxied;

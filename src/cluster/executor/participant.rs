@@ -23,14 +23,15 @@ use crate::peer::ServerAnswer;
 use crate::peer::wire::message::Response;
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{
-    FetchRequest, LedgerRecord, Round, SlotRequest, SlotResponse, TransactionId, Writes,
+    FetchRequest, Inquiry, LedgerRecord, Round, SlotRequest, SlotResponse, TransactionId, Writes,
     WrittenKey, encode_ledger,
 };
+use crate::resp::errors;
 use crate::store::{EntryRef, Shard};
-use crate::types::{Blocks, Db, Slot};
+use crate::types::{Blocks, Db, Receipt, Slot};
 
 use super::SlotExecutor;
-use super::apply::{LedgerUpdate, is_intact};
+use super::apply::{GroupEnd, is_intact};
 
 /// The responses to a round. Some are valid only once the replicas have acknowledged their writes.
 #[derive(Default)]
@@ -159,10 +160,14 @@ impl<'p> Participant<'p> {
             SlotRequest::Fetch(request) => self.fetch(request),
             SlotRequest::Renew => self.with_shard(|this, shard| this.renew(shard)),
             SlotRequest::Release => self.with_shard(Self::release),
-            SlotRequest::Prepare { home, writes } => self.prepare(*home, &[], writes),
+            SlotRequest::Prepare { home, writes } => self.prepare(*home, &[], writes, None),
             SlotRequest::Commit { participants, writes } => {
-                self.prepare(self.slot, participants, writes)
+                self.prepare(self.slot, participants, writes, None)
             }
+            SlotRequest::CommitOnce { participants, writes, id, reply } => {
+                self.prepare(self.slot, participants, writes, Some(Receipt { id: *id, reply }))
+            }
+            SlotRequest::Inquire(inquiry) => self.inquire(inquiry),
             SlotRequest::Finish => self.with_shard(Self::finish),
             SlotRequest::Abort => self.with_shard(Self::abort),
             SlotRequest::Resolve => self.with_shard(Self::resolve),
@@ -230,6 +235,7 @@ impl<'p> Participant<'p> {
         home: Slot,
         participants: &[Slot],
         encoded: &[u8],
+        receipt: Option<Receipt<'_>>,
     ) -> Result<SlotResponse, SlotResponse> {
         let executor = self.executor;
         let slot = self.slot;
@@ -244,6 +250,9 @@ impl<'p> Participant<'p> {
         executor.admit(slot, &writes, self.to_drive).map_err(refused)?;
         self.with_shard(|this, shard| {
             this.renew(shard)?;
+            if receipt.is_some_and(|it| shard.receipts.is_cancelled(it.id.call)) {
+                return Err(refused(&errors::try_again("the write arrived too late")));
+            }
             let are_intact = writes.keys.iter().all(|written| is_intact(shard, slot, written));
             if !are_intact && !Rule::StillHeld.is_broken() && !Rule::WritesWait.is_broken() {
                 return Err(SlotResponse::Lost);
@@ -251,8 +260,13 @@ impl<'p> Participant<'p> {
             if home == slot && participants.is_empty() || Rule::Intents.is_broken() {
                 let all = vec![true; writes.keys.len()];
                 let writes = Some((&writes, all.as_slice()));
-                this.awaited =
-                    executor.write_group(shard, slot, LedgerUpdate::Keep, writes, this.to_drive);
+                this.awaited = executor.write_group(
+                    shard,
+                    slot,
+                    GroupEnd::Receipt(receipt),
+                    writes,
+                    this.to_drive,
+                );
                 this.end_lease(shard);
                 return Ok(SlotResponse::Done);
             }
@@ -267,8 +281,22 @@ impl<'p> Participant<'p> {
                 participants: participants.to_vec(),
                 intent: None,
             };
-            this.awaited = executor.write_intent(shard, slot, record, writes, this.to_drive);
+            this.awaited =
+                executor.write_intent(shard, slot, (record, receipt), writes, this.to_drive);
             Ok(SlotResponse::Done)
+        })
+    }
+
+    fn inquire(&mut self, inquiry: &Inquiry) -> Result<SlotResponse, SlotResponse> {
+        let refusal = self.executor.replication.refusal(self.slot);
+        self.with_shard(|this, shard| {
+            if let Some(error) = refusal {
+                return Err(SlotResponse::Refused(error.to_owned()));
+            }
+            let (response, awaited) =
+                this.executor.answer_inquiry(shard, this.slot, inquiry, this.to_drive)?;
+            this.awaited = awaited;
+            Ok(response)
         })
     }
 
@@ -367,7 +395,7 @@ impl<'p> Participant<'p> {
         ledger: Option<&[u8]>,
         writes: Option<(&Writes<'_>, &[bool])>,
     ) {
-        let ledger = LedgerUpdate::Replace(ledger);
+        let ledger = GroupEnd::Ledger(ledger);
         self.awaited = self.executor.write_group(shard, self.slot, ledger, writes, self.to_drive);
     }
 }

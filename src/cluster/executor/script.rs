@@ -92,7 +92,7 @@ impl SlotExecutor {
     ) -> ExecutionResult {
         for _ in 0..CONFLICTS_MAX {
             let result = self.run_unlocked(row, run, context, Scope::Slot(run.slot), Pace::Brief);
-            if let Some(executed) = self.conclude(row, run, result, &mut out) {
+            if let Some(executed) = self.conclude(row, run, context, result, &mut out) {
                 return executed;
             }
         }
@@ -105,6 +105,7 @@ impl SlotExecutor {
         &self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,
+        context: &OperationContext,
         result: Result<RunResult, ExecutionResult>,
         out: &mut ReplyTo<'_>,
     ) -> Option<ExecutionResult> {
@@ -126,11 +127,14 @@ impl SlotExecutor {
             Err(obstacle) => return Some(obstacle),
         };
         let writes = writes.get(&run.slot).map(|writes| writes.view(now));
+        let receipt =
+            context.receipt_for(&reply).filter(|_| writes.is_some() || !messages.is_empty());
         // A script that wrote nothing and read at most one key needs no check for conflicts.
-        let executed = if writes.is_none() && reads.len() <= 1 {
+        let executed = if writes.is_none() && reads.len() <= 1 && receipt.is_none() {
             ExecutionResult::Done
         } else {
-            match self.commit_unlocked(row, run, &reads, writes.as_ref(), now)? {
+            let operation = Operation { row, run, context, now, place: None };
+            match self.commit_unlocked(operation, &reads, writes.as_ref(), receipt)? {
                 Ok(executed) => executed,
                 Err(error) => return fail(error),
             }

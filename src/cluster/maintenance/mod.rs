@@ -79,6 +79,7 @@ pub(super) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
         if sweeps.is_multiple_of(SLOW_TASKS_EVERY) {
             maintenance.reap_tombstones().await;
             maintenance.remove_expired_fields(&mut walk).await;
+            maintenance.replication.expire_receipts();
             maintenance.observers.events.count_withheld_events(&maintenance.context.metrics);
             let view = maintenance.context.view();
             // Followers come and go only while slots move or the members change.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::group::Group;
+
 use crate::cluster::view::View;
 use crate::peer::wire::replication::ReplicationOp;
 use crate::runtime::tasks::lock;
@@ -134,10 +135,11 @@ impl Ownership {
         let some_are_dead =
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
         let mut shard = self.context.store.lock(slot);
-        let header = shard.header_mut(slot);
-        if self.is_fenced_since(attempt) || header.copy.is_in_sync() {
+        if self.is_fenced_since(attempt) || shard.header(slot).copy.is_in_sync() {
             return false;
         }
+        shard.receipts.note_discontinuity(None, self.context.clock.now());
+        let header = shard.header_mut(slot);
         if header.has_entries() || !some_are_dead {
             header.copy.declare_in_sync();
             drop(shard);

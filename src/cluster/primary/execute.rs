@@ -16,7 +16,7 @@ use crate::limits::{LANE_PAYLOAD_MAX, RESERVE_ATTEMPTS_MAX};
 use crate::peer::wire::message::{Response, SlotOperation};
 use crate::resp::errors;
 use crate::store::{Shard, SlotHeader};
-use crate::types::{Key, Slot};
+use crate::types::{Key, Receipt};
 
 use super::Primary;
 use super::eviction::{memory_needed, needs_memory, reserve_memory};
@@ -57,7 +57,7 @@ impl Primary {
         if transaction::writes(operation.row, &operation.run.args) {
             self.execute_write(operation, reply, to_drive)
         } else {
-            self.execute_read(operation, reply)
+            self.execute_read(operation, reply, to_drive)
         }
     }
 
@@ -66,11 +66,12 @@ impl Primary {
         &self,
         operation: Operation<'_, '_>,
         mut reply: ReplyTo<'_>,
+        to_drive: &mut ToDrive,
     ) -> ExecutionResult {
         let Operation { row, run, .. } = operation;
         let start = reply.out.len();
         let mut shard = self.context.store.lock(run.slot);
-        if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
+        if let Some(obstacle) = self.obstacle(&mut shard, operation) {
             return obstacle;
         }
         SlotKeyspace::new(self, &mut shard, operation).run(row, run, reply.reborrow());
@@ -80,7 +81,26 @@ impl Primary {
             details.ledger_age = SlotKeyspace::new(self, &mut shard, operation).ledger_age();
         }
         self.usage.observe_operation(&mut shard, operation, reply.out.len() - start);
-        ExecutionResult::Done
+        self.end_without_writes(&mut shard, operation, &reply.out[start..], to_drive)
+    }
+
+    /// Ends an operation that wrote nothing. Only a chained one gets a receipt.
+    #[inline]
+    fn end_without_writes(
+        &self,
+        shard: &mut Shard,
+        Operation { run, context, .. }: Operation<'_, '_>,
+        reply: &[u8],
+        to_drive: &mut ToDrive,
+    ) -> ExecutionResult {
+        match &context.receipt {
+            Some(request) if request.is_chained && !Rule::ChainedReceipts.is_broken() => {
+                let receipt = Receipt { id: request.id, reply };
+                let awaited = self.replication.queue_receipt(shard, run.slot, receipt, to_drive);
+                awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
+            }
+            _ => ExecutionResult::Done,
+        }
     }
 
     /// Executes an operation that may write. Its memory need beyond the arguments is known only
@@ -113,12 +133,9 @@ impl Primary {
         for _ in 0..RESERVE_ATTEMPTS_MAX {
             let mut shard = self.context.store.lock(run.slot);
             let needs = more > 0 || needs_memory(row, run);
-            let prepared = if needs {
-                reserve_memory(&self.context.store, &mut shard, row, run, more)
-            } else {
-                Ok(())
-            };
-            if let Err(need) = prepared {
+            if needs
+                && let Err(need) = reserve_memory(&self.context.store, &mut shard, row, run, more)
+            {
                 drop(shard);
                 if !self.free_memory(row, run, need, to_drive) {
                     break;
@@ -128,7 +145,7 @@ impl Primary {
                 // the repair of its new replicas may already have compared the earlier writes, so
                 // this write must be queued for those replicas.
                 let view = self.context.view.load();
-                if let Some(obstacle) = self.obstacle(&mut shard, row, run) {
+                if let Some(obstacle) = self.obstacle(&mut shard, operation) {
                     return obstacle;
                 }
                 if self.observers.waits.has_waiters() && self.would_overtake(row, run) {
@@ -141,9 +158,9 @@ impl Primary {
                 keyspace.tag_events(operation.context.writer);
                 keyspace.run(row, run, reply.reborrow());
                 let Some(short) = keyspace.shortage else {
-                    let written = keyspace.end();
-                    self.usage.observe_operation(&mut shard, operation, reply.out.len() - start);
-                    return self.queue_written(&view, &shard, run.slot, written, to_drive);
+                    let reply = &reply.out[start..];
+                    let ended = (keyspace.end_with(operation.context.receipt_for(reply)), reply);
+                    return self.queue_written(&view, &mut shard, operation, ended, to_drive);
                 };
                 permit = keyspace.permit;
                 reply.out.truncate(start);
@@ -168,20 +185,24 @@ impl Primary {
     }
 
     /// Queues an operation's writes for the replicas.
+    #[inline]
     fn queue_written(
         &self,
         view: &View,
-        shard: &Shard,
-        slot: Slot,
-        items: Option<Group>,
+        shard: &mut Shard,
+        operation: Operation<'_, '_>,
+        (items, reply): (Option<Group>, &[u8]),
         to_drive: &mut ToDrive,
     ) -> ExecutionResult {
-        items.map_or(ExecutionResult::Done, |items| {
-            debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
-            self.context.metrics.store.writes_client.increment(1);
-            let awaited = self.replication.queue_write(view, shard, slot, &items, to_drive);
-            awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
-        })
+        self.usage.observe_operation(shard, operation, reply.len());
+        let Some(items) = items else {
+            return self.end_without_writes(shard, operation, reply, to_drive);
+        };
+        let slot = operation.run.slot;
+        debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
+        self.context.metrics.store.writes_client.increment(1);
+        let awaited = self.replication.queue_write(view, shard, slot, &items, to_drive);
+        awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
     }
 
     /// Returns why this node cannot execute an operation now, if it cannot.
@@ -189,9 +210,11 @@ impl Primary {
     fn obstacle(
         &self,
         shard: &mut Shard,
-        row: &CommandSpec,
-        run: &SlotOperation<'_>,
+        Operation { row, run, context, .. }: Operation<'_, '_>,
     ) -> Option<ExecutionResult> {
+        if context.receipt.is_some_and(|it| shard.receipts.is_cancelled(it.id.call)) {
+            return Some(ExecutionResult::NotPrimary(None));
+        }
         self.obstacle_for(shard, row, run, || {
             transaction::steps(row, run.db, &run.args).flat_map(|step| {
                 let access = if step.row.is_write() { Access::Write } else { Access::Read };

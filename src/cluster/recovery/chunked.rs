@@ -14,6 +14,7 @@ use crate::cluster::link::{Link, OutgoingGroup};
 use crate::cluster::replication::chunk_waiters::WaitingWrite;
 use crate::limits::CHUNK_BYTES;
 use crate::peer::wire::replication::{Item, ReplicationOp};
+use crate::store::KeyPlace;
 use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
 
 use super::CopyTransfer;
@@ -68,7 +69,7 @@ impl CopyTransfer {
     /// write. Never returns.
     pub(in crate::cluster) async fn finish_writes(&self) {
         loop {
-            let WaitingWrite { link, slot, term, keys, acks } =
+            let WaitingWrite { link, slot, term, keys, has_ledger, acks } =
                 self.replication.chunk_waiters.next_write().await;
             let have_arrived = self.send_large(&link, slot, keys, TransferPurpose::Repair).await;
             let shard = self.context.store.lock(slot);
@@ -78,7 +79,11 @@ impl CopyTransfer {
             } else if have_arrived {
                 // Send an item without data. The replica's answer shows whether the replica is in
                 // sync, and so whether that answer counts as an acknowledgement of the write.
-                let group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
+                let mut group = Group::of(&Item { slot, term, op: ReplicationOp::Primary });
+                // The replica has refused the write's ledger while it lacked the values.
+                if has_ledger && let Some(ledger) = shard.look(&KeyPlace::of_ledger(slot)) {
+                    group.put(&Item { slot, term, op: ReplicationOp::Record(ledger.record()) });
+                }
                 self.replicator
                     .replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
             } else {

@@ -14,6 +14,7 @@
 use futures_util::{StreamExt, stream};
 
 use crate::cluster::replication::apply::drop_hash;
+use crate::cluster::replication::receipts::note_discontinuity;
 use crate::peer::CallError;
 use crate::types::{NodeId, Slot, SlotSet};
 
@@ -62,7 +63,9 @@ impl CopyTransfer {
         let (ours, watermark) = list_all(&self.context.store, slot, node);
         if is_lone && forgotten > store.lock(slot).header(slot).newest_clock() {
             for (hash, version) in differ(&theirs, &ours, forgotten, u64::MAX).absent {
-                drop_hash(&mut store.lock(slot), slot, hash, version);
+                let mut shard = store.lock(slot);
+                drop_hash(&mut shard, slot, hash, version);
+                note_discontinuity(&self.context, &mut shard, slot);
             }
         }
         self.fetch_from(node, slot, &differ(&ours, &theirs, watermark, u64::MAX).fetch).await

@@ -29,6 +29,7 @@ use crate::cluster::link::group::{Group, is_large};
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::link::{Link, OutgoingGroup};
 use crate::cluster::replication::compression::fetched_records;
+use crate::cluster::replication::receipts::note_discontinuity;
 use crate::cluster::roles::watermarks;
 use crate::cluster::view::View;
 use crate::hlc;
@@ -366,6 +367,7 @@ impl CopyTransfer {
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(wall, record.version.clock);
             if shard.merge(slot, record) == MergeOutcome::Applied {
+                note_discontinuity(&self.context, &mut shard, slot);
                 if shard.header(slot).copy.is_primary() {
                     if ledger_slot(record.key).is_none() {
                         self.observers.events.note(Event::Set, record.key);

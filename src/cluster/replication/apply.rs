@@ -12,9 +12,11 @@ use crate::metrics::Metrics;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
 use crate::store::{Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, Store};
-use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis};
+use crate::types::level::Feature;
+use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis, ledger_slot};
 
 use super::Replication;
+use super::receipts::note_discontinuity;
 
 impl Replication {
     /// Applies a batch from the primary `from`, group by group. An empty list of outcomes in the
@@ -115,29 +117,71 @@ impl Replication {
         let previous = header.copy.term();
         let lost = header.copy.follow(item.term, Some(from), before);
         debug_assert!(header.copy.term() >= previous, "terms only grow");
+        let is_next = before.is_none_or(|before| header.copy.has_had(before));
         let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_repaired;
         let applied = match (header.copy.is_in_sync(), has_gap) {
             (true, false) => ApplyOutcome::InSync,
             (true, true) => ApplyOutcome::Gap,
             (false, _) => ApplyOutcome::OutOfSync,
         };
-        if !Rule::Bases.is_broken() && is_base_missing(&shard, slot, items) {
-            // The primary will resend the group as full values, except for large collections. For
-            // those it sends only the key and version, and later, if this copy lacks that version,
-            // the value in parts.
-            self.apply_large_changes(&mut shard, wall, items);
-            all(ApplyOutcome::MissingBase);
-        } else {
-            for item in items {
-                let refused = self.apply_op(&mut shard, wall, slot, item.op);
-                outcomes(refused.unwrap_or(applied));
-            }
+        if !self.apply_items(&mut shard, wall, group, applied, outcomes) || !is_next {
+            note_discontinuity(&self.context, &mut shard, slot);
         }
         drop(shard);
         self.roles.hints().set(slot, from, item.term.counter);
         if lost {
             self.roles.record_lost_role(slot);
         }
+    }
+
+    /// Applies the items of a group. `applied` is the outcome of each one that succeeds. Returns
+    /// `false` if the copy's receipts and its data may now disagree.
+    #[inline]
+    fn apply_items(
+        &self,
+        shard: &mut Shard,
+        wall: WallMillis,
+        Group { items, number }: &Group<'_>,
+        applied: ApplyOutcome,
+        outcomes: &mut dyn FnMut(ApplyOutcome),
+    ) -> bool {
+        let Some(&Item { slot, op: first, .. }) = items.first() else { return true };
+        if !Rule::Bases.is_broken() && is_base_missing(shard, slot, items) {
+            // The primary will resend the group as full values, except for large collections. For
+            // those it sends only the key and version, and later, if this copy lacks that version,
+            // the value in parts.
+            self.apply_large_changes(shard, wall, items);
+            items.iter().for_each(|_| outcomes(ApplyOutcome::MissingBase));
+            return false;
+        }
+        // A group without a number is no new write. It may repair the copy.
+        let may_repair = number.is_none() && !matches!(first, ReplicationOp::Evicted { .. });
+        let digest = may_repair.then(|| shard.header(slot).digest());
+        let mut is_whole = true;
+        let mut lacks_parts = false;
+        for item in items {
+            let refused = if lacks_parts && self.must_follow_parts(item, applied) {
+                Some(ApplyOutcome::Partial)
+            } else {
+                self.apply_op(shard, wall, slot, item.op)
+            };
+            if let Some(refused) = refused {
+                lacks_parts |= refused == ApplyOutcome::Partial;
+                is_whole &= refused == ApplyOutcome::Superseded { same_origin: true };
+            }
+            outcomes(refused.unwrap_or(applied));
+        }
+        is_whole && digest.is_none_or(|digest| digest == shard.header(slot).digest())
+    }
+
+    /// Returns whether an item is a ledger that has to wait for the large values of its group. If
+    /// this copy took over with only the ledger, it would apply a part of a transaction.
+    #[cold]
+    fn must_follow_parts(&self, item: &Item<'_>, applied: ApplyOutcome) -> bool {
+        matches!(item.op, ReplicationOp::Record(record) if ledger_slot(record.key).is_some())
+            && applied != ApplyOutcome::OutOfSync
+            && Feature::LedgerAfterParts.is_at(self.context.level())
+            && !Rule::LedgerAfterParts.is_broken()
     }
 
     /// Applies only those items of a group that concern large values, which are transferred in
@@ -227,6 +271,11 @@ impl Replication {
             }
             ReplicationOp::Dismissed if self.is_wanted(slot) => {}
             ReplicationOp::Dismissed => self.roles.drop_copy(shard, slot),
+            ReplicationOp::Receipt(_) if Rule::Receipts.is_broken() => {}
+            ReplicationOp::Receipt(receipt) => self.store_receipt(shard, receipt),
+            ReplicationOp::Cancelled(call) => {
+                shard.receipts.cancel(call, self.context.clock.now());
+            }
         }
         None
     }

@@ -12,7 +12,7 @@ use crate::cluster::link::quorum::AckCounter;
 use crate::limits::CHUNK_WAITERS_MAX;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::runtime::tasks::lock;
-use crate::types::{Slot, Term};
+use crate::types::{Slot, Term, ledger_slot};
 
 use super::Replication;
 
@@ -31,6 +31,8 @@ pub(in crate::cluster) struct WaitingWrite {
     pub(in crate::cluster) term: Term,
     /// The stored keys of the values that it changed.
     pub(in crate::cluster) keys: Vec<Vec<u8>>,
+    /// Whether it changed the slot's ledger.
+    pub(in crate::cluster) has_ledger: bool,
     pub(in crate::cluster) acks: Arc<AckCounter>,
 }
 
@@ -71,7 +73,8 @@ impl Replication {
         if writes.len() < CHUNK_WAITERS_MAX {
             let link = Arc::clone(link);
             let keys = keys.collect();
-            writes.push_back(WaitingWrite { link, slot, term, keys, acks });
+            let has_ledger = items.iter().any(|item| matches!(item.op, ReplicationOp::Record(it) if ledger_slot(it.key).is_some()));
+            writes.push_back(WaitingWrite { link, slot, term, keys, has_ledger, acks });
             self.chunk_waiters.added.notify_one();
         }
     }

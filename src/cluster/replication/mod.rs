@@ -13,6 +13,7 @@
 //! - `queue`: queues an operation's changes for each copy, on the links of the module `link`.
 //! - `deliver`, `compression`, `apply`: send the queues, and apply them on the replica.
 //! - `chunk_waiters`: writes that wait until a replica has all parts of a large value.
+//! - `receipts`: the records by which a primary knows whether a write has run.
 //! - `followers`: copies outside the replica set.
 //! - `lag`: finds the writes that a peer missed.
 
@@ -23,6 +24,7 @@ mod deliver;
 pub(super) mod followers;
 mod lag;
 mod queue;
+pub(super) mod receipts;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

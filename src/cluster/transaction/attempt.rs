@@ -65,7 +65,7 @@ pub(super) struct Attempt<'a, 'c> {
     mode: LockMode,
     /// Whether only this node may be asked. Such an attempt sends no messages, so it also works
     /// below cluster level 2, which introduced the messages of transactions.
-    is_local: bool,
+    pub(super) is_local: bool,
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
     permit: MemoryPermit,

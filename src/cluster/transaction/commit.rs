@@ -3,22 +3,27 @@
 //! record. *Finish* applies the intents, and *forget* removes the commit record. If only one slot
 //! is written, *commit* applies the writes at once, without an intent or a commit record.
 //!
-//! `Commit` is sent once. If its answer is lost, the attempt is never repeated: the attempt
-//! succeeds if the home has its commit record, and otherwise its outcome is unknown. The
-//! coordinator never takes a timeout to mean that the commit failed, so a timeout cannot cause the
-//! writes to be applied twice or in part.
+//! `Commit` is sent once. If its answer is lost, the attempt succeeds if the home has its commit
+//! record or its receipt. Another attempt follows only if the home guarantees that this one never
+//! commits. So a timeout cannot cause the writes to be applied twice or in part.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use crate::cluster::call::identity::OpenCall;
 use crate::cluster::context::transfer_time;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::program::draft::SlotWrites;
 use crate::limits::FAILOVER_TIMEOUT;
+use crate::peer::wire::transaction::Writes;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
-use crate::types::{NodeId, Slot, WallMillis};
+use crate::resp::errors;
+use crate::types::{Db, Key, NodeId, Receipt, Slot, WallMillis, WriteId};
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
+use super::inquiry::WriteFate;
 use super::rounds::Envelope;
 
 /// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
@@ -32,12 +37,14 @@ const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
 impl Attempt<'_, '_> {
     /// Commits the writes of a transaction whose commands have all run, and releases all locks.
     /// After an error the caller aborts the attempt, unless its outcome is unknown. `locks` are the
-    /// lock requests that the attempt has not sent yet.
+    /// lock requests that the attempt has not sent yet. `receipt` is for the coordinator of a
+    /// script that this node runs as the primary.
     pub(super) async fn commit(
         &mut self,
         mut writes: BTreeMap<Slot, SlotWrites>,
         mut locks: BTreeMap<Slot, LockRequest>,
         now: WallMillis,
+        receipt: Option<Receipt<'_>>,
     ) -> Result<(), Interruption> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
@@ -72,25 +79,7 @@ impl Attempt<'_, '_> {
 
         let participants: Vec<Slot> = writes.into_keys().collect();
         let has_record = !participants.is_empty();
-        let request = SlotRequest::Commit {
-            participants: participants.clone(),
-            writes: own.view(now).encode(),
-        };
-        let envelope = Envelope { slot: home, node: home_node, request };
-        let round = self.transactor.send_round(
-            self.id,
-            vec![envelope],
-            self.transactor.context.options.op_timeout / 2,
-        );
-        let response = round.responses().await.pop().unwrap_or(SlotResponse::Unconfirmed);
-        self.messenger.note(home, home_node, &response);
-        match response {
-            SlotResponse::Done => {}
-            SlotResponse::Unconfirmed if !Rule::CommitOnce.is_broken() => {
-                self.learn_outcome(home, has_record).await?;
-            }
-            refusal => return Err(refusal.into()),
-        }
+        self.decide((home, home_node), participants.clone(), &own.view(now), receipt).await?;
 
         let mut written = Vec::new();
         let mut read = Vec::new();
@@ -103,6 +92,46 @@ impl Attempt<'_, '_> {
         }
         self.finish(home, written, read, transfer_time(bytes)).await;
         Ok(())
+    }
+
+    /// Sends the commit to the home. Returns `Ok` if the transaction has committed.
+    async fn decide(
+        &mut self,
+        (home, node): (Slot, NodeId),
+        participants: Vec<Slot>,
+        own: &Writes<'_>,
+        receipt: Option<Receipt<'_>>,
+    ) -> Result<(), Interruption> {
+        let transactor = self.transactor;
+        let has_record = !participants.is_empty();
+        let call = if self.is_local { None } else { transactor.calls.open_call(node) };
+        let id = call.as_ref().map(|call| WriteId { call: call.id, index: 0 });
+        let writes = own.encode();
+        let request = match id.map(|id| Receipt { id, reply: &[] }).or(receipt) {
+            Some(Receipt { id, reply }) => {
+                let reply = Bytes::copy_from_slice(reply);
+                SlotRequest::CommitOnce { participants, writes, id, reply }
+            }
+            None => SlotRequest::Commit { participants, writes },
+        };
+        let envelopes = vec![Envelope { slot: home, node, request }];
+        let round =
+            transactor.send_round(self.id, envelopes, transactor.context.options.op_timeout / 2);
+        let response = round.responses().await.pop().unwrap_or(SlotResponse::Unconfirmed);
+        self.messenger.note(home, node, &response);
+        match response {
+            SlotResponse::Done => return Ok(()),
+            SlotResponse::Unconfirmed if !Rule::CommitOnce.is_broken() => {}
+            refusal => return Err(refusal.into()),
+        }
+        if has_record && self.has_commit_record(home).await? {
+            return Ok(());
+        }
+        // Either the transaction has not committed, or all its writes are applied and its commit
+        // record is removed. In both cases no intent is left that has to be applied.
+        self.abort();
+        let call = call.ok_or(Interruption::Unknown(UNANSWERED))?;
+        Box::pin(self.ask_for_receipt(home, &call, own)).await
     }
 
     /// Sends the requests of one step of the transaction. Fails unless all of them succeed.
@@ -128,27 +157,42 @@ impl Attempt<'_, '_> {
         result
     }
 
-    /// Returns `Ok` if an unanswered commit turns out to have succeeded.
-    async fn learn_outcome(&mut self, home: Slot, has_record: bool) -> Result<(), Interruption> {
-        let deadline =
-            self.transactor.context.clock.now() + self.transactor.context.options.op_timeout;
-        while has_record && self.transactor.context.clock.now() < deadline {
-            match self.messenger.resolve(self.id, home).await {
-                Some(true) => return Ok(()),
-                // Either the transaction has not committed, or the primaries have already applied
-                // its intents by themselves and removed its commit record. In both cases no intent
-                // is left that has to be applied.
-                Some(false) => {
-                    self.abort();
-                    break;
-                }
-                None => tokio::time::sleep(RETRY_PAUSE).await,
+    /// Returns whether the home has the commit record. If not, it never will.
+    async fn has_commit_record(&mut self, home: Slot) -> Result<bool, Interruption> {
+        let context = &self.transactor.context;
+        let deadline = context.clock.now() + context.options.op_timeout;
+        while context.clock.now() < deadline {
+            if let Some(is_committed) = self.messenger.resolve(self.id, home).await {
+                return Ok(is_committed);
             }
-        }
-        if !has_record {
-            self.abort();
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         Err(Interruption::Unknown(UNANSWERED))
+    }
+
+    /// Returns `Ok` if the home has the receipt of an unanswered commit.
+    async fn ask_for_receipt(
+        &self,
+        home: Slot,
+        call: &OpenCall,
+        own: &Writes<'_>,
+    ) -> Result<(), Interruption> {
+        let keys = own.keys.iter().filter_map(|written| {
+            let (db, name) = written.key.0.split_first()?;
+            Some(Key::new(Db::new(*db)?, name))
+        });
+        let context = &self.transactor.context;
+        match self.transactor.inquire(home, call, 0, keys.collect()).await {
+            WriteFate::Executed(_) => Ok(()),
+            // This node may have stalled, and the client may have given up meanwhile.
+            WriteFate::NotExecuted
+                if context.clock.now() >= call.sent_at + context.options.op_timeout =>
+            {
+                Err(Interruption::Refused(errors::try_again(NO_PRIMARY)))
+            }
+            WriteFate::NotExecuted => Err(Interruption::Retry(NO_PRIMARY)),
+            WriteFate::Unknown => Err(Interruption::Unknown(UNANSWERED)),
+        }
     }
 
     /// Applies the intents of a committed transaction. Intents that are not applied in time are

@@ -325,7 +325,8 @@ impl<'c> Coordinator<'c> {
         };
         let writes = std::mem::take(&mut completion.writes);
         let has_written = !writes.is_empty();
-        attempt.commit(writes, locks, completion.now).await?;
+        let receipt = self.program.context.receipt_for(&completion.reply);
+        attempt.commit(writes, locks, completion.now, receipt).await?;
         Ok((completion, has_written))
     }
 

@@ -35,6 +35,7 @@ impl Transactor {
         let executed = self.executor.conclude(
             row,
             run,
+            context,
             result,
             &mut ReplyTo::detailed(&mut out, &mut details),
         );

@@ -27,6 +27,7 @@ mod attempt;
 mod commit;
 mod contention;
 mod coordinator;
+pub(super) mod inquiry;
 mod long_script;
 pub(super) mod recovery;
 mod rounds;

@@ -70,7 +70,11 @@ fn size_of(request: &SlotRequest) -> usize {
             commands + fetch.known.len() * 4 + fetch.wanted.len() * crate::types::BLOCK
         }
         SlotRequest::Prepare { writes, .. } => writes.len(),
-        SlotRequest::Commit { participants, writes } => writes.len() + participants.len() * 3,
+        SlotRequest::Inquire(inquiry) => inquiry.keys.iter().map(|key| key.stored().len()).sum(),
+        SlotRequest::Commit { participants, writes }
+        | SlotRequest::CommitOnce { participants, writes, .. } => {
+            writes.len() + participants.len() * 3
+        }
         SlotRequest::Renew
         | SlotRequest::Release
         | SlotRequest::Finish

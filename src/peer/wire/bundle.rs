@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::types::{Db, Slot};
 
-use super::message::{RUN_ALL, SlotOperation};
+use super::message::{RUN_ALL, RUN_ALL_ONCE, SlotOperation};
 use super::raw::{Args, Raw};
 
 /// The size of a part's length prefix.
@@ -75,7 +75,10 @@ impl<'a> SlotOperation<'a> {
 /// a request that is a bundle of exactly one operation. [`SlotOperation::first_key`] does the same
 /// for an operation outside a bundle.
 pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
-    let ((RUN_ALL, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()? else { return None };
+    let ((RUN_ALL | RUN_ALL_ONCE, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()?
+    else {
+        return None;
+    };
     let mut parts = parts(bundle);
     let run = SlotOperation::read(parts.next().filter(|_| parts.next().is_none())?)?;
     Some((run.slot, run.db, run.args.get(1)?))

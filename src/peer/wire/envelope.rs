@@ -14,7 +14,7 @@ use crate::types::level::Feature;
 
 use super::legacy;
 use super::message::{EXECUTED, HEAD_MAX, Request, Response, SlotOperation};
-use super::operation::{OperationContext, OperationReply, ReplyDetails, ReplyForm};
+use super::operation::{OperationContext, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm};
 use super::raw::{Args, Raw};
 
 /// The first byte of a part of a bundle's answer, if a reply for the client follows.
@@ -104,13 +104,19 @@ impl<'a> Envelope<'a> {
         let untyped = |run: SlotOperation<'_>| {
             if is_long { Request::RunLong(run).encode() } else { Request::Run(run).encode() }
         };
-        if self.is_typed {
+        if self.is_typed || self.context.receipt.is_some() {
             Request::Execute { context: self.context.clone(), is_long, run }.encode()
         } else if self.context.is_empty() {
             untyped(run)
         } else {
             legacy::with_context(self.row, &run, &self.context, untyped)
         }
+    }
+
+    /// Asks for a receipt, or withdraws that request. Needs cluster level 3.
+    pub(crate) const fn request_receipt(&mut self, receipt: Option<ReceiptRequest>) {
+        self.is_typed |= receipt.is_some();
+        self.context.receipt = receipt;
     }
 
     /// Returns whether the reply travels with its details.

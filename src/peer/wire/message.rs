@@ -48,7 +48,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::channel::ChannelKind;
 use crate::types::{
-    Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
+    CallId, Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
 };
 
 use super::member::{MemberAnswer, MemberRequest};
@@ -96,6 +96,8 @@ impl SlotOperation<'_> {
 
 /// The variant number of [`Request::RunAll`] on the wire.
 pub(super) const RUN_ALL: u8 = 2;
+/// The number of [`Request::RunAllOnce`].
+pub(super) const RUN_ALL_ONCE: u8 = 39;
 /// The variant number of [`Response::Executed`] on the wire.
 pub(super) const EXECUTED: u8 = 31;
 
@@ -278,6 +280,17 @@ pub enum Request<'a> {
         /// The command.
         run: SlotOperation<'a>,
     },
+    /// Like `RunAll`, and stores receipts. From cluster level 3.
+    RunAllOnce(Raw<'a>, BundleReceipts),
+}
+
+/// The request for the receipts of a bundle.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BundleReceipts {
+    /// The bundle's id.
+    pub call: CallId,
+    /// The ascending positions of the operations that need a receipt even if they write nothing.
+    pub chained: Vec<u16>,
 }
 
 /// News in a request for a slot report. The sender includes it because the receiver might not ask
@@ -621,6 +634,9 @@ pub enum Response<'a> {
         /// The encoded reply for the client.
         reply: Raw<'a>,
     },
+    /// The operations of a `RunAllOnce` have run, but may not survive. The coordinator must ask
+    /// the current primaries.
+    Unconfirmed,
 }
 
 impl Request<'_> {
@@ -668,6 +684,14 @@ impl Request<'_> {
     pub fn run_all_in_place(bytes: &mut [u8]) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
         put_head(bytes, &(RUN_ALL, length))
+    }
+
+    /// Like [`Self::run_all_in_place`], for a `RunAllOnce`.
+    pub(crate) fn run_all_once_in_place(bytes: &mut Vec<u8>, receipts: &BundleReceipts) -> usize {
+        let length = bytes.len().saturating_sub(HEAD_MAX);
+        *bytes = postcard::to_extend(receipts, std::mem::take(bytes))
+            .expect("encoding integers into a `Vec` cannot fail");
+        put_head(bytes, &(RUN_ALL_ONCE, length))
     }
 }
 

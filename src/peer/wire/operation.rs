@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::command::script_trace::{Lookups, ScriptTrace};
 use crate::types::WriterTag;
+use crate::types::{Receipt, WriteId};
 
 use super::raw::Raw;
 
@@ -28,18 +29,44 @@ pub struct OperationContext {
     pub(crate) trace: Option<u32>,
     /// Asks for the age of the slot's ledger.
     pub(crate) wants_ledger_age: bool,
+    /// Asks for a receipt.
+    pub(crate) receipt: Option<ReceiptRequest>,
+}
+
+/// A coordinator's request to record that an operation has run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReceiptRequest {
+    pub(crate) id: WriteId,
+    /// Whether the operation needs a receipt even if it writes nothing, because it is pipelined
+    /// with a write on its slot. Running it again would change their order.
+    pub(crate) is_chained: bool,
 }
 
 /// The context of most operations.
-pub(crate) static NO_CONTEXT: OperationContext =
-    OperationContext { writer: None, rights: Vec::new(), trace: None, wants_ledger_age: false };
+pub(crate) static NO_CONTEXT: OperationContext = OperationContext {
+    writer: None,
+    rights: Vec::new(),
+    trace: None,
+    wants_ledger_age: false,
+    receipt: None,
+};
 
 impl OperationContext {
     /// Returns whether no field is set.
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
-        let Self { writer, rights, trace, wants_ledger_age } = self;
-        writer.is_none() && rights.is_empty() && trace.is_none() && !*wants_ledger_age
+        let Self { writer, rights, trace, wants_ledger_age, receipt } = self;
+        writer.is_none()
+            && rights.is_empty()
+            && trace.is_none()
+            && !*wants_ledger_age
+            && receipt.is_none()
+    }
+
+    /// Returns the receipt for the operation's reply, if one is requested.
+    #[inline]
+    pub(crate) fn receipt_for<'r>(&self, reply: &'r [u8]) -> Option<Receipt<'r>> {
+        self.receipt.map(|request| Receipt { id: request.id, reply })
     }
 
     /// Returns whether any script has limited rights.
@@ -66,17 +93,19 @@ enum ContextField<'a> {
     Rights(Option<Raw<'a>>),
     Trace(u32),
     LedgerAge,
+    Receipt(ReceiptRequest),
 }
 
 impl Serialize for OperationContext {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { writer, rights, trace, wants_ledger_age } = self;
+        let Self { writer, rights, trace, wants_ledger_age, receipt } = self;
         let fields = || {
             let writer = writer.iter().map(|tag| ContextField::Writer(tag.0));
             writer
                 .chain(rights.iter().map(|rights| ContextField::Rights(rights.as_deref().map(Raw))))
                 .chain(trace.map(ContextField::Trace))
                 .chain(wants_ledger_age.then_some(ContextField::LedgerAge))
+                .chain(receipt.map(ContextField::Receipt))
         };
         let mut list = serializer.serialize_seq(Some(fields().count()))?;
         fields().try_for_each(|field| list.serialize_element(&field))?;
@@ -104,6 +133,7 @@ impl<'de> Deserialize<'de> for OperationContext {
                         }
                         ContextField::Trace(limit) => context.trace = Some(limit),
                         ContextField::LedgerAge => context.wants_ledger_age = true,
+                        ContextField::Receipt(request) => context.receipt = Some(request),
                     }
                 }
                 Ok(context)

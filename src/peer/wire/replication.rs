@@ -15,7 +15,9 @@ use bytes::BufMut;
 use smallvec::SmallVec;
 
 use crate::limits::CALL_PAYLOAD_MAX;
-use crate::types::{BodyRef, ChangeRef, Db, PartRef, RecordRef, Slot, Term, Version};
+use crate::types::{
+    BodyRef, CallId, ChangeRef, Db, PartRef, Receipt, RecordRef, Slot, Term, Version, WriteId,
+};
 
 use super::snapshot::{DecodeError, Reader, put_bytes, put_record};
 
@@ -30,6 +32,8 @@ const CHANGED: u8 = 9;
 const EQUAL: u8 = 10;
 const DISMISSED: u8 = 11;
 const PART: u8 = 12;
+const RECEIPT: u8 = 13;
+const CANCELLED: u8 = 14;
 /// A flag in `kind`: the next item belongs to the same group.
 const CONTINUED: u8 = 0x80;
 /// A flag in `kind`: the group's number follows the item.
@@ -39,7 +43,7 @@ const NUMBERED: u8 = 0x40;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group<'a> {
     /// The items; never empty.
-    pub items: SmallVec<[Item<'a>; 1]>,
+    pub items: SmallVec<[Item<'a>; 2]>,
     /// The slot's write count, including this group if it is a write; `None` if the group carries
     /// no number.
     pub number: Option<u32>,
@@ -97,6 +101,10 @@ pub enum ReplicationOp<'a> {
     Equal,
     /// The replica set has all the data, so a receiver outside the replica set drops its copy.
     Dismissed,
+    /// The operation of this group has run. From cluster level 3.
+    Receipt(Receipt<'a>),
+    /// The operations of a call that have not run yet must never run. From cluster level 3.
+    Cancelled(CallId),
 }
 
 /// An item of a replication queue.
@@ -124,6 +132,8 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         ReplicationOp::Primary => PRIMARY,
         ReplicationOp::Equal => EQUAL,
         ReplicationOp::Dismissed => DISMISSED,
+        ReplicationOp::Receipt(_) => RECEIPT,
+        ReplicationOp::Cancelled(_) => CANCELLED,
     };
     out.put_u8(kind);
     out.put_u16_le(item.slot.get());
@@ -163,7 +173,25 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         | ReplicationOp::Primary
         | ReplicationOp::Equal
         | ReplicationOp::Dismissed => {}
+        ReplicationOp::Receipt(receipt) => put_receipt(out, receipt),
+        ReplicationOp::Cancelled(call) => put_call(out, call),
     }
+}
+
+fn put_receipt(out: &mut Vec<u8>, Receipt { id, reply }: Receipt<'_>) {
+    put_call(out, id.call);
+    out.put_u16_le(id.index);
+    put_bytes(out, reply);
+}
+
+fn put_call(out: &mut Vec<u8>, CallId { series, number, lag }: CallId) {
+    out.put_u64_le(series);
+    out.put_u64_le(number);
+    out.put_u32_le(lag);
+}
+
+fn read_call(reader: &mut Reader<'_>) -> Result<CallId, DecodeError> {
+    Ok(CallId { series: reader.u64()?, number: reader.u64()?, lag: reader.u32()? })
 }
 
 /// Marks the item at offset `at` as followed by another item of its group.
@@ -191,7 +219,8 @@ pub(crate) fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, Decod
 pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeError>> {
     read(batch, |reader| {
         let (first, mut after) = read_item(reader)?;
-        let mut items = SmallVec::from_buf([first]);
+        let mut items = SmallVec::new();
+        items.push(first);
         while after == ItemSuffix::Item {
             let next;
             (next, after) = read_item(reader)?;
@@ -280,6 +309,11 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, ItemSuffix), Deco
         PRIMARY => ReplicationOp::Primary,
         EQUAL => ReplicationOp::Equal,
         DISMISSED => ReplicationOp::Dismissed,
+        RECEIPT => {
+            let id = WriteId { call: read_call(reader)?, index: reader.u16()? };
+            ReplicationOp::Receipt(Receipt { id, reply: reader.bytes()? })
+        }
+        CANCELLED => ReplicationOp::Cancelled(read_call(reader)?),
         other => return Err(DecodeError::Kind(other)),
     };
     let after = match marks {

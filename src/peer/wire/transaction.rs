@@ -1,12 +1,14 @@
 //! The messages of transactions over several slots, and the records of a slot's ledger.
 //!
-//! All of them need cluster level 2. The ledger is part of the snapshot, so its encoding is also a
+//! They need at least cluster level 2. The ledger is part of the snapshot, so its encoding is also a
 //! file format, which later releases must be able to read.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Key, Slot, Version, WallMillis, ledger_index};
+use crate::types::{Key, Slot, Version, WallMillis, WriteId, ledger_index};
 
 use super::message::PrimaryHint;
 use super::raw::Raw;
@@ -65,6 +67,31 @@ pub enum SlotRequest {
     Resolve,
     /// Removes the commit record.
     Forget,
+    /// Like `Commit`, and stores a receipt in the same group. From cluster level 3.
+    CommitOnce {
+        /// The other slots that have an intent.
+        participants: Vec<Slot>,
+        /// Encoded [`Writes`].
+        writes: Bytes,
+        /// The id for the receipt.
+        id: WriteId,
+        /// The reply for the receipt; empty if the node that may ask has it already.
+        reply: Bytes,
+    },
+    /// Asks whether a write has run; if not, this prevents it from ever running. Answered by
+    /// `Receipt`, or by `Lost` if the primary cannot tell. From cluster level 3.
+    Inquire(Inquiry),
+}
+
+/// A question about a write that was not answered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inquiry {
+    /// The write.
+    pub id: WriteId,
+    /// The time since it was sent.
+    pub age: Duration,
+    /// The keys that it may have changed at a deposed primary.
+    pub keys: Vec<Key>,
 }
 
 /// Whether a lock excludes other readers.
@@ -140,6 +167,13 @@ pub enum SlotResponse {
     Refused(String),
     /// The request may have been executed, and may or may not survive a failover.
     Unconfirmed,
+    /// The answer to an inquiry.
+    Receipt {
+        /// The reply in the write's receipt; `None` if the write has not run.
+        reply: Option<Bytes>,
+        /// The answer holds only for a write that was sent less than this long ago.
+        horizon: Duration,
+    },
 }
 
 /// The stored state of a key.

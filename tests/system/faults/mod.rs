@@ -21,6 +21,7 @@ mod figures;
 mod findings;
 mod history;
 mod load;
+mod once;
 mod proof;
 mod scenario;
 

@@ -7,6 +7,7 @@
 
 pub(in crate::cluster) mod change;
 mod event;
+mod receipt;
 
 use std::borrow::Cow;
 
@@ -311,6 +312,19 @@ impl<'a> SlotKeyspace<'a> {
             self.edit(name, &unchanged, false).expect("a transaction's write is never refused");
         }
         self.look(name).map(EntryRef::version)
+    }
+
+    /// Makes each replica that lacks a key's current version fetch it before it acknowledges the
+    /// group.
+    pub(in crate::cluster) fn require_at_replicas(&mut self, key: &[u8]) {
+        let Some(entry) = self.shard.find(self.slot, key).filter(|it| !it.is_tombstone()) else {
+            return;
+        };
+        let version = entry.version();
+        let expires_at = entry.expires_at();
+        self.items.add_changed_bytes(entry.body().len());
+        let change = ChangeRef { key, base: version, version, expires_at, at: 0, part: &[] };
+        self.record_write(ReplicationOp::Changed(change), 0);
     }
 
     /// Returns a function that stamps a write with a version above every known version of the key

@@ -14,11 +14,12 @@ use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
 use crate::types::{
-    BlocksRef, BodyRef, ChangeRef, Kind, PartRef, RecordRef, Splice, Splices, Version, WallMillis,
+    BlocksRef, BodyRef, ChangeRef, Kind, PartRef, Receipt, RecordRef, Splice, Splices, Version,
+    WallMillis,
 };
 
 use super::messages::run;
-use super::{TERM, VERSION, db, slot};
+use super::{TERM, VERSION, WRITE, db, slot};
 
 const EXPIRY: Option<WallMillis> = Some(WallMillis(0x4142_4344_4546));
 const BLOCKS: BlocksRef<'static> = BlocksRef::Encoded(b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three");
@@ -118,6 +119,8 @@ fn operations() -> Vec<ReplicationOp<'static>> {
         ReplicationOp::Primary,
         ReplicationOp::Equal,
         ReplicationOp::Dismissed,
+        ReplicationOp::Receipt(Receipt { id: WRITE, reply: b":1\r\n" }),
+        ReplicationOp::Cancelled(WRITE.call),
     ]
 }
 

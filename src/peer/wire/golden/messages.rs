@@ -19,7 +19,7 @@ use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
-use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
+use super::{NODE, OTHER_NODE, TERM, VERSION, WRITE, db, slot, slots};
 
 pub(super) fn run(resp3: bool) -> SlotOperation<'static> {
     SlotOperation {
@@ -57,6 +57,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::Run(run(true)),
         Request::Run(run(false)),
         Request::RunAll(Raw(b"bundle")),
+        Request::RunAllOnce(Raw(b"bundle"), BundleReceipts { call: WRITE.call, chained: vec![1] }),
         Request::Keys(keys(Some(KeyNameFilter {
             visit_limit: 303,
             pattern: Raw(b"a*"),
@@ -235,6 +236,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::NotPrimary(Some(hint(None))),
         Response::NotPrimary(None),
         Response::MemoryBusy,
+        Response::Unconfirmed,
         Response::Keys(page(Some((slot(364), 365)))),
         Response::Keys(page(None)),
         Response::Flushed(slots(80)),

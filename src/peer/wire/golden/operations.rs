@@ -7,6 +7,7 @@ use crate::command::{Id, table, transaction};
 use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, REPLY, put_part};
 use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
 use crate::peer::wire::message::{Request, Response, SlotOperation};
+use crate::peer::wire::operation::ReceiptRequest;
 use crate::peer::wire::operation::*;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::resp::errors;
@@ -20,6 +21,7 @@ pub(super) fn full_context() -> OperationContext {
         rights: vec![Some("r".into()), None],
         trace: Some(256),
         wants_ledger_age: true,
+        receipt: Some(ReceiptRequest { id: super::WRITE, is_chained: true }),
     }
 }
 

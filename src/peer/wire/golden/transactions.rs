@@ -1,6 +1,8 @@
 //! Checks the encodings of the messages of transactions over several slots, and of the ledger,
 //! against the *pinned* bytes in golden files.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::golden::{Golden, SampleNames, assert_all_variants};
@@ -9,7 +11,7 @@ use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::*;
 use crate::types::{Key, WallMillis, ledger_key};
 
-use super::{NODE, VERSION, db, slot};
+use super::{NODE, VERSION, WRITE, db, slot};
 
 pub(super) const ID: TransactionId = TransactionId { origin: u64::MAX - 3, number: 401 };
 const TIME: WallMillis = WallMillis(1_795_000_000_402);
@@ -37,11 +39,22 @@ fn the_messages_of_transactions_keep_their_bytes() {
         SlotRequest::Renew,
         SlotRequest::Release,
         SlotRequest::Prepare { home: slot(406), writes: writes.clone() },
-        SlotRequest::Commit { participants: vec![slot(407), slot(408)], writes },
+        SlotRequest::Commit { participants: vec![slot(407), slot(408)], writes: writes.clone() },
         SlotRequest::Finish,
         SlotRequest::Abort,
         SlotRequest::Resolve,
         SlotRequest::Forget,
+        SlotRequest::CommitOnce {
+            participants: vec![slot(418)],
+            writes,
+            id: WRITE,
+            reply: ":1".into(),
+        },
+        SlotRequest::Inquire(Inquiry {
+            id: WRITE,
+            age: Duration::from_millis(1_419),
+            keys: vec![Key::new(db(5), b"key")],
+        }),
     ];
     golden.check_enum("SlotRequest", &requests);
     golden.check_enum("LockMode", &[LockMode::Shared, LockMode::Exclusive]);
@@ -57,6 +70,7 @@ fn the_messages_of_transactions_keep_their_bytes() {
         SlotResponse::NotPrimary(Some(PrimaryHint { node: NODE, term: 412, peer: None })),
         SlotResponse::Refused("OOM".to_owned()),
         SlotResponse::Unconfirmed,
+        SlotResponse::Receipt { reply: Some(":1".into()), horizon: Duration::from_millis(2_420) },
     ];
     golden.check_enum("SlotResponse", &responses);
     golden.finish();

@@ -94,7 +94,7 @@ fn has(request: &Request<'_>, is_it: fn(&SlotRequest) -> bool) -> bool {
 }
 
 fn is_commit(request: &Request<'_>) -> bool {
-    has(request, |it| matches!(it, SlotRequest::Commit { .. }))
+    has(request, |it| matches!(it, SlotRequest::Commit { .. } | SlotRequest::CommitOnce { .. }))
 }
 
 const fn lost_if(is_lost: bool) -> Fate {
@@ -103,13 +103,17 @@ const fn lost_if(is_lost: bool) -> Fate {
 
 impl Cluster {
     fn new() -> Self {
+        Self::at_level(2)
+    }
+
+    fn at_level(level: u16) -> Self {
         let network = MemoryNetwork::new();
         let clock = clock();
         let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));
         let members: Vec<_> = (0..NODES).map(|node| (node, Phase::Active)).collect();
         let start = |(to, (node, _)): (usize, &(u128, Phase))| {
             let mut table = table_of(NodeId(*node), &members);
-            table.level.current = 2;
+            table.level.current = level;
             let table = Arc::new(table);
             let shared = node_with(Arc::clone(&clock), Arc::clone(&table), |options| {
                 options.acks_shortfall = AcksShortfall::Error;
@@ -355,25 +359,29 @@ async fn two_transactions_lock_in_opposite_order(cluster: Cluster) -> bool {
 }
 
 macro_rules! scenarios {
-    ($($rule:ident: $test:ident = $scenario:ident;)+) => {$(
+    ($rules:ident in $cluster:expr; $($rule:ident: $test:ident = $scenario:ident;)+) => {$(
         #[tokio::test(start_paused = true)]
         async fn $test() {
-            assert!($scenario(Cluster::new()).await);
+            assert!($scenario($cluster().await).await);
             #[cfg(feature = "simulation")]
             {
                 crate::cluster::fault_injection::break_rule(Some(Rule::$rule));
-                assert!(!$scenario(Cluster::new()).await, "it holds without its rule");
+                assert!(!$scenario($cluster().await).await, "it holds without its rule");
             }
         }
     )+
         #[test]
-        fn every_rule_of_transactions_has_a_scenario() {
-            assert_eq!([$(Rule::$rule),+], Rule::OF_TRANSACTIONS);
+        fn every_rule_has_a_scenario() {
+            assert_eq!([$(Rule::$rule),+], Rule::$rules);
         }
     };
 }
 
+// Declared after the macro that it uses.
+mod receipts;
+
 scenarios! {
+    OF_TRANSACTIONS in async || Cluster::new();
     Intents: nothing_is_applied_before_the_commit = the_coordinator_dies_before_the_commit;
     StillHeld: a_commit_needs_its_locks = a_commit_arrives_without_its_locks;
     ResolveDropsLock: an_aborted_transaction_never_commits = a_commit_arrives_behind_a_resolve;

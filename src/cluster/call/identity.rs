@@ -1,0 +1,74 @@
+//! Gives an id to each call that carries writes, and tracks the calls whose receipts are needed.
+//!
+//! Each receiver has its own series of ids. So the calls that wait for a dead node do not keep the
+//! receipts of calls to other nodes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::fault_injection::Rule;
+use crate::runtime::tasks::lock;
+use crate::types::level::Feature;
+use crate::types::{CallId, Instant, NodeId};
+
+/// The number of series above which the idle ones, such as those of former members, are removed.
+const SERIES_MAX: usize = 2_048;
+
+/// The ids of one thread's calls.
+#[derive(Default)]
+pub(in crate::cluster) struct CallIds(Mutex<BTreeMap<NodeId, Series>>);
+
+struct Series {
+    id: u64,
+    next: u64,
+    /// The numbers of the open calls, in ascending order.
+    open: VecDeque<u64>,
+}
+
+/// A call whose receipts the copies keep until this value is dropped.
+pub(in crate::cluster) struct OpenCall {
+    ids: Arc<CallIds>,
+    to: NodeId,
+    pub(in crate::cluster) id: CallId,
+    pub(in crate::cluster) sent_at: Instant,
+}
+
+impl CallIds {
+    /// Opens a call that is about to be sent. Returns `None` if the cluster keeps no receipts.
+    pub(in crate::cluster) fn open(
+        self: &Arc<Self>,
+        context: &NodeContext,
+        to: NodeId,
+    ) -> Option<OpenCall> {
+        // These two rules matter only to a write whose outcome stays unknown.
+        let is_disabled =
+            Rule::RepeatOnlyHarmless.is_broken() || Rule::UnknownIsReported.is_broken();
+        if is_disabled || !Feature::Receipts.is_at(context.level()) {
+            return None;
+        }
+        let mut all = lock(&self.0);
+        if all.len() > SERIES_MAX {
+            all.retain(|_, series| !series.open.is_empty());
+        }
+        let begin = || Series { id: context.rng.next_u64(), next: 0, open: VecDeque::new() };
+        let series = all.entry(to).or_insert_with(begin);
+        let number = series.next;
+        let lag = u32::try_from(series.open.front().map_or(0, |oldest| number - oldest)).ok()?;
+        series.next += 1;
+        series.open.push_back(number);
+        let id = CallId { series: series.id, number, lag };
+        Some(OpenCall { ids: Arc::clone(self), to, id, sent_at: context.clock.now() })
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        let mut all = lock(&self.ids.0);
+        if let Some(series) = all.get_mut(&self.to)
+            && let Ok(position) = series.open.binary_search(&self.id.number)
+        {
+            series.open.remove(position);
+        }
+    }
+}

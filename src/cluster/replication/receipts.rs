@@ -1,0 +1,103 @@
+//! Stores and replicates receipts, and records when a copy may have writes without their receipts.
+
+use crate::cluster::context::NodeContext;
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::group::Group;
+use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::view::View;
+use crate::config::AcksShortfall;
+use crate::limits::{
+    RECEIPT_LOG_MAX, RECEIPT_REPLY_MAX, RECEIPTS_DIVISOR, REPLICATION_BATCH_MAX,
+    REPLICATION_QUEUE_MAX,
+};
+use crate::metrics::level;
+use crate::peer::wire::replication::{Item, ReplicationOp};
+use crate::store::Shard;
+use crate::types::{Receipt, Slot};
+
+use super::Replication;
+
+/// The size up to which a reply is kept however long the replication queues are.
+const SMALL_REPLY_MAX: usize = 256;
+
+/// Records that a copy has just changed other than by the next write of its primary. It cannot tell
+/// any more whether a write that was sent before now has run.
+#[cold]
+pub(in crate::cluster) fn note_discontinuity(context: &NodeContext, shard: &mut Shard, slot: Slot) {
+    if !Rule::ReceiptsAreComplete.is_broken() {
+        shard.receipts.note_discontinuity(Some(slot), context.clock.now());
+    }
+}
+
+impl Replication {
+    /// Stores the receipt of an operation that this node has run, and returns the item for the
+    /// replicas. The reply is left out if it is too large, or could overflow a queue.
+    #[inline]
+    pub(in crate::cluster) fn issue_receipt<'r>(
+        &self,
+        view: &View,
+        shard: &mut Shard,
+        slot: Slot,
+        mut receipt: Receipt<'r>,
+    ) -> Receipt<'r> {
+        let is_congested =
+            || view.links(slot).any(|link| link.queued_bytes() > REPLICATION_QUEUE_MAX / 2);
+        let length = receipt.reply.len();
+        if length > SMALL_REPLY_MAX && (length > RECEIPT_REPLY_MAX || is_congested()) {
+            receipt.reply = &[];
+        }
+        self.store_receipt(shard, receipt);
+        receipt
+    }
+
+    /// Issues and replicates the receipt of an operation that wrote nothing. Returns the
+    /// acknowledgements to wait for, which also cover the slot's earlier writes.
+    #[cold]
+    pub(in crate::cluster) fn queue_receipt(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        mut receipt: Receipt<'_>,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        if receipt.reply.len() > REPLICATION_BATCH_MAX {
+            receipt.reply = &[];
+        }
+        let view = self.context.view.load();
+        let op = ReplicationOp::Receipt(self.issue_receipt(&view, shard, slot, receipt));
+        let group = Group::of(&Item { slot, term: shard.header(slot).copy.term(), op });
+        let awaited = self.queue_write(&view, shard, slot, &group, to_drive);
+        // A read must not fail for lack of replicas.
+        awaited.filter(|_| self.context.options.acks_shortfall == AcksShortfall::Accept)
+    }
+
+    #[inline]
+    pub(super) fn store_receipt(&self, shard: &mut Shard, receipt: Receipt<'_>) {
+        if shard.receipts.push(receipt) {
+            shard.receipts.compact(self.context.clock.now(), RECEIPT_LOG_MAX);
+        }
+    }
+
+    /// Frees the receipts that are no longer needed, and updates their gauge.
+    pub(in crate::cluster) fn expire_receipts(&self) {
+        let store = &self.context.store;
+        let compact = |bytes_max| -> usize {
+            let of_shard = |index| {
+                let mut shard = store.lock_shard(index);
+                let now = self.context.clock.now();
+                shard.receipts.compact(now, bytes_max);
+                shard.receipts.shrink(now);
+                shard.receipts.bytes()
+            };
+            (0..store.shards()).map(of_shard).sum()
+        };
+        let limit = usize::try_from(store.limit()).unwrap_or(usize::MAX);
+        let total_max = (limit / RECEIPTS_DIVISOR).max(2 * RECEIPT_LOG_MAX);
+        let mut bytes = compact(RECEIPT_LOG_MAX);
+        if bytes > total_max {
+            bytes = compact(total_max / store.shards());
+        }
+        self.context.metrics.cluster.receipt_bytes.set(level(bytes));
+    }
+}

@@ -1,0 +1,65 @@
+//! Finds out whether an unanswered write has run, by asking the current primary of its slot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::cluster::call::identity::OpenCall;
+use crate::peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse};
+use crate::types::{Key, Slot, WriteId};
+
+use super::Transactor;
+use super::rounds::Messenger;
+
+/// The pause before a primary is asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The result of an inquiry.
+pub(in crate::cluster) enum WriteFate {
+    /// The write has run. The reply is empty if it was not kept.
+    Executed(Bytes),
+    /// The write has not run and never will, so it may be sent again under a new id.
+    NotExecuted,
+    Unknown,
+}
+
+impl Transactor {
+    /// Asks about the operation at `index` of a call, which may have written `keys`. Starts a
+    /// failover if the primary does not answer.
+    pub(in crate::cluster) async fn inquire(
+        self: &Arc<Self>,
+        slot: Slot,
+        call: &OpenCall,
+        index: u16,
+        keys: Vec<Key>,
+    ) -> WriteFate {
+        let clock = &self.context.clock;
+        let metrics = &self.context.metrics.cluster;
+        let timeout = self.context.options.op_timeout;
+        let deadline = (call.sent_at + timeout).max(clock.now() + timeout / 2);
+        let age = || clock.now().saturating_since(call.sent_at);
+        let id = WriteId { call: call.id, index };
+        let round = self.transactions.next_id();
+        let mut messenger = Messenger::new(self);
+        while clock.now() < deadline {
+            let request = SlotRequest::Inquire(Inquiry { id, age: age(), keys: keys.clone() });
+            match messenger.broadcast(round, &[slot], &request).await.pop() {
+                // The age is read after the horizon was, so no delay of a message can make the
+                // write seem younger. The two clocks need not agree.
+                Some(SlotResponse::Receipt { reply, horizon }) if horizon > age() => {
+                    let Some(reply) = reply else {
+                        metrics.inquiries_not_executed.increment(1);
+                        return WriteFate::NotExecuted;
+                    };
+                    metrics.inquiries_executed.increment(1);
+                    return WriteFate::Executed(reply);
+                }
+                Some(SlotResponse::Lost | SlotResponse::Refused(_)) => break,
+                _ => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+        metrics.inquiries_unknown.increment(1);
+        WriteFate::Unknown
+    }
+}
