@@ -42,7 +42,13 @@ impl PeerCalls {
 
     /// Returns the id for a call with writes, if the cluster keeps receipts.
     pub(super) fn open_call(&self, node: NodeId) -> Option<OpenCall> {
-        self.ids.open(&self.context, node)
+        self.ids.open(&self.context, node, self.roles.stalls())
+    }
+
+    /// Returns whether this node has stalled during a call. Its client may then have given up and
+    /// written elsewhere, so the call must not be repeated.
+    pub(super) fn has_stalled_since(&self, call: &OpenCall) -> bool {
+        self.roles.wake(self.context.clock.now()) != call.stalls
     }
 
     pub(super) fn call(

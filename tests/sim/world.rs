@@ -267,10 +267,10 @@ impl World {
             // diagnose without them.
             let has_scripts = self.seed % 2 == 1;
             let client_history = History::new(client, self.script.only_pairs, has_scripts);
-            let node = if self.script.one_coordinator { 0 } else { client % INITIAL_NODES };
+            let one_coordinator = self.script.one_coordinator;
             sim.client(
                 format!("c{client}"),
-                write_and_check(client_history, node, seed, self.state.clone()),
+                write_and_check(client_history, one_coordinator, seed, self.state.clone()),
             );
         }
         if self.seed % TRACKING_EVERY == 1 {
@@ -753,7 +753,7 @@ pub(crate) fn default_config(node: usize) -> Config {
 /// Writes until the checks begin, then reads all of the client's keys through each node.
 async fn write_and_check(
     mut client_history: History,
-    first_node: usize,
+    one_coordinator: bool,
     seed: u64,
     state: SharedWorldState,
 ) -> Result<(), Box<dyn std::error::Error>> {
@@ -761,7 +761,14 @@ async fn write_and_check(
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let mut rng = StdRng::seed_from_u64(seed);
     let mut addresses: Vec<_> = (0..NODES).map(address).collect();
-    addresses.rotate_left(first_node);
+    if one_coordinator {
+        // The first event is that the world has settled. Until then, connections fail.
+        while locked(&state).history.is_empty() {
+            tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
+        }
+    } else {
+        addresses.rotate_left(client % INITIAL_NODES);
+    }
     let mut own = Client::new(addresses);
     let mut pipelines = Pipelines::new(client, seed);
     while !locked(&state).checking {

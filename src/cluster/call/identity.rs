@@ -32,6 +32,8 @@ pub(in crate::cluster) struct OpenCall {
     to: NodeId,
     pub(in crate::cluster) id: CallId,
     pub(in crate::cluster) sent_at: Instant,
+    /// The number of this node's long stalls before the call.
+    pub(in crate::cluster) stalls: u64,
 }
 
 impl CallIds {
@@ -40,6 +42,7 @@ impl CallIds {
         self: &Arc<Self>,
         context: &NodeContext,
         to: NodeId,
+        stalls: u64,
     ) -> Option<OpenCall> {
         // These two rules matter only to a write whose outcome stays unknown.
         let is_disabled =
@@ -58,7 +61,7 @@ impl CallIds {
         series.next += 1;
         series.open.push_back(number);
         let id = CallId { series: series.id, number, lag };
-        Some(OpenCall { ids: Arc::clone(self), to, id, sent_at: context.clock.now() })
+        Some(OpenCall { ids: Arc::clone(self), to, id, sent_at: context.clock.now(), stalls })
     }
 }
 

@@ -22,7 +22,7 @@ use crate::cluster::roles::route::Target;
 use crate::cluster::transaction::inquiry::WriteFate;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
 use crate::command::CommandSpec;
-use crate::command::table::parse::keys;
+use crate::command::table::parse::written_keys;
 use crate::command::table::parse::{is_repeatable, may_write};
 use crate::command::transaction::steps;
 use crate::config::Acks;
@@ -58,6 +58,7 @@ pub(in crate::cluster) struct ProxiedCommand {
     perhaps_executed: bool,
     /// Whether a node, or the connection to it, had no capacity for the command.
     was_busy: bool,
+    has_inquired: bool,
     /// Whether the command is a script that outlasts the call timeout.
     is_long: bool,
     slot: Slot,
@@ -164,6 +165,7 @@ impl Coordinator {
             effect,
             perhaps_executed: false,
             was_busy: false,
+            has_inquired: false,
             is_long: false,
             slot,
             proto,
@@ -266,11 +268,19 @@ impl ProxiedCommand {
 
     /// Asks whether an unanswered attempt has run. The command counts as in flight meanwhile, so
     /// that no earlier command on its slot is resent before the answer is known.
-    async fn inquire(&self, (call, index): AttemptId) -> WriteFate {
+    async fn inquire(&mut self, (call, index): AttemptId) -> WriteFate {
+        // The first wait for a primary that was busy, and then failed, does not count as a timeout.
+        if !mem::replace(&mut self.has_inquired, true)
+            && !self.coordinator.calls.has_stalled_since(&call)
+        {
+            self.deadline += self.coordinator.context.clock.now().saturating_since(call.sent_at);
+        }
         let mut written = Vec::new();
         if let Some(Envelope { row, run, .. }) = Envelope::decode(&self.request) {
-            for step in steps(row, run.db, &run.args).filter(|step| step.row.is_write()) {
-                written.extend(keys(step.row, step.args).map(|name| Key::new(step.db, name)));
+            for step in steps(row, run.db, &run.args).filter(|step| may_write(step.row, step.args))
+            {
+                let names = written_keys(step.row, step.args);
+                written.extend(names.into_iter().map(|name| Key::new(step.db, name)));
             }
         }
         self.coordinator.transactor.inquire(self.slot, &call, index, written).await
@@ -281,6 +291,12 @@ impl ProxiedCommand {
         let mut reply = OperationReply::new(OperationOutcome::Answered, reply);
         // A receipt lacks the ledger's age, so a read over several slots must assume the worst.
         reply.details.ledger_age = Some(0);
+        // It also lacks a script's trace, which names the keys that a caching client has read.
+        if Envelope::decode(&self.request)
+            .is_some_and(|it| it.context.trace.is_some_and(|bytes| bytes > 0))
+        {
+            self.coordinator.executor.observers.channels.miss_events();
+        }
         self.served(reply)
     }
 
@@ -444,6 +460,7 @@ impl ProxiedCommand {
         let request = self.request.clone();
         if let Some(mut envelope) = Envelope::decode(&request)
             && (call.is_some()
+                || envelope.context.receipt.is_some()
                 || self.is_long
                 || (envelope.run.failover, envelope.run.term) != (failover, term))
         {

@@ -104,7 +104,8 @@ impl Coordinator {
         let mut envelope = Envelope::new(row, run, context, || self.context.level());
         // The connection pipelines nothing behind a script.
         let is_chained = call.bundles.is_some() && row.runs != Runs::Script;
-        let receiver = target.node.filter(|_| !target.failover && row.is_write());
+        let needs_receipt = row.is_write() || before != Predecessors::Nothing;
+        let receiver = target.node.filter(|_| !target.failover && needs_receipt);
         let identity = identify(
             &mut envelope,
             receiver.and_then(|node| self.calls.open_call(node)),

@@ -121,6 +121,19 @@ fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
         })
 }
 
+/// Replaces the slot's ledger. A replica stores it only when it has the values that the ledger's
+/// intents modify.
+fn write_ledger(keyspace: &mut SlotKeyspace<'_>, encoded: Option<&[u8]>) {
+    if Feature::LedgerAfterParts.is_at(keyspace.cluster_level()) {
+        let records = ledger::records(encoded);
+        let intents = records.iter().filter_map(|record| Writes::decode(record.intent?.0));
+        for written in intents.flat_map(|writes| writes.keys).filter(|it| it.needs_base) {
+            keyspace.require_at_replicas(written.key.0);
+        }
+    }
+    keyspace.write_ledger(encoded);
+}
+
 impl SlotExecutor {
     /// Fails with the error for the client if too few copies or too little memory are available for
     /// the writes. Evicts entries to make space for the writes, so the caller must hold no shard
@@ -168,7 +181,7 @@ impl SlotExecutor {
         let group = match end {
             GroupEnd::Receipt(receipt) => keyspace.end_with(receipt)?,
             GroupEnd::Ledger(ledger) => {
-                keyspace.write_ledger(ledger);
+                write_ledger(&mut keyspace, ledger);
                 keyspace.end()?
             }
         };
@@ -200,11 +213,7 @@ impl SlotExecutor {
             self.keyspace_for_group(&view, shard, slot, self.context.clock.wall(), bytes);
         for written in &mut writes.keys {
             written.base = if written.needs_base {
-                let version = keyspace.renew_version(written.key.0);
-                if Feature::LedgerAfterParts.is_at(view.table.level.current) {
-                    keyspace.require_at_replicas(written.key.0);
-                }
-                version.unwrap_or(written.base)
+                keyspace.renew_version(written.key.0).unwrap_or(written.base)
             } else {
                 written.base.max(Version { term, clock: record.clock, origin: 0 })
             };
@@ -213,7 +222,7 @@ impl SlotExecutor {
         let mut records = ledger::records(stored.as_deref());
         records.retain(|other| other.id != record.id);
         records.push(LedgerRecord { intent: Some(Raw(&intent)), ..record });
-        keyspace.write_ledger(Some(&encode_ledger(&records)));
+        write_ledger(&mut keyspace, Some(&encode_ledger(&records)));
         let group = keyspace.end_with(receipt)?;
         self.replication.queue_write(&view, shard, slot, &group, to_drive)
     }

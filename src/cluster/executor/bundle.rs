@@ -125,7 +125,7 @@ impl SlotExecutor {
                 }
                 Disposition::Refuse(response) => *response,
                 Disposition::Park => {
-                    let ticket = self.issue_ticket(|| self.park_command(envelope));
+                    let ticket = self.issue_ticket(|| self.park_command(&parked(envelope)));
                     refused.extend(ticket.is_none().then_some(run.slot));
                     ticket.map_or(Response::MemoryBusy, Response::Parked)
                 }
@@ -136,6 +136,16 @@ impl SlotExecutor {
         });
         permits.extend(permit);
     }
+}
+
+/// Returns an operation for the lock queue. It is answered apart from its bundle, so it must itself
+/// wait until the writes before it are replicated.
+fn parked<'a>(envelope: &Envelope<'a>) -> Envelope<'a> {
+    let mut parked = envelope.clone();
+    parked.request_receipt(
+        envelope.context.receipt.map(|it| ReceiptRequest { is_chained: true, ..it }),
+    );
+    parked
 }
 
 fn receipt_request(receipts: &BundleReceipts, position: usize) -> Option<ReceiptRequest> {

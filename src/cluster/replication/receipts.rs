@@ -66,7 +66,10 @@ impl Replication {
         }
         let view = self.context.view.load();
         let op = ReplicationOp::Receipt(self.issue_receipt(&view, shard, slot, receipt));
-        let group = Group::of(&Item { slot, term: shard.header(slot).copy.term(), op });
+        let copy = &mut shard.header_mut(slot).copy;
+        let mut group = Group::of(&Item { slot, term: copy.term(), op });
+        // The number shows a replica that it lacks a write on which the reply depends.
+        group.end(copy.count_write());
         let awaited = self.queue_write(&view, shard, slot, &group, to_drive);
         // A read must not fail for lack of replicas.
         awaited.filter(|_| self.context.options.acks_shortfall == AcksShortfall::Accept)

@@ -151,6 +151,11 @@ impl Roles {
         if now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst)) > span(TICK_LATE) {
             self.wake_late(now);
         }
+        self.stalls()
+    }
+
+    /// Like [`Self::wake`], without checking for a new stall.
+    pub(in crate::cluster) fn stalls(&self) -> u64 {
         self.fence.stalls.load(Ordering::SeqCst)
     }
 

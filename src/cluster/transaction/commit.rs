@@ -181,13 +181,9 @@ impl Attempt<'_, '_> {
             let (db, name) = written.key.0.split_first()?;
             Some(Key::new(Db::new(*db)?, name))
         });
-        let context = &self.transactor.context;
         match self.transactor.inquire(home, call, 0, keys.collect()).await {
             WriteFate::Executed(_) => Ok(()),
-            // This node may have stalled, and the client may have given up meanwhile.
-            WriteFate::NotExecuted
-                if context.clock.now() >= call.sent_at + context.options.op_timeout =>
-            {
+            WriteFate::NotExecuted if self.transactor.calls.has_stalled_since(call) => {
                 Err(Interruption::Refused(errors::try_again(NO_PRIMARY)))
             }
             WriteFate::NotExecuted => Err(Interruption::Retry(NO_PRIMARY)),

@@ -36,8 +36,7 @@ impl Transactor {
     ) -> WriteFate {
         let clock = &self.context.clock;
         let metrics = &self.context.metrics.cluster;
-        let timeout = self.context.options.op_timeout;
-        let deadline = (call.sent_at + timeout).max(clock.now() + timeout / 2);
+        let deadline = clock.now() + self.context.options.op_timeout;
         let age = || clock.now().saturating_since(call.sent_at);
         let id = WriteId { call: call.id, index };
         let round = self.transactions.next_id();

@@ -283,6 +283,15 @@ pub(in crate::command) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool 
     }
 }
 
+/// Returns the keys that a command may change.
+pub(crate) fn written_keys<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    if !row.is_write() {
+        return Vec::new();
+    }
+    let keys = keys(row, args).zip(accesses(row, args));
+    keys.filter(|(_, access)| !access.contains(&"RO")).map(|(name, _)| name).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

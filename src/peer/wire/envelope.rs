@@ -30,7 +30,7 @@ const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
 pub(crate) const PART_CONTEXT_MAX: usize = legacy::SUFFIX_LEN;
 
 /// An operation on its way between two nodes.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Envelope<'a> {
     pub(crate) row: &'static CommandSpec,
     pub(crate) run: SlotOperation<'a>,

@@ -1,6 +1,6 @@
 //! The messages of transactions over several slots, and the records of a slot's ledger.
 //!
-//! They need at least cluster level 2. The ledger is part of the snapshot, so its encoding is also a
+//! They need cluster level 2 or 3. The ledger is part of the snapshot, so its encoding is also a
 //! file format, which later releases must be able to read.
 
 use std::time::Duration;

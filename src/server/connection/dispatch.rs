@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::pubsub::subscribes;
+use crate::command::table::parse::written_keys;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
 use crate::server::clients::Client;
@@ -13,7 +14,6 @@ use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
 use crate::server::connection::review::ScriptReview;
 use crate::server::monitor::has_secrets;
-use crate::server::session::tracking::written_keys;
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
 

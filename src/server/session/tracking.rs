@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
+use crate::command::table::parse::written_keys;
 use crate::command::{CommandSpec, Flags, Runs};
 use crate::pubsub::{Channels, Mailbox};
 use crate::types::WriterTag;
@@ -70,15 +71,6 @@ impl Redirect {
     pub(in crate::server) fn is_broken(&self) -> bool {
         self.mailbox.upgrade().is_none_or(|mailbox| mailbox.is_closed())
     }
-}
-
-/// Returns the keys that a command may change.
-pub(in crate::server) fn written_keys<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    if !row.is_write() {
-        return Vec::new();
-    }
-    let keys = parse::keys(row, args).zip(parse::accesses(row, args));
-    keys.filter(|(_, access)| !access.contains(&"RO")).map(|(name, _)| name).collect()
 }
 
 impl Tracking {
