@@ -31,8 +31,8 @@ use crate::peer::wire::operation::{OperationContext, ReplyForm};
 use crate::peer::wire::raw::Raw;
 use crate::resp::Proto;
 use crate::runtime::tasks::lock;
-use crate::types::NodeId;
 use crate::types::level::Feature;
+use crate::types::{NodeId, Slot};
 
 use super::Coordinator;
 use super::retry::AttemptResult;
@@ -46,6 +46,17 @@ const _: () =
     assert!(BUNDLE_MAX + BUNDLE_PART_MAX + PART_CONTEXT_MAX + RECEIPTS_MAX <= LANE_PAYLOAD_MAX);
 
 impl Coordinator {
+    /// Returns the target for a slot. A node for which a bundle is open has just been checked.
+    pub(super) fn route_in_batch(&self, call: &CommandCall<'_>, slot: Slot) -> Target {
+        if let Some(bundles) = call.bundles.filter(|_| !call.order.is_empty())
+            && let Some((node, term)) = self.roles.hints().get(slot)
+            && lock(&bundles.0).open.iter().any(|bundle| bundle.to == node)
+        {
+            return Target { node: Some(node), term, failover: false };
+        }
+        self.roles.route(slot)
+    }
+
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
     pub(super) fn add_to_bundle(
         &self,

@@ -51,7 +51,7 @@ impl Coordinator {
             Predecessors::Nothing if self.roles.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
-            Predecessors::Nothing => self.roles.route(slot),
+            Predecessors::Nothing => self.route_in_batch(call, slot),
             Predecessors::Sent(Route { node, term }) => {
                 Target { node: Some(node), term, failover: false }
             }

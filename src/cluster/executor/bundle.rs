@@ -67,7 +67,9 @@ impl SlotExecutor {
         };
         while runs.peek().is_some() {
             next.clear();
-            next.extend(runs.by_ref().take(READ_AHEAD_MAX).map(Envelope::of_part));
+            for part in runs.by_ref().take(READ_AHEAD_MAX) {
+                next.push(Envelope::of_part(part));
+            }
             places.clear();
             places.extend(next.iter().map(place));
             let writes = next.iter().flatten().filter(|one| one.row.is_write()).count();
@@ -75,11 +77,15 @@ impl SlotExecutor {
             answering.numbers.reserve(writes);
             store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
             let now = self.context.clock.wall();
+            let mut began = self.context.clock.roughly();
             for (one, place) in next.iter_mut().zip(&places) {
                 if let Some((envelope, receipts)) = one.as_mut().zip(receipts) {
                     envelope.context.receipt = receipt_request(receipts, number);
                 }
                 self.execute_part(number, now, one.as_ref(), place.as_ref(), &mut answering);
+                if let Some(envelope) = one {
+                    began = self.log_if_slow(envelope, began);
+                }
                 number += 1;
             }
         }

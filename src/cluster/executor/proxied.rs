@@ -1,6 +1,7 @@
 //! Executes one operation on behalf of another node, and builds the response.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -35,7 +36,9 @@ impl SlotExecutor {
         let Envelope { row, run, context, .. } = envelope;
         let operation =
             Operation { row, run, context, now: self.context.clock.wall(), place: None };
+        let began = self.context.clock.roughly();
         let executed = self.execute_proxied(operation, &mut out, Some(&mut details), &mut permit);
+        self.log_if_slow(envelope, began);
         if matches!(executed, ExecutionResult::MemoryBusy) {
             return (executed, Bytes::new());
         }
@@ -75,16 +78,22 @@ impl SlotExecutor {
             }
             !is_busy
         };
-        let began = self.context.clock.roughly();
+
         let executed =
             self.execute_locally(operation, ReplyTo { out, grows: Some(&mut grows), details });
-        let took = self.context.clock.roughly().saturating_sub(began);
-        if !took.is_zero()
+        if is_busy { ExecutionResult::MemoryBusy } else { executed }
+    }
+
+    /// Offers a peer's operation to the slow log, and returns the time of its end.
+    #[inline]
+    pub(super) fn log_if_slow(&self, envelope: &Envelope<'_>, began: Duration) -> Duration {
+        let ended = self.context.clock.roughly();
+        if ended != began
             && let Some(log) = self.observers.slow_log.get()
         {
-            log(&operation.run.args, took);
+            log(&envelope.run.args, ended.saturating_sub(began));
         }
-        if is_busy { ExecutionResult::MemoryBusy } else { executed }
+        ended
     }
 
     /// Returns the response to a peer's operation. The response is deferred if a write still needs

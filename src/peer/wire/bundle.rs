@@ -32,13 +32,17 @@ impl<'a> SlotOperation<'a> {
     /// Appends the operation as the content of a part: `command u16 | db u8 | flags u8 | term u16 |
     /// slot u16 | reply_limit u64`, then each argument as a part.
     pub fn put(&self, out: &mut Vec<u8>) {
-        out.put_u16_le(self.command);
-        out.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
-        out.put_u16_le(self.term);
-        out.put_u16_le(self.slot.get());
-        out.put_u64_le(self.reply_limit);
+        let mut head = [0; RUN_HEAD];
+        let mut free = &mut head[..];
+        free.put_u16_le(self.command);
+        free.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
+        free.put_u16_le(self.term);
+        free.put_u16_le(self.slot.get());
+        free.put_u64_le(self.reply_limit);
+        out.extend_from_slice(&head);
         for arg in self.args.iter() {
-            put(out, |out| out.extend_from_slice(arg));
+            out.put_u32_le(u32::try_from(arg.len()).unwrap_or(u32::MAX));
+            out.extend_from_slice(arg);
         }
     }
 

@@ -86,7 +86,8 @@ impl<'a> Envelope<'a> {
         Some(Self { row, run, context, is_long, is_typed: true })
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the operation twice")]
     fn untyped(mut run: SlotOperation<'a>, is_long: bool) -> Option<Self> {
         let row = table::by_wire(run.command)?;
         let context = if legacy::may_have_context(row, &run) {
