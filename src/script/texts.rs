@@ -7,7 +7,7 @@ use super::TEXT_MAX;
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// Maximum bytes of all sources that a node caches.
+/// Maximum bytes of the loaded sources, and separately of all others that a node caches.
 const TEXTS_MAX: usize = 16 * 1024 * 1024;
 /// The overhead in bytes that is charged for each source.
 const ENTRY_OVERHEAD: usize = 128;
@@ -55,9 +55,12 @@ impl fmt::Display for Sha {
     }
 }
 
-/// A node's cache of script sources. The least recently used one is evicted first.
+/// A node's cache of script sources. Those of `SCRIPT LOAD` stay. Of the others, the least recently
+/// used one is evicted first.
 #[derive(Debug, Default)]
 pub(crate) struct SourceCache {
+    loaded: BTreeMap<Sha, Bytes>,
+    loaded_bytes: usize,
     known: BTreeMap<Sha, (Bytes, u64)>,
     /// The hashes, ordered by the time of their last use.
     uses: BTreeMap<u64, Sha>,
@@ -66,6 +69,24 @@ pub(crate) struct SourceCache {
 }
 
 impl SourceCache {
+    /// Keeps a source until [`Self::clear`]. Returns false if that would exceed the limit.
+    pub(crate) fn load(&mut self, sha: Sha, text: &[u8]) -> bool {
+        if self.loaded.contains_key(&sha) {
+            return true;
+        }
+        let size = text.len() + ENTRY_OVERHEAD;
+        if text.len() > TEXT_MAX || self.loaded_bytes + size > TEXTS_MAX {
+            return false;
+        }
+        if let Some((cached, used)) = self.known.remove(&sha) {
+            self.uses.remove(&used);
+            self.bytes -= cached.len() + ENTRY_OVERHEAD;
+        }
+        self.loaded.insert(sha, Bytes::copy_from_slice(text));
+        self.loaded_bytes += size;
+        true
+    }
+
     /// Caches a source under its hash, unless it exceeds the size limit of a script.
     pub(crate) fn insert(&mut self, sha: Sha, text: &[u8]) {
         if text.len() <= TEXT_MAX && self.find(sha).is_none() {
@@ -84,6 +105,9 @@ impl SourceCache {
 
     /// Returns the source with this hash, and marks it as used.
     pub(crate) fn find(&mut self, sha: Sha) -> Option<Bytes> {
+        if let Some(text) = self.loaded.get(&sha) {
+            return Some(text.clone());
+        }
         self.now += 1;
         let (text, used) = self.known.get_mut(&sha)?;
         self.uses.remove(used);
@@ -100,7 +124,7 @@ impl SourceCache {
 
     /// Returns the number of cached sources and their size in bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.known.len(), self.bytes)
+        (self.known.len() + self.loaded.len(), self.bytes + self.loaded_bytes)
     }
 
     /// Removes all sources.
@@ -139,5 +163,16 @@ mod tests {
         }
         assert!(texts.contains(last) && texts.bytes <= TEXTS_MAX);
         assert!(!texts.contains(Sha::of(&vec![0; 1 << 20])));
+    }
+
+    #[test]
+    fn a_source_that_is_cached_and_loaded_counts_once() {
+        let mut texts = SourceCache::default();
+        let sha = Sha::of(b"return 1");
+        for _ in 0..2 {
+            texts.insert(sha, b"return 1");
+            assert!(texts.load(sha, b"return 1"));
+        }
+        assert_eq!(texts.size(), (1, 8 + ENTRY_OVERHEAD));
     }
 }

@@ -242,3 +242,21 @@ fn scripts_have_the_features_of_later_servers() {
     let gaps = "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^50] = 1})";
     assert!(client.run(&["eval", gaps, "0"]).is_error());
 }
+
+#[test]
+fn loaded_scripts_stay_and_further_loads_are_refused_at_the_limit() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = cluster.client(0);
+    let long = |number: u32| format!("return {number} --{}", "x".repeat(1_000_000));
+    assert_eq!(client.run(&["script", "load", COUNTER]), bulk(COUNTER_SHA));
+    for number in 0..18 {
+        assert_eq!(client.run(&["eval", &long(number), "0"]), Reply::Int(number.into()));
+    }
+    for number in 0..17 {
+        let reply = text(&client.run(&["script", "load", &long(number)]));
+        assert_eq!(reply.contains("would exceed 16 MiB"), number == 16, "{reply}");
+    }
+    assert_eq!(client.run(&["evalsha", COUNTER_SHA, "1", "n", "5"]), Reply::Int(5));
+    assert_eq!(client.run(&["script", "flush"]), ok());
+    assert!(!client.run(&["script", "load", &long(16)]).is_error());
+}

@@ -151,11 +151,16 @@ impl Scripts {
 }
 
 impl Scripts {
-    /// Caches a source at this node, and returns its hash.
-    pub(in crate::cluster) fn keep_text(&self, text: &[u8]) -> Sha {
+    /// Caches a source at this node.
+    pub(in crate::cluster) fn keep_text(&self, text: &[u8]) {
         let sha = Sha::of(text);
         lock(&self.texts).insert(sha, text);
-        sha
+    }
+
+    /// Keeps a source until `SCRIPT FLUSH`. Returns `None` at the limit for such sources.
+    pub(in crate::cluster) fn pin_text(&self, text: &[u8]) -> Option<Sha> {
+        let sha = Sha::of(text);
+        lock(&self.texts).load(sha, text).then_some(sha)
     }
 
     /// Returns a source from this node's cache.

@@ -26,6 +26,9 @@ use super::ScriptCatalog;
 /// peer, and must leave capacity in the lanes for other clients.
 const LOOKUPS_IN_FLIGHT: usize = 64;
 
+const LOADED_FULL: &str =
+    "OOM the loaded scripts would exceed 16 MiB: use EVAL, or remove them with SCRIPT FLUSH";
+
 impl ScriptCatalog {
     /// Starts a subcommand of `SCRIPT`, or `FUNCTION KILL`.
     pub(in crate::cluster) fn start_script_subcommand(
@@ -101,7 +104,9 @@ impl ScriptCatalog {
             Some(Err(error)) => return error_reply(proto, &error),
             None => return error_reply(proto, &errors::try_again(NODE_STOPPING)),
         }
-        let sha = self.programs.scripts.keep_text(&text);
+        let Some(sha) = self.programs.scripts.pin_text(&text) else {
+            return error_reply(proto, LOADED_FULL);
+        };
         self.ask_members(&Request::KeepScript { text: Raw(&text) }).await;
         let mut out = Vec::new();
         Encoder::new(&mut out, proto).bulk(sha.to_string());
@@ -143,8 +148,7 @@ impl ScriptCatalog {
     pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
         let answer = match request {
             Request::KeepScript { text } => {
-                self.programs.scripts.keep_text(text.0);
-                Response::Present(true)
+                Response::Present(self.programs.scripts.pin_text(text.0).is_some())
             }
             Request::FindScript { sha } => {
                 let text = self.programs.scripts.known_text(Sha::from_bytes(*sha));
