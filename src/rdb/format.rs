@@ -36,6 +36,9 @@ pub(crate) const TYPE_STREAM_2: u8 = 19;
 pub(crate) const TYPE_SET_LISTPACK: u8 = 20;
 pub(crate) const TYPE_STREAM_3: u8 = 21;
 pub(crate) const TYPE_VALKEY_HASH_EXPIRING: u8 = 22;
+/// The release candidates of Redis 7.4 write these two, which lack the hash's earliest expiry.
+pub(crate) const TYPE_HASH_EXPIRING_EARLY: u8 = 22;
+pub(crate) const TYPE_HASH_LISTPACK_EXPIRING_EARLY: u8 = 23;
 pub(crate) const TYPE_HASH_EXPIRING: u8 = 24;
 pub(crate) const TYPE_HASH_LISTPACK_EXPIRING: u8 = 25;
 pub(crate) const TYPE_STREAM_4: u8 = 26;

@@ -196,17 +196,18 @@ impl StreamReader {
         input: &mut Input<'_>,
         visit: &mut Visitor<'_>,
     ) -> Result<Phase, Fault> {
-        let length = input.length()?;
+        // Redis loads a stream whose stored length is wrong, so only the entries count.
+        input.length()?;
         let last = id(input)?;
         let mut removed = StreamId::default();
-        let mut added = length;
+        let mut added = self.length;
         if self.type_byte >= TYPE_STREAM_2 {
             let _first = id(input)?;
             removed = id(input)?;
-            added = input.length()?;
+            added = input.length()?.max(self.length);
         }
         self.groups_left = input.length()?;
-        if length != self.length || last < self.top {
+        if last < self.top {
             return Err(Fault::Malformed("stream counters"));
         }
         visit(Item::StreamState { last, added, removed })?;

@@ -210,7 +210,7 @@ fn a_cut_or_damaged_file_is_an_error_with_an_offset() {
     let fault = |file: &[u8]| read_file(file, &mut |_| {}).unwrap_err();
     assert_eq!(fault(b"*2\r\n$6\r\nSELECT").fault, Fault::NotRdb);
     assert_eq!(fault(b"REDIS0012\x63\x01k"), Error { offset: 9, fault: Fault::UnknownType(99) });
-    assert_eq!(fault(b"REDIS0012\x16\x01k").fault, Fault::UnknownType(22));
+    assert_eq!(fault(b"REDIS0012\x08\x01k").fault, Fault::UnknownType(8));
     assert_eq!(fault(b"VALKEY080\x18\x01k").fault, Fault::UnknownType(24));
     assert_eq!(fault(b"VALKEY080\xf3").fault, Fault::SlotImport);
     assert_eq!(fault(&[REDIS_7, b"*1"].concat()).offset, REDIS_7.len() as u64);
@@ -267,4 +267,25 @@ fn decompression_stays_within_its_output() {
     assert_eq!(lzf::decompress(b"\x01ab\x60\x01", 6), None);
     assert_eq!(lzf::decompress(b"\x01ab\x60\x02", 7), None);
     assert_eq!(lzf::decompress(b"\x01ab", usize::MAX), None);
+}
+
+#[test]
+fn the_hashes_of_the_release_candidates_of_redis_7_4_keep_their_expiry() {
+    let listpack = b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\x09\x01\xff";
+    for key in [b"\x16\x01k\x01\x09\x01f\x01v".as_slice(), listpack] {
+        let mut expiries = Vec::new();
+        let file = [b"REDIS0012", key, b"\xff", &[0; 8]].concat();
+        let read = read_file(&file, &mut |record| {
+            if let Record::Item(Item::Field { name: b"f", value: b"v", expires_at }) = record {
+                expiries.extend(expires_at.map(|at| at.0));
+            }
+        });
+        assert_eq!((read, expiries), (Ok(()), vec![9]));
+    }
+}
+
+#[test]
+fn the_stored_length_of_a_stream_is_ignored() {
+    let file = [b"REDIS0009\x0f\x01k\0\x05\x01\x01\0\xff".as_slice(), &[0; 8]].concat();
+    assert_eq!(read_file(&file, &mut |_| {}), Ok(()));
 }

@@ -96,6 +96,9 @@ impl ValueReader {
             format::TYPE_SORTED_TEXT => (ValueKind::Sorted, Layout::TextScore),
             format::TYPE_SORTED => (ValueKind::Sorted, Layout::BinaryScore),
             format::TYPE_HASH => (ValueKind::Hash, Layout::Field),
+            format::TYPE_HASH_EXPIRING_EARLY => {
+                (ValueKind::Hash, Layout::FieldAfterExpiry { least: 1 })
+            }
             format::TYPE_HASH_EXPIRING => {
                 (ValueKind::Hash, Layout::FieldAfterExpiry { least: input.time()?.0 })
             }
@@ -121,6 +124,9 @@ impl ValueReader {
             format::TYPE_HASH_ZIPMAP => (ValueKind::Hash, Packing::Zipmap, Row::Field),
             format::TYPE_HASH_ZIPLIST => (ValueKind::Hash, Packing::Ziplist, Row::Field),
             format::TYPE_HASH_LISTPACK => (ValueKind::Hash, Packing::Listpack, Row::Field),
+            format::TYPE_HASH_LISTPACK_EXPIRING_EARLY => {
+                (ValueKind::Hash, Packing::Listpack, Row::ExpiringField)
+            }
             format::TYPE_HASH_LISTPACK_EXPIRING => {
                 input.time()?;
                 (ValueKind::Hash, Packing::Listpack, Row::ExpiringField)

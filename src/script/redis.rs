@@ -68,10 +68,14 @@ fn complete(library: &Library, table: &Rc<Table>) {
         ("LOG_NOTICE", 2.0),
         ("LOG_WARNING", 3.0),
         ("REDIS_VERSION_NUM", version_number()),
+        ("VALKEY_VERSION_NUM", version_number()),
     ] {
         table.define(name, number);
     }
     table.define("REDIS_VERSION", REDIS_VERSION);
+    // Scripts for Valkey read these. They agree with the reply to `HELLO`.
+    table.define("VALKEY_VERSION", REDIS_VERSION);
+    table.define("SERVER_NAME", "redis");
     library.globals.define("server", Value::Table(Rc::clone(table)));
     let metatable = Table::new(0);
     metatable.define("__index", Value::Native(Native::new("__index", undefined_global)));

@@ -123,3 +123,14 @@ fn a_function_has_the_rights_of_its_user() {
     assert!(is_error(&client.run(&["fcall_ro", "total", "2", "a", "c"]), "NOPERM"));
     assert!(is_error(&client.run(&["fcall", "transfer", "2", "a", "b", "1"]), "can't run"));
 }
+
+#[test]
+fn a_library_reads_the_constants_of_valkey() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = cluster.client(0);
+    let code = "#!lua name=l
+        local about = server.SERVER_NAME .. server.VALKEY_VERSION .. '/' .. server.VALKEY_VERSION_NUM
+        server.register_function('about', function() return about end)";
+    assert_eq!(client.run(&["FUNCTION", "LOAD", code]), bulk("l"));
+    assert_eq!(client.run(&["FCALL", "about", "0"]), bulk("redis7.4.0/459776"));
+}

@@ -56,6 +56,10 @@ fn each_node_names_itself_lists_the_others_and_announces_their_loss() {
         for which in ["client", "sentinel"] {
             let mut client = Client::connect(node.address(which));
             assert_eq!(ask(&mut client, "SENTINEL get-master-addr-by-name shop"), masters[number]);
+            assert_eq!(ask(&mut client, "SENTINEL GET-PRIMARY-ADDR-BY-NAME shop"), masters[number]);
+            for question in ["SENTINEL primaries", "SENTINEL primary shop"] {
+                assert!(ask(&mut client, question).contains("num-other-sentinels"));
+            }
             let expected = other_ports(&cluster, number, which);
             wait_for("the node lists the other sentinels", || {
                 let listed = ask(&mut client, "sentinel SENTINELS shop");

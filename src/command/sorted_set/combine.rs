@@ -182,26 +182,25 @@ fn combined(
         }
         lengths.push(operand.cardinality());
     }
-    // An intersection copies only its smallest operand, and looks those members up in the others.
-    // The scores are still joined in the order of the keys, on which the rounding of a sum depends.
-    let smallest = (0..lengths.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);
-    let copied = if operation == SetOperation::Inter { smallest } else { 0 };
-    let mut all = match query.keys.get(copied) {
-        Some(key) if copied > 0 => Operand::new(call.keyspace.peek(key), seed)?.scores(identity),
-        _ => BTreeMap::new(),
-    };
+    // As in Redis, the smallest operand comes first. The rounding of a sum depends on the order,
+    // and an intersection copies only its first operand.
+    let mut operands: Vec<_> = query.keys.iter().zip(&query.weights).zip(lengths).collect();
+    if operation != SetOperation::Diff {
+        operands.sort_by_key(|(_, length)| *length);
+    }
+    let mut all = BTreeMap::new();
     let aggregate = query.aggregate;
-    for (at, (key, weight)) in query.keys.iter().zip(&query.weights).enumerate() {
+    for (at, ((key, weight), _)) in operands.into_iter().enumerate() {
         let operand = Operand::new(call.keyspace.peek(key), seed)?;
         let weighted =
             |score: f64| if score == 0.0 || *weight == 0.0 { 0.0 } else { score * weight };
         match operation {
             SetOperation::Diff if at == 0 => all = operand.scores(identity),
-            _ if at == 0 && copied == 0 => all = operand.scores(weighted),
+            _ if at == 0 => all = operand.scores(weighted),
             SetOperation::Diff => all.retain(|member, _| operand.score(member).is_none()),
             SetOperation::Inter => all.retain(|member, score| {
                 let Some(other) = operand.score(member).map(weighted) else { return false };
-                *score = if at == 0 { other } else { aggregate.join(*score, other) };
+                *score = aggregate.join(*score, other);
                 true
             }),
             SetOperation::Union => {

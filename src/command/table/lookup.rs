@@ -78,6 +78,13 @@ pub(crate) fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     }
 }
 
+/// Valkey's names for subcommands of `SENTINEL`.
+const VALKEY_SENTINEL_NAMES: [(&[u8], Id); 3] = [
+    (b"get-primary-addr-by-name", Id::SentinelGetMasterAddr),
+    (b"primary", Id::SentinelMaster),
+    (b"primaries", Id::SentinelMasters),
+];
+
 /// The number of commands, not counting subcommands.
 pub(crate) const COUNT: usize = TABLE.len();
 
@@ -157,6 +164,12 @@ pub(crate) fn lookup_subcommand(
     container: &'static CommandSpec,
     name: &[u8],
 ) -> Option<&'static CommandSpec> {
+    if container.id == Id::Sentinel
+        && let Some((_, id)) =
+            VALKEY_SENTINEL_NAMES.iter().find(|(it, _)| it.eq_ignore_ascii_case(name))
+    {
+        return Some(id.row());
+    }
     container.subcommands.iter().find(|row| row.last_name().as_bytes().eq_ignore_ascii_case(name))
 }
 

@@ -78,6 +78,13 @@ pub(in crate::server) fn admit(
 ) -> Result<&'static CommandSpec, Rejection> {
     let row = match row {
         Some(row) => row,
+        // As in Redis, a key without a value is queued, and fails only its own command.
+        None if session.queue.is_some()
+            && let Ok(row) = parse::find(args)
+            && row.accepts(args.len()) =>
+        {
+            row
+        }
         None => parse::resolve(args).map_err(Rejection::Command)?,
     };
     if session.is_sentinel && !is_sentinel_port_command(row) {

@@ -11,7 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use tokio::sync::oneshot;
 
-use crate::command::{CommandSpec, Id, Runs};
+use crate::command::table::parse;
+use crate::command::{CommandError, CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::auth::denial_log::Denial;
@@ -113,6 +114,10 @@ impl<B: Backend> RequestContext<'_, B> {
             let is_local = matches!(row.runs, Runs::Connection | Runs::Node);
             commands.push(match refused {
                 Some(refused) => Queued::Done(self.refusal(&refused, &borrowed)),
+                None if !parse::takes(row, args.len()) => {
+                    let unpaired = Rejection::Command(CommandError::WrongArity(row.name));
+                    Queued::Done(self.refusal(&unpaired, &borrowed))
+                }
                 // The connection closes after a guessed password, so it gets no further attempt.
                 None if after == AfterCommand::CloseSlowly
                     && matches!(row.id, Id::Auth | Id::Hello) =>

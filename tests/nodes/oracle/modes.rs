@@ -134,10 +134,7 @@ fn data_row(args: &[&[u8]]) -> Option<&'static CommandSpec> {
         row = find(row.subcommands, &args.get(..2)?.join(&b'|'))?;
     }
     let is_on_data = matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script);
-    // A node refuses a key without a value when it queues the command. Redis does when it runs it.
-    let lacks_value = matches!(row.name, "mset" | "msetnx") && args.len().is_multiple_of(2);
-    (is_on_data && row.accepts(args.len()) && !lacks_value && !key_positions(row, args).is_empty())
-        .then_some(row)
+    (is_on_data && row.accepts(args.len()) && !key_positions(row, args).is_empty()).then_some(row)
 }
 
 /// Encodes a command on data, with the same hash tag before each of its keys.

@@ -14,6 +14,8 @@ fn transaction_replies_match_redis() {
          append a x
          incr a
          mget a b
+         mset a 1 b
+         msetnx c 1 d
          del a b c
          exec
          exec

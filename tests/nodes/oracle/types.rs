@@ -507,3 +507,17 @@ pub(crate) fn random_line(random: &mut SeededRng, shapes: &[&'static str]) -> St
     };
     shape.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }
+
+#[test]
+fn scores_are_added_from_the_smallest_set_on() {
+    let Some(mut pair) = super::Pair::with_cluster() else { return };
+    pair.script(
+        "zadd a 0.1 m 1 x 1 y
+         zadd b 0.2 m 1 x
+         zadd c 0.3 m
+         zunionstore sum 3 a b c
+         zcount sum 0.6 0.6
+         zinterstore sum 3 a b c
+         zcount sum 0.6 0.6",
+    );
+}

@@ -14,7 +14,7 @@ const USERS: &str = "user default on nopass ~* &* +@all\n\
     user alice on >secret ~app:* %R~shared:* &chan* +@read +set\n\
     user bob on #2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b ~* +@all -@dangerous\n\
     user carol off nopass\n\
-    user dora on >one >two %W~log:* ~own:* +@all -client +client|id\n";
+    user dora on >one >two %R~own:* %W~log:* %W~own:* &a &a +@all -client +client|id\n";
 
 /// The requests of the test, in order.
 const REQUESTS: &str = "acl whoami
@@ -66,6 +66,7 @@ const REQUESTS: &str = "acl whoami
          set log:1 a
          get log:1
          exists log:1
+         incr own:n
          mset own:1 a log:2 b
          mset own:1 a other b
          del own:1 log:1 log:2

@@ -147,7 +147,9 @@ impl SelectorRules {
             }
             ("&", _) if self.permissions.all_channels => Err(after_all("channels")),
             ("&", pattern) => {
-                self.permissions.channels.push(bounded(pattern)?);
+                if !self.permissions.channels.iter().any(|known| known == pattern) {
+                    self.permissions.channels.push(bounded(pattern)?);
+                }
                 Ok(())
             }
             // This `)` is left over if an earlier pattern that ends with `)` has closed the
@@ -167,9 +169,13 @@ impl SelectorRules {
         if self.permissions.all_keys {
             return Err(after_all("keys"));
         }
-        let pattern = KeyPattern { read, write, pattern: bounded(pattern)? };
-        if !self.permissions.keys.contains(&pattern) {
-            self.permissions.keys.push(pattern);
+        let keys = &mut self.permissions.keys;
+        match keys.iter_mut().find(|known| known.pattern == pattern) {
+            Some(known) => {
+                known.read |= read;
+                known.write |= write;
+            }
+            None => keys.push(KeyPattern { read, write, pattern: bounded(pattern)? }),
         }
         Ok(())
     }
