@@ -300,6 +300,46 @@ fn values_that_exceed_a_reply_are_exported_in_pieces_also_while_they_change() {
     assert_eq!(loaded.0.len(), expected.0.len());
 }
 
+#[test]
+fn a_large_value_that_fits_a_reply_is_not_dumped() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = cluster.client(0);
+    for n in 0..100 {
+        assert!(!client.run(&["RPUSH", "list", &format!("{n:03}").repeat(15_000)]).is_error());
+    }
+    let backup = Backup::new();
+    assert_eq!(backup.write(&cluster.nodes[0], &[]).counts["values_read_in_pieces"], 1);
+    assert!(!client.run(&["INFO", "commandstats"]).text().unwrap().contains("cmdstat_dump"));
+    let Some(loaded) = backup.load(Server::Redis7) else { return };
+    loaded.assert_equals(&Contents::of(&mut client));
+}
+
+#[test]
+fn stream_values_of_disputed_sizes_are_written_for_the_chosen_server() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = cluster.client(0);
+    let [short, long] = [16_378, 2_097_146].map(|size| "x".repeat(size));
+    run(&mut client, &format!("XADD small 1-1 {short} a; XADD small 2-1 f {short}"));
+    run(&mut client, "XGROUP CREATE small g 0; XREADGROUP GROUP g ada COUNT 1 STREAMS small >");
+    for text in [&long, &short, &long] {
+        assert!(!client.run(&["XADD", "large", "*", "f", text]).is_error());
+    }
+    let expected = Contents::of(&mut client);
+    let backup = Backup::new();
+    for (options, server, note) in [
+        (&[][..], Server::Redis8, "needs Redis 8.8"),
+        (&["--field-expiry", "valkey"], Server::Valkey, "needs Valkey 9.1"),
+        (&["--stream-encoding", "padded"], Server::Redis7, "needs Redis before 8.8"),
+    ] {
+        let summary = backup.write(&cluster.nodes[0], options);
+        assert_eq!(summary.counts["server_specific_streams"], 2);
+        assert_eq!(summary.counts["values_read_in_pieces"], 1);
+        assert!(summary.notes.contains(note), "{summary:?}");
+        let Some(loaded) = backup.load(server) else { return };
+        loaded.assert_equals(&expected);
+    }
+}
+
 fn fill_strings(client: &mut Client) {
     for tag in 0..100 {
         let pairs = (0..20).flat_map(|n| [format!(" {{{tag}}}:{n} "), n.to_string()]);

@@ -10,7 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output;
 use crate::rdb::crc64;
 use crate::rdb::format::{OP_END, OP_EXPIRY_MILLIS};
-use crate::rdb::write::{Dialect, HEADER_LEN, put_string, wide_length};
+use crate::rdb::write::{HEADER_LEN, header, put_string, wide_length};
 
 /// The number of bytes that are written or read at a time.
 const CHUNK: usize = 256 * 1024;
@@ -110,11 +110,11 @@ impl ExportFile {
     /// Completes the file and gives it its name. Returns its size.
     ///
     /// The header and some counts are written last, so the checksum needs a second pass.
-    pub(super) fn commit(mut self, dialect: Dialect) -> Result<u64, Failure> {
+    pub(super) fn commit(mut self, version: u16) -> Result<u64, Failure> {
         self.buffer.push(OP_END);
         let end = self.position();
         self.with_file(|file| {
-            file.write_all_at(dialect.header(), 0)?;
+            file.write_all_at(header(version).as_bytes(), 0)?;
             file.write_all_at(&checksum(file, end)?.to_le_bytes(), end)?;
             file.sync_all()
         })?;

@@ -4,7 +4,7 @@ use crate::cli::connection::put_command;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::command::key::dump::convert_level_one;
-use crate::rdb::format::{OP_DATABASE, STRING_MAX, TYPE_HASH_EXPIRING};
+use crate::rdb::format::{OP_DATABASE, STRING_MAX, TYPE_HASH_EXPIRING, TYPE_STREAM_2};
 use crate::rdb::write::{Dialect, put_length};
 use crate::rdb::{self, Item, Payload};
 use crate::resp::Reply;
@@ -13,6 +13,7 @@ use crate::types::{ByteSize, Db};
 use super::Export;
 use super::recent::RecentNames;
 use super::source::{self, ReadError};
+use super::stream_sizes::reencode;
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"1000";
@@ -22,8 +23,12 @@ const SCAN_COUNT: &[u8] = b"1000";
 const PIPELINE_BYTES: usize = 128 * 1024;
 const _: () = assert!(PIPELINE_BYTES < crate::limits::INPUT_AHEAD);
 
+/// The memory of a value above which it is read in pieces, because `DUMP` blocks its node. One
+/// pipeline also ends when its values reach this size.
+const DUMP_BYTES_MAX: u64 = 4 << 20;
+
 /// The maximum attempts to read a large value in pieces. An attempt fails if the value changes
-/// meanwhile, and the export fails after the last attempt.
+/// meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
 /// The maximum number of bytes of a key that an error message shows.
@@ -68,15 +73,24 @@ impl Export {
         names: &'n [Vec<u8>],
     ) -> Result<Vec<&'n [u8]>, ReadError> {
         let mut left_over = Vec::new();
-        let mut names = names.iter().map(Vec::as_slice).peekable();
-        while names.peek().is_some() {
+        let mut small = Vec::new();
+        for (name, size) in names.iter().zip(self.sizes_of(names).await?) {
+            match size {
+                Some(size @ ..=DUMP_BYTES_MAX) if name.len() <= PIPELINE_BYTES / 8 => {
+                    small.push((name.as_slice(), size));
+                }
+                _ => left_over.push(name.as_slice()),
+            }
+        }
+        let mut small = small.into_iter().peekable();
+        while small.peek().is_some() {
             let mut request = Vec::new();
             let mut batch = Vec::new();
-            while let Some(name) = names.next_if(|_| request.len() < PIPELINE_BYTES / 2) {
-                if name.len() > PIPELINE_BYTES / 8 {
-                    left_over.push(name);
-                    continue;
-                }
+            let mut bytes = 0;
+            while let Some((name, size)) =
+                small.next_if(|_| request.len() < PIPELINE_BYTES / 2 && bytes < DUMP_BYTES_MAX)
+            {
+                bytes += size;
                 // Read the expiry before and after the value. If both are equal, the expiry belongs
                 // to that value.
                 for command in [b"PEXPIRETIME".as_slice(), b"DUMP", b"PEXPIRETIME"] {
@@ -101,18 +115,44 @@ impl Export {
         Ok(left_over)
     }
 
-    /// Writes one key. It is read in a transaction, or in pieces if it exceeds the size limit of a
-    /// reply.
-    async fn write_alone(&mut self, name: &[u8]) -> Result<(), ReadError> {
-        for _ in 0..ATTEMPTS_MAX {
-            match self.source.atomically([&[b"DUMP", name], &[b"PEXPIRETIME", name]]).await {
-                Ok([Reply::Null, _]) => return Ok(()),
-                Ok([value, expiry]) => {
-                    let expiry = source::expiry(&expiry)?;
-                    return self.write_payload(name, expiry, &source::bulk(value)?);
+    /// Returns the memory of each key, or `None` if no node serves it now. A key counts as empty if
+    /// the node refuses to tell.
+    async fn sizes_of(&mut self, names: &[Vec<u8>]) -> Result<Vec<Option<u64>>, ReadError> {
+        let mut sizes = Vec::new();
+        let mut request = Vec::new();
+        for (count, name) in (1..).zip(names) {
+            put_command(&mut request, &[b"MEMORY", b"USAGE", name]);
+            if names.get(count).is_none_or(|next| request.len() + next.len() > PIPELINE_BYTES / 2) {
+                self.source.client().send(&std::mem::take(&mut request)).await?;
+                while sizes.len() < count {
+                    sizes.push(match source::checked(self.source.client().receive().await?) {
+                        Ok(Reply::Integer(size)) => Some(size.unsigned_abs()),
+                        Err(ReadError::Unavailable(_)) => None,
+                        Ok(_) | Err(_) => Some(0),
+                    });
                 }
-                Err(ReadError::TooLong) => {}
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Writes one key. It is read in pieces if it is large or exceeds the size limit of a reply.
+    async fn write_alone(&mut self, name: &[u8]) -> Result<(), ReadError> {
+        for attempt in 1..=ATTEMPTS_MAX {
+            let is_large = match self.source.call(&[b"MEMORY", b"USAGE", name]).await {
+                Ok(Reply::Integer(size)) => size.unsigned_abs() > DUMP_BYTES_MAX,
+                // No such key, or a refusal. `DUMP` reports one that applies to it too.
+                Ok(_) | Err(ReadError::Unsupported(_) | ReadError::Failed(Failure::Failed(_))) => {
+                    false
+                }
                 Err(error) => return Err(error),
+            };
+            // Only `DUMP` can read a value that changes too fast for pieces.
+            if !is_large || attempt == ATTEMPTS_MAX {
+                match self.write_whole(name).await {
+                    Err(ReadError::TooLong) => {}
+                    written => return written,
+                }
             }
             let start = self.file.position();
             match self.write_large(name).await {
@@ -121,6 +161,15 @@ impl Export {
             }
         }
         Err(ReadError::Changed)
+    }
+
+    async fn write_whole(&mut self, name: &[u8]) -> Result<(), ReadError> {
+        match self.source.atomically([&[b"DUMP", name], &[b"PEXPIRETIME", name]]).await? {
+            [Reply::Null, _] => Ok(()),
+            [value, expiry] => {
+                self.write_payload(name, source::expiry(&expiry)?, &source::bulk(value)?)
+            }
+        }
     }
 
     fn write_payload(
@@ -150,6 +199,12 @@ impl Export {
             return self.write_fields(payload);
         }
         self.file.begin_key(name, expiry, type_byte);
+        if type_byte == TYPE_STREAM_2
+            && let Some(stream) = reencode(payload, self.sizes).map_err(damaged)?
+        {
+            self.counts.specific_streams += 1;
+            return Ok(self.file.append(&stream)?);
+        }
         Ok(self.file.append(value)?)
     }
 

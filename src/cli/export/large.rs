@@ -1,4 +1,4 @@
-//! Reads a value in pieces, for the case that its `DUMP` payload exceeds the size limit of a reply.
+//! Reads a value in pieces, because its `DUMP` would block a node or exceed the limit of a reply.
 //!
 //! If a string changes while it is read, the read fails with `Changed`, and the caller reads it
 //! again, a limited number of times. A collection may change while it is read. The result then

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use crate::rdb::StreamId;
 use crate::rdb::format::TYPE_STREAM_2;
-use crate::rdb::write::{ConsumerState, Delivery, GroupState, StreamCounters, StreamWriter};
+use crate::rdb::write::{
+    ConsumerState, Delivery, GroupState, SizeEncoding, StreamCounters, StreamWriter,
+};
 use crate::resp::Reply;
 use crate::types::WallMillis;
 
@@ -48,7 +50,8 @@ impl Export {
         key: &[u8],
         last: StreamId,
     ) -> Result<StreamWriter, ReadError> {
-        let mut writer = StreamWriter::default();
+        let mut writer = StreamWriter::new(self.sizes);
+        let mut is_specific = false;
         let mut size = PageSize::new();
         let mut start = "-".to_owned();
         let end = last.to_string();
@@ -63,11 +66,15 @@ impl Export {
                 let id = id_of(id)?;
                 let fields = source::bulks(fields)?;
                 let fields: Vec<&[u8]> = fields.iter().map(Vec::as_slice).collect();
+                is_specific |= fields.iter().copied().any(SizeEncoding::matters_for);
                 writer.push(self.file.buffer(), id, &fields);
                 top = Some(id);
             }
             self.file.spill()?;
-            let Some(top) = top.filter(|top| *top < last) else { return Ok(writer) };
+            let Some(top) = top.filter(|top| *top < last) else {
+                self.counts.specific_streams += u64::from(is_specific);
+                return Ok(writer);
+            };
             start = format!("({top}");
         }
     }

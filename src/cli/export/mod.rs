@@ -1,15 +1,15 @@
 //! `export`: writes the keys and function libraries of the whole cluster to an RDB file.
 //!
 //! The export is an ordinary client of one node's client port, so it works with nodes of any
-//! release. Each value is read atomically with its expiry, unless it exceeds the size limit of a
-//! reply. The file is not a snapshot of one instant: it has every key that exists throughout the
-//! export, as `SCAN` does.
+//! release. Each value is read atomically with its expiry, unless it is large. The file is not a
+//! snapshot of one instant: it has every key that exists throughout the export, as `SCAN` does.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `keys` | walks the databases, and writes each key from its `DUMP` payload |
-//! | `large`, `large_stream` | read a value in pieces if it is too large for one reply |
+//! | `large`, `large_stream` | read a large value in pieces |
 //! | `pages` | sizes and fetches those pieces |
+//! | `stream_sizes` | encodes a stream for the chosen server |
 //! | `source` | sends commands, and retries them during a failover |
 //! | `recent` | removes the duplicates of a scan |
 //! | `file` | the output, which appears only when it is complete |
@@ -21,6 +21,7 @@ mod large_stream;
 mod pages;
 mod recent;
 mod source;
+mod stream_sizes;
 
 use std::convert::identity;
 use std::path::PathBuf;
@@ -36,11 +37,14 @@ use crate::cli::output::{self, Output, Page};
 use crate::cli::serve::one_signal;
 use crate::cli::{args, data};
 use crate::rdb::format::OP_FUNCTION;
-use crate::rdb::write::{Dialect, put_string};
+use crate::rdb::write::{Dialect, SizeEncoding, put_string};
 use crate::types::{ByteSize, Db};
 
 use file::ExportFile;
 use source::{ReadError, Source};
+
+/// The RDB version of Redis 8.8.
+const VERSION_COMPACT_SIZES: u16 = 14;
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
@@ -51,6 +55,10 @@ pub(super) struct ExportArgs {
     /// How to write hash fields that have an expiry
     #[arg(long, value_enum, default_value_t = FieldExpiry::Redis)]
     field_expiry: FieldExpiry,
+    /// How to write the few stream values on which servers disagree; by default `compact`, and
+    /// `padded` with `--field-expiry drop`
+    #[arg(long, value_enum)]
+    stream_encoding: Option<StreamEncoding>,
     /// How long to wait for keys that no node serves
     #[arg(long, default_value = "20s", value_parser = args::span)]
     timeout: Duration,
@@ -68,12 +76,22 @@ enum FieldExpiry {
     Drop,
 }
 
+/// The ways to write a field or value of a stream that has 16,378 or 2,097,146 bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StreamEncoding {
+    /// For Redis from 8.8 and Valkey from 9.1.
+    Compact,
+    /// For earlier servers.
+    Padded,
+}
+
 /// A running export.
 struct Export {
     source: Source,
     file: ExportFile,
     /// The dialect of hashes with expiring fields.
     dialect: Dialect,
+    sizes: SizeEncoding,
     counts: Counts,
     progress: ProgressBar,
 }
@@ -88,6 +106,8 @@ struct Counts {
     expiring_hashes: u64,
     /// Values that were read in pieces.
     large_values: u64,
+    /// Streams whose encoding suits only some servers.
+    specific_streams: u64,
 }
 
 /// Runs `export`. A signal ends it as a failure does: no output file is created.
@@ -119,21 +139,25 @@ async fn write_file(
         FieldExpiry::Valkey => Dialect::Valkey,
         FieldExpiry::Drop => Dialect::Common,
     };
+    let sizes = match (args.stream_encoding, dialect) {
+        (Some(StreamEncoding::Padded), _) | (None, Dialect::Common) => SizeEncoding::Padded,
+        (Some(StreamEncoding::Compact) | None, _) => SizeEncoding::Compact,
+    };
     let progress = progress.clone();
-    let mut export = Export { source, file, dialect, counts: Counts::default(), progress };
+    let mut export = Export { source, file, dialect, sizes, counts: Counts::default(), progress };
     export.write_libraries().await?;
     for db in Db::all() {
         export.write_database(db).await?;
     }
     members.check_copies(admin_client, args.timeout, "Export").await?;
     let Export { file, counts, progress, .. } = export;
-    let dialect = if counts.expiring_hashes > 0 { dialect } else { Dialect::Common };
-    let bytes = file.commit(dialect)?;
+    let version = counts.version(dialect, sizes);
+    let bytes = file.commit(version)?;
     progress.finish_and_clear();
-    for note in counts.notes(dialect).into_iter().chain(members.note()) {
+    for note in counts.notes(dialect, sizes).into_iter().chain(members.note()) {
         output::note(&note);
     }
-    Ok(counts.page(args, dialect, bytes))
+    Ok(counts.page(args, version, bytes))
 }
 
 impl Export {
@@ -156,8 +180,21 @@ impl Export {
 }
 
 impl Counts {
+    /// Returns the version of the file. Where possible, it makes a server refuse a file that it
+    /// would misread.
+    fn version(self, dialect: Dialect, sizes: SizeEncoding) -> u16 {
+        let has_compact_sizes = self.specific_streams > 0 && sizes == SizeEncoding::Compact;
+        if has_compact_sizes && dialect == Dialect::Redis {
+            VERSION_COMPACT_SIZES
+        } else if has_compact_sizes || self.expiring_hashes > 0 {
+            dialect.version()
+        } else {
+            Dialect::Common.version()
+        }
+    }
+
     /// Returns what the user has to know about the file.
-    fn notes(self, dialect: Dialect) -> Vec<String> {
+    fn notes(self, dialect: Dialect, sizes: SizeEncoding) -> Vec<String> {
         let mut notes = Vec::new();
         if self.expiring_hashes > 0 {
             let consequence = match dialect {
@@ -171,9 +208,23 @@ impl Counts {
             let count = self.expiring_hashes;
             notes.push(format!("Hashes with expiring fields: {count}. {consequence}"));
         }
+        if self.specific_streams > 0 {
+            let servers = match (sizes, dialect) {
+                (SizeEncoding::Padded, _) => "Redis before 8.8 or Valkey before 9.1",
+                (SizeEncoding::Compact, Dialect::Redis) => "Redis 8.8 or later",
+                (SizeEncoding::Compact, Dialect::Valkey) => "Valkey 9.1 or later",
+                (SizeEncoding::Compact, Dialect::Common) => "Redis 8.8, Valkey 9.1 or later",
+            };
+            notes.push(format!(
+                "Streams that servers encode differently: {}. The file needs {servers}. Other \
+                 servers refuse it or crash: choose them with `--stream-encoding` and \
+                 `--field-expiry`.",
+                self.specific_streams
+            ));
+        }
         if self.large_values > 0 {
             notes.push(format!(
-                "Values that exceed one reply: {}. They were read in pieces, so they may contain \
+                "Large values: {}. They were read in pieces, so they may contain \
                  only some of the changes made while they were read.",
                 self.large_values
             ));
@@ -181,16 +232,17 @@ impl Counts {
         notes
     }
 
-    fn page(self, args: &ExportArgs, dialect: Dialect, bytes: u64) -> Page {
+    fn page(self, args: &ExportArgs, version: u16, bytes: u64) -> Page {
         let json = serde_json::json!({
             "file": args.file.to_string_lossy(),
-            "rdb_version": dialect.version(),
+            "rdb_version": version,
             "bytes": bytes,
             "keys": self.keys,
             "databases": self.databases,
             "libraries": self.libraries,
             "hashes_with_field_expiry": self.expiring_hashes,
             "values_read_in_pieces": self.large_values,
+            "server_specific_streams": self.specific_streams,
         });
         let counts = [self.keys, self.databases, self.libraries].map(|count| count.to_string());
         let row = counts.into_iter().chain([ByteSize(bytes).to_string()]).collect();

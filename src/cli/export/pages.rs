@@ -18,7 +18,7 @@ const PAGE_ITEMS_MAX: u64 = 8192;
 #[derive(Debug)]
 pub(super) struct PageSize(u64);
 
-/// A key whose value is read in pieces, because it exceeds the size limit of a reply.
+/// A key whose value is read in pieces.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LargeKey<'a> {
     pub name: &'a [u8],

@@ -139,7 +139,7 @@ impl Source {
 }
 
 /// Turns an error reply into the error that it stands for.
-fn checked(reply: Reply) -> Result<Reply, ReadError> {
+pub(super) fn checked(reply: Reply) -> Result<Reply, ReadError> {
     let Reply::Error(text) = reply else { return Ok(reply) };
     let text = printable(&text);
     let is_any = |starts: &[&str]| starts.iter().any(|start| text.starts_with(start));

@@ -10,14 +10,43 @@ use super::put_length;
 /// The bytes of a listpack that are not elements.
 const FRAME: usize = 7;
 
+/// The sizes of an element that fill their last group of 7 bits, and on which servers disagree.
+const DISPUTED_SIZES: [usize; 3] = [0x3FFF, 0x1F_FFFF, 0xFFF_FFFF];
+
+/// The size of the tag of a long text.
+const LONG_TAG: usize = 5;
+
+/// How the size of an element is written if it is one of `DISPUTED_SIZES`. A server reads only its
+/// own encoding, and may crash on the other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SizeEncoding {
+    /// With an additional group of zeros.
+    #[default]
+    Padded,
+    /// In the fewest groups, as Redis 8.8 and Valkey 9.1 expect.
+    Compact,
+}
+
+impl SizeEncoding {
+    /// Returns whether the encodings differ for an element with this text.
+    pub(crate) fn matters_for(text: &[u8]) -> bool {
+        DISPUTED_SIZES.contains(&(text.len() + LONG_TAG))
+    }
+}
+
 /// The elements of a listpack that is being written.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Listpack {
+    sizes: SizeEncoding,
     elements: Vec<u8>,
     count: usize,
 }
 
 impl Listpack {
+    pub(super) const fn new(sizes: SizeEncoding) -> Self {
+        Self { sizes, elements: Vec::new(), count: 0 }
+    }
+
     /// Returns the size of the elements in bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.elements.len()
@@ -53,17 +82,8 @@ impl Listpack {
         self.elements.extend_from_slice(tag);
         self.elements.extend_from_slice(data);
         let size = tag.len() + data.len();
-        // The element's size follows it, in groups of 7 bits. Redis 7.0 derives the number of
-        // groups from the ranges below. Their bounds from `0x3FFF` on are one lower than 7 bits per
-        // group would allow. For a size exactly at one of those bounds, Redis 8.8 and Valkey 9.1
-        // expect one group fewer, so no encoding suits all three servers.
-        let groups = match size {
-            0..0x80 => 1,
-            0x80..0x3FFF => 2,
-            0x3FFF..0x1F_FFFF => 3,
-            0x1F_FFFF..0xFFF_FFFF => 4,
-            _ => 5,
-        };
+        let is_padded = self.sizes == SizeEncoding::Padded && DISPUTED_SIZES.contains(&size);
+        let groups = size.ilog2() / 7 + 1 + u32::from(is_padded);
         for group in (0..groups).rev() {
             let [bits, ..] = (size >> (7 * group) & 0x7F).to_le_bytes();
             self.elements.push(if group + 1 == groups { bits } else { bits | 0x80 });

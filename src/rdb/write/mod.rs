@@ -8,6 +8,7 @@
 mod listpack;
 mod stream;
 
+pub(crate) use listpack::SizeEncoding;
 pub(crate) use stream::{ConsumerState, Delivery, GroupState, StreamCounters, StreamWriter};
 
 use crate::rdb::format::{
@@ -39,15 +40,6 @@ impl Dialect {
             Self::Common => 10,
             Self::Redis => 12,
             Self::Valkey => VERSION_VALKEY,
-        }
-    }
-
-    /// Returns the header of a file.
-    pub(crate) const fn header(self) -> &'static [u8; HEADER_LEN] {
-        match self {
-            Self::Common => b"REDIS0010",
-            Self::Redis => b"REDIS0012",
-            Self::Valkey => b"VALKEY080",
         }
     }
 
@@ -86,6 +78,15 @@ impl Dialect {
         if self == Self::Valkey {
             out.extend_from_slice(&expires_at.map_or(u64::MAX, |at| at.0).to_le_bytes());
         }
+    }
+}
+
+/// Returns the header of a file.
+pub(crate) fn header(version: u16) -> String {
+    if version < VERSION_VALKEY {
+        format!("REDIS{version:04}")
+    } else {
+        format!("VALKEY{version:03}")
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::rdb::StreamId;
 use crate::types::WallMillis;
 
-use super::listpack::Listpack;
+use super::listpack::{Listpack, SizeEncoding};
 use super::{put_length, put_string};
 
 /// A stream node (a group of entries in one listpack) is closed when it reaches either
@@ -15,7 +15,7 @@ const NODE_BYTES: usize = 4096;
 const SHARES_NAMES: i64 = 2;
 
 /// The counters of a stream.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StreamCounters {
     /// The last id that was assigned.
     pub last: StreamId,
@@ -62,6 +62,7 @@ pub(crate) struct Delivery {
 /// number of stream nodes. The caller may empty the buffer `out` between calls.
 #[derive(Debug, Default)]
 pub(crate) struct StreamWriter {
+    sizes: SizeEncoding,
     open: Option<Node>,
     nodes: u64,
     length: u64,
@@ -78,6 +79,10 @@ struct Node {
 }
 
 impl StreamWriter {
+    pub(crate) fn new(sizes: SizeEncoding) -> Self {
+        Self { sizes, ..Self::default() }
+    }
+
     /// Adds an entry with a higher id than all before. `fields` are alternating names and values.
     pub(crate) fn push(&mut self, out: &mut Vec<u8>, id: StreamId, fields: &[&[u8]]) {
         let (pairs, _) = fields.as_chunks::<2>();
@@ -85,7 +90,7 @@ impl StreamWriter {
             base: id,
             names: pairs.iter().map(|[name, _]| name.to_vec()).collect(),
             count: 0,
-            entries: Listpack::default(),
+            entries: Listpack::new(self.sizes),
         });
         node.push(id, pairs);
         if node.count == NODE_ENTRIES || node.entries.bytes() >= NODE_BYTES {
@@ -117,7 +122,7 @@ impl StreamWriter {
 
     fn close_node(&mut self, out: &mut Vec<u8>) {
         let Some(node) = self.open.take() else { return };
-        let mut head = Listpack::default();
+        let mut head = Listpack::new(self.sizes);
         let deleted = 0;
         for count in [node.count, deleted, node.names.len()] {
             head.push_count(count);
