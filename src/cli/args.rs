@@ -156,6 +156,7 @@ pub(super) enum Verb {
     /// Copy a running Redis or an RDB file into the cluster; exit 1 if anything is left out
     #[command(after_help = examples![
         "chickadee import dump.rdb" => "a file of Redis or Valkey",
+        "chickadee import appendonlydir" => "the append-only files of a server",
         "chickadee import redis://old:6379 --follow" => "a server, and its writes until Ctrl-C",
         "chickadee import rediss://mover@old:6380" => "over TLS; the password is in CHICKADEE_SOURCE_PASSWORD",
     ])]
@@ -360,7 +361,8 @@ pub(super) enum Data {
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {
-    /// An RDB file, or the URL of a server
+    /// An RDB or append-only file (also with gzip), an appendonlydir, `-` for stdin, or a server as
+    /// URL or HOST:PORT
     #[arg(value_name = "FILE|URL")]
     pub(super) source: PathBuf,
     /// Keep applying the server's writes until Ctrl-C

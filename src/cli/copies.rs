@@ -26,12 +26,27 @@ const DOUBTS: [&str; 2] = ["does not answer", "has another placement"];
 pub(super) struct RingMembers {
     members: Value,
     ring: Value,
+    writes: Option<WriteSafety>,
+}
+
+/// What decides whether the writes of an import have survived the stop of a node.
+#[derive(Debug)]
+pub(super) struct WriteSafety {
+    /// The number of copies that an acknowledged write is certain to have.
+    pub(super) acked_copies: usize,
+    /// The names of the nodes that handed their slots over whenever they stopped.
+    pub(super) handed_over: Vec<String>,
 }
 
 impl RingMembers {
     pub(super) async fn fetch(admin_client: &AdminClient) -> Result<Self, Failure> {
         let ring = admin_client.get("/v1/ring").await?;
-        Ok(Self { members: admin_client.get("/v1/members").await?, ring })
+        Ok(Self { members: admin_client.get("/v1/members").await?, ring, writes: None })
+    }
+
+    /// Returns the same members, with checks that concern the writes since they were fetched.
+    pub(super) fn for_writes(&self, safety: WriteSafety) -> Self {
+        Self { members: self.members.clone(), ring: self.ring.clone(), writes: Some(safety) }
     }
 
     /// Returns the names of the ring's nodes that do not answer now, or have stopped or restarted.
@@ -63,7 +78,7 @@ impl RingMembers {
                 return Ok(());
             }
             if !self.are_few(&self.interrupted(&members, &Value::Null)) || clock.now() >= deadline {
-                return Err(possible_loss(&names, verb));
+                return Err(self.possible_loss(&names, verb));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -74,12 +89,36 @@ impl RingMembers {
     pub(super) fn check_steady(&self, steady: &[String], verb: &str) -> Result<(), Failure> {
         let names = Field(&self.ring).at("nodes").items().map(|node| node.cell("name"));
         let names: Vec<String> = names.filter(|name| !steady.contains(name)).collect();
-        if self.are_few(&names) { Ok(()) } else { Err(possible_loss(&names, verb)) }
+        if self.are_few(&names) { Ok(()) } else { Err(self.possible_loss(&names, verb)) }
+    }
+
+    /// Returns whether all keys survive the interruption of these nodes.
+    fn are_few(&self, names: &[String]) -> bool {
+        let Some(writes) = &self.writes else { return self.leave_a_copy(names) };
+        let was_running = |name: &&String| {
+            Field(&self.members).items().any(|it| it.cell("name") == **name && runs(it.0))
+        };
+        let crashed =
+            names.iter().filter(was_running).filter(|it| !writes.handed_over.contains(it)).count();
+        crashed == 0 || crashed < writes.acked_copies && self.leave_a_copy(names)
+    }
+
+    fn possible_loss(&self, names: &[String], verb: &str) -> Failure {
+        let cause = if self.leave_a_copy(names) {
+            "`cluster.acks` lets an acknowledged write be only"
+        } else {
+            "all copies of a slot may have been"
+        };
+        Failure::Failed(format!(
+            "keys may be missing, because {cause} on nodes that stopped or restarted: {}. {verb} \
+             again after `chickadee status --wait replicated`.",
+            names.join(", ")
+        ))
     }
 
     /// Returns whether these nodes are fewer than the copies of a slot, so that each slot has a
     /// copy elsewhere.
-    fn are_few(&self, names: &[String]) -> bool {
+    fn leave_a_copy(&self, names: &[String]) -> bool {
         // A ring with fewer nodes than the replication factor has fewer copies.
         let nodes = Field(&self.ring).at("nodes").items().count().max(1);
         names.len() < nodes && (names.len() as u64) < self.ring["replicas"].as_u64().unwrap_or(1)
@@ -108,7 +147,6 @@ impl RingMembers {
             let [before, after] = [&self.members, now]
                 .map(|members| Field(members).items().find(|member| member.0["id"] == *id));
             let (Some(Field(before)), Some(Field(after))) = (before, after) else { return false };
-            let runs = |member: &Value| member["state"] == "alive" || member["state"] == "suspect";
             let has_left = after["state"] == "left" && after["phase"] == "leaving";
             has_left || runs(before) && runs(after) && before["generation"] == after["generation"]
         };
@@ -118,12 +156,8 @@ impl RingMembers {
     }
 }
 
-fn possible_loss(names: &[String], verb: &str) -> Failure {
-    Failure::Failed(format!(
-        "keys may be missing, because all copies of a slot may have been on nodes that stopped or \
-         restarted: {}. {verb} again after `chickadee status --wait replicated`.",
-        names.join(", ")
-    ))
+fn runs(member: &Value) -> bool {
+    member["state"] == "alive" || member["state"] == "suspect"
 }
 
 #[cfg(test)]
@@ -137,7 +171,7 @@ mod tests {
         let member = |id, state, phase, generation| json!({ "id": id, "name": id, "state": state, "phase": phase, "generation": generation });
         let ids = ["steady", "slow", "gone", "died", "restarted", "paused", "forgotten"];
         let members = json!(ids.map(|id| member(id, "alive", "active", 1)));
-        let before = RingMembers { ring: json!({ "nodes": members }), members };
+        let before = RingMembers { ring: json!({ "nodes": members }), members, writes: None };
         let now = json!([
             member("steady", "alive", "active", 1),
             member("slow", "suspect", "active", 1),

@@ -1,6 +1,6 @@
 //! Owned values, and a keyspace backed by a map. A transaction's draft (its private view of the
-//! keyspace) uses the values. The keyspace serves tests, and reads over several slots at cluster
-//! level 1.
+//! keyspace) uses the values. The keyspace serves tests, the import of append-only files, and reads
+//! over several slots at cluster level 1.
 
 use std::collections::BTreeMap;
 
@@ -115,6 +115,18 @@ pub struct MemoryKeyspace<'m> {
 }
 
 impl MemoryKeyspace<'_> {
+    fn live_entry_or(
+        &mut self,
+        name: &[u8],
+        empty: impl FnOnce() -> OwnedEntry,
+    ) -> &mut OwnedEntry {
+        let key = (self.db, name.to_vec());
+        if self.live_entry(name).is_none() {
+            self.entries.remove(&key);
+        }
+        self.entries.entry(key).or_insert_with(empty)
+    }
+
     fn live_entry(&mut self, name: &[u8]) -> Option<&mut OwnedEntry> {
         let owned = self.entries.get_mut(&(self.db, name.to_vec()))?;
         owned.is_live(self.now).then_some(owned)
@@ -128,6 +140,10 @@ impl Keyspace for MemoryKeyspace<'_> {
 
     fn max_value_size(&self) -> usize {
         self.max_value_size
+    }
+
+    fn spans_slots(&self) -> bool {
+        true
     }
 
     fn select(&mut self, db: Db) {
@@ -186,13 +202,10 @@ impl Keyspace for MemoryKeyspace<'_> {
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<(), CommandError> {
-        let mut owned =
-            self.live_entry(name).cloned().unwrap_or_else(|| OwnedEntry::empty_collection(kind));
+        let owned = self.live_entry_or(name, || OwnedEntry::empty_collection(kind));
         owned.change(kind, change)?;
         if owned.is_empty() {
             self.entries.remove(&(self.db, name.to_vec()));
-        } else {
-            self.entries.insert((self.db, name.to_vec()), owned);
         }
         Ok(())
     }
@@ -203,10 +216,9 @@ impl Keyspace for MemoryKeyspace<'_> {
         part: (usize, &[u8]),
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
-        let mut owned =
-            self.live_entry(name).cloned().unwrap_or_else(|| OwnedEntry::string(&[], None));
+        let owned = self.live_entry_or(name, || OwnedEntry::string(&[], None));
         owned.overwrite(part);
-        self.entries.insert((self.db, name.to_vec()), OwnedEntry { expires_at, ..owned });
+        owned.expires_at = expires_at;
         Ok(())
     }
 

@@ -53,8 +53,9 @@ pub(super) fn database(number: u64) -> Option<Db> {
 pub(super) enum Purpose {
     /// Replaces a key with its whole value. It is safe to retry.
     Value(ValueKind),
-    /// Stores a piece of a large value. The first piece replaces the key.
-    Piece { kind: ValueKind, is_first: bool, is_last: bool },
+    /// Stores a piece of a large value. The first piece replaces the key. It is safe to retry. If
+    /// it extends a list or a stream, one of its replies must be the new `length`.
+    Piece { kind: ValueKind, is_first: bool, is_last: bool, length: Option<i64> },
     /// Deletes a key, or moves it to another database. It is safe to retry.
     Deletion,
     /// Loads a function library.

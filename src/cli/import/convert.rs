@@ -13,6 +13,7 @@ use itoa::Buffer;
 use crate::cli::import::batch::{Arguments, Batch, Commands, Purpose, SourceKey, database};
 use crate::cli::import::report::{Count, Report};
 use crate::rdb::{self, Item, KeyHead, Payload, Record, ValueKind, seal_payload};
+use crate::resp::split_words;
 use crate::types::{Db, WallMillis};
 
 /// A piece is full when its commands reach this many bytes. A stream that may still become a
@@ -37,6 +38,8 @@ const SEAL_BYTES: usize = 10;
 
 /// The reported reason why a key in a database above 15 is not copied.
 pub(super) const NO_SUCH_DATABASE: &str = "Chickadee has only the databases 0 to 15";
+
+pub(super) const NO_PRODUCERS: &str = "the records for idempotent XADD are not copied";
 
 /// The converter of one source. Pass it each `Record` that the RDB parser yields and, after each
 /// step of the parser, the bytes that the step consumed.
@@ -74,6 +77,9 @@ struct OpenValue {
     dump_from: Option<u64>,
     has_items: bool,
     has_pieces: bool,
+    /// The length of a list or stream so far, and its length after the previous piece.
+    length: i64,
+    stored_length: i64,
 }
 
 impl<'a> Converter<'a> {
@@ -173,11 +179,8 @@ impl<'a> Converter<'a> {
     }
 
     pub(super) fn handle_library(&mut self, source: &[u8]) {
-        let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let mut words = first_line.split(u8::is_ascii_whitespace);
-        let name = words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or_default();
         let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", source];
-        self.batch.push_one(Db::default(), name, Purpose::Library, &load);
+        self.batch.push_one(Db::default(), &library_name(source), Purpose::Library, &load);
     }
 
     /// Abandons the current key, and deletes the pieces that were already stored.
@@ -210,21 +213,39 @@ impl<'a> Converter<'a> {
         self.arguments.clear();
         self.trailing.clear();
         let dump_from = (kind != ValueKind::String).then_some(head.value_offset);
-        let value =
-            OpenValue { db, kind, expires_at, dump_from, has_items: false, has_pieces: false };
+        let value = OpenValue {
+            db,
+            kind,
+            expires_at,
+            dump_from,
+            has_items: false,
+            has_pieces: false,
+            length: 0,
+            stored_length: 0,
+        };
         self.value = Some(value);
     }
 
-    fn add(&mut self, item: Item<'_>) {
-        let Some(value) = self.value else { return };
+    /// Checks an item against the limits. The error is the reason why its key is not copied.
+    fn admit(&mut self, item: Item<'_>) -> Result<(), &'static str> {
+        if longest_string(item).max(self.key.name.len()) > self.argument_max {
+            return Err("a string exceeds `client.max_value_size`");
+        }
         if let Item::Entry { fields, .. } = item {
             let names: usize = fields.iter().step_by(2).map(|name| name.len()).sum();
-            let Some(left) = self.name_budget.checked_sub(names) else {
-                self.report.fail(&self.key, "its entries repeat more than 64 MiB of field names");
-                return self.abandon();
-            };
-            self.name_budget = left;
+            let left = self.name_budget.checked_sub(names);
+            self.name_budget = left.ok_or("its entries repeat more than 64 MiB of field names")?;
         }
+        Ok(())
+    }
+
+    fn add(&mut self, item: Item<'_>) {
+        let Some(mut value) = self.value else { return };
+        if let Err(why) = self.admit(item) {
+            self.report.fail(&self.key, why);
+            return self.abandon();
+        }
+        value.length += i64::from(matches!(item, Item::Element(_) | Item::Entry { .. }));
         let name = self.key.name.as_slice();
         match item {
             Item::String(bytes) => {
@@ -303,7 +324,7 @@ impl<'a> Converter<'a> {
                 &format!("0 {id} TIME {at} RETRYCOUNT {deliveries} FORCE JUSTID"),
             ),
             Item::Producers(_) => {
-                self.report.warn(&self.key, "the records for idempotent XADD are not copied");
+                self.report.warn(&self.key, NO_PRODUCERS);
             }
             Item::String(_)
             | Item::Element(_)
@@ -335,13 +356,17 @@ impl<'a> Converter<'a> {
 
     fn push_piece(&mut self, is_last: bool) {
         let Some(value) = &mut self.value else { return };
-        let OpenValue { db, kind, .. } = *value;
+        let OpenValue { db, kind, length, stored_length, .. } = *value;
+        value.stored_length = length;
         let name = self.key.name.as_slice();
         let is_first = !std::mem::replace(&mut value.has_pieces, true);
         value.dump_from = None;
         let mut commands = Commands::default();
         if is_first {
             commands.add(&[b"DEL", name]);
+        } else if kind == ValueKind::List {
+            // This removes what an interrupted attempt at the same piece has added.
+            commands.add(&[b"LTRIM", name, b"0", (stored_length - 1).to_string().as_bytes()]);
         }
         if self.arguments.size() > 0 {
             let command: &[u8] = match kind {
@@ -354,11 +379,43 @@ impl<'a> Converter<'a> {
             self.arguments.clear();
         }
         commands.append(&mut self.trailing);
+        if kind == ValueKind::Stream {
+            commands.add(&[b"XLEN", name]);
+        }
         // Set the expiry last. Otherwise the key could expire between two pieces.
         if is_last && let Some(at) = value.expires_at {
             commands.add(&[b"PEXPIREAT", name, at.0.to_string().as_bytes()]);
         }
-        self.batch.push(db, name, Purpose::Piece { kind, is_first, is_last }, &mut commands);
+        let length = (length > stored_length).then_some(length);
+        self.batch.push(
+            db,
+            name,
+            Purpose::Piece { kind, is_first, is_last, length },
+            &mut commands,
+        );
+    }
+}
+
+/// Returns the name in the first line of a function library.
+pub(super) fn library_name(source: &[u8]) -> Vec<u8> {
+    let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let mut words = split_words(first_line).unwrap_or_default().into_iter();
+    let word = words.find(|word| word.to_ascii_lowercase().starts_with(b"name="));
+    word.map(|mut word| word.split_off("name=".len())).unwrap_or_default()
+}
+
+/// Returns the length of the longest string of an item.
+fn longest_string(item: Item<'_>) -> usize {
+    match item {
+        Item::String(text)
+        | Item::Element(text)
+        | Item::Member(text)
+        | Item::Scored { member: text, .. }
+        | Item::Group { name: text, .. }
+        | Item::Consumer { name: text, .. } => text.len(),
+        Item::Field { name, value, .. } => name.len().max(value.len()),
+        Item::Entry { fields, .. } => fields.iter().map(|text| text.len()).max().unwrap_or(0),
+        Item::StreamState { .. } | Item::Pending { .. } | Item::Producers(_) => 0,
     }
 }
 

@@ -9,11 +9,10 @@ use crate::cli::import::batch::SourceKey;
 use crate::cli::import::convert::Converter;
 use crate::cli::import::nodes::Nodes;
 use crate::cli::import::report::{Count, Report};
-use crate::cli::import::source::Fetched;
 use crate::cli::import::target::Target;
 use crate::runtime::clock::Clock;
 use crate::runtime::tasks::Latch;
-use crate::types::Instant;
+use crate::types::{Instant, WallMillis};
 
 /// The number of keys that are fetched at once. It limits the time for which the source Redis is
 /// blocked when the keys are fetched in one `MULTI`.
@@ -21,6 +20,13 @@ pub(super) const FETCH_KEYS: usize = 64;
 
 /// How often the lag is printed if stderr is not a terminal.
 const LAG_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// The state of a key at the source.
+pub(super) enum Fetched {
+    Value { dump: Vec<u8>, expires_at: Option<WallMillis> },
+    Absent,
+    Refused(String),
+}
 
 /// One import.
 #[derive(Clone, Copy)]

@@ -48,6 +48,11 @@ pub(super) enum Framing {
 /// A command of the source, as its arguments.
 pub(super) type Command = Vec<Vec<u8>>;
 
+/// Returns a parser for the commands of a source.
+pub(super) const fn command_parser() -> RequestParser {
+    RequestParser::new(RequestLimits { args_max: usize::MAX, ..RequestLimits::trusted(STRING_MAX) })
+}
+
 /// A link on which the source has promised a snapshot.
 pub(super) struct Link {
     connection: Connection,
@@ -74,9 +79,7 @@ impl Link {
             if let ["+FULLRESYNC", id, offset] = line.split(' ').collect::<Vec<_>>()[..]
                 && let Ok(offset) = offset.parse()
             {
-                let limits =
-                    RequestLimits { args_max: usize::MAX, ..RequestLimits::trusted(STRING_MAX) };
-                let parser = RequestParser::new(limits);
+                let parser = command_parser();
                 let link = Self { connection, parser, id: id.to_owned(), offset };
                 return Ok(Handshake::Accepted(Box::new(link)));
             }
@@ -123,6 +126,15 @@ impl Link {
 
     pub(super) const fn offset(&self) -> u64 {
         self.offset
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Sets the earlier offset after which `resume` continues.
+    pub(super) fn rewind(&mut self, offset: u64) {
+        self.offset = offset;
     }
 
     /// Takes the next command if it has fully arrived.

@@ -7,13 +7,18 @@ use futures_util::future::join_all;
 
 use crate::cli::connection::Endpoint;
 use crate::cli::failure::Failure;
-use crate::cli::import::follow::Follower;
+use crate::cli::import::follow::{Follower, NEEDS_INFO};
 use crate::cli::import::job::Job;
+use crate::cli::import::lineage::{DETACHED, Lineage, SLOTS_MOVING};
 use crate::cli::import::link::{Framing, Handshake, Link};
-use crate::cli::import::scan::Scanner;
+use crate::cli::import::masters::{Master, discover};
+use crate::cli::import::scan::{COPIED_AGAIN, Scanner};
 use crate::cli::import::snapshot::Snapshot;
-use crate::cli::import::source::{Master, Source, source_failure};
+use crate::cli::import::source::source_failure;
 use crate::types::{SLOTS, SlotSet};
+
+/// How often the copy of one master begins again after a failover.
+const RESTARTS_MAX: usize = 3;
 
 /// Copies the server at `endpoint`, or the whole Redis Cluster if that server belongs to one.
 pub(super) async fn import(
@@ -21,8 +26,11 @@ pub(super) async fn import(
     endpoint: &Endpoint,
     follows: bool,
 ) -> Result<(), Failure> {
-    let mut source = Source::new(endpoint);
-    let masters = job.unless_stopped(source.masters()).await??;
+    let masters = job.unless_stopped(discover(endpoint, job.report)).await??;
+    // Two masters write the keys of a half-moved slot, and the order of their writes is unknown.
+    if follows && masters.iter().any(|master| master.moves.is_some()) {
+        return Err(source_failure(endpoint, &SLOTS_MOVING));
+    }
     let is_cluster = masters.iter().any(|master| master.slots.is_some());
     if is_cluster {
         job.report.note(&format!("{endpoint}: a cluster of {} masters", masters.len()));
@@ -34,8 +42,9 @@ pub(super) async fn import(
     // The first failure stops the copying of the other masters gracefully, so that no value is left
     // half written.
     let first_failure = RefCell::new(None);
-    join_all(masters.iter().map(async |master| {
-        if let Err(failure) = Box::pin(copy_master(job, master, follows)).await {
+    let mut lineages: Vec<_> = masters.iter().map(|master| Lineage::new(job, master)).collect();
+    join_all(lineages.iter_mut().map(async |lineage| {
+        if let Err(failure) = Box::pin(copy_master(job, lineage, follows)).await {
             first_failure.borrow_mut().get_or_insert(failure);
             job.stop.open();
         }
@@ -44,19 +53,66 @@ pub(super) async fn import(
     if let Some(failure) = first_failure.into_inner() {
         return Err(failure);
     }
-    // The masters are read independently, so a key that moved from one master to another may have
-    // been missed.
-    if is_cluster {
-        let later = source.masters().await?;
-        if !masters.iter().map(|it| &it.slots).eq(later.iter().map(|it| &it.slots)) {
-            return Err(source.failure(&"slots have moved meanwhile; import again"));
+    if is_cluster { check_unmoved(job, &masters, &lineages).await } else { Ok(()) }
+}
+
+/// Fails if a key may have moved between masters. They are read independently, so such a key may
+/// have been missed. Any master that still answers can tell.
+async fn check_unmoved(
+    job: Job<'_>,
+    masters: &[Master],
+    lineages: &[Lineage<'_>],
+) -> Result<(), Failure> {
+    let layout = |master: &Master| (master.slots.clone(), master.moves);
+    let mut checked = Ok(());
+    for endpoint in lineages.iter().map(Lineage::endpoint) {
+        match discover(endpoint, job.report).await {
+            Ok(later) if later.iter().map(layout).eq(masters.iter().map(layout)) => return Ok(()),
+            Ok(_) => {
+                return Err(source_failure(endpoint, &"slots have moved meanwhile; import again"));
+            }
+            Err(failure) => checked = Err(failure),
         }
+    }
+    checked
+}
+
+/// Copies a master. After a failover that the copy cannot continue through, copies its successor.
+async fn copy_master<'a>(
+    job: Job<'a>,
+    lineage: &mut Lineage<'a>,
+    follows: bool,
+) -> Result<(), Failure> {
+    let mut restarts = 0;
+    while let Err(failure) = Box::pin(copy_server(job, lineage, follows)).await {
+        restarts += 1;
+        let Failure::Failed(why) = &failure else { return Err(failure) };
+        if restarts > RESTARTS_MAX
+            || !matches!(job.unless_stopped(lineage.has_failed_over()).await, Ok(true))
+        {
+            return Err(failure);
+        }
+        job.report.note(why);
+        job.report.warn(lineage.endpoint(), COPIED_AGAIN);
+    }
+    if follows {
+        lineage.warn_of_rivals().await;
     }
     Ok(())
 }
 
-async fn copy_master(job: Job<'_>, master: &Master, follows: bool) -> Result<(), Failure> {
-    let endpoint = &master.endpoint;
+async fn copy_server<'a>(
+    job: Job<'a>,
+    lineage: &mut Lineage<'a>,
+    follows: bool,
+) -> Result<(), Failure> {
+    let endpoint = &lineage.endpoint().clone();
+    let status = job.unless_stopped(lineage.status()).await??;
+    match &status {
+        Some(status) if status.age.is_none() => return Err(source_failure(endpoint, &DETACHED)),
+        Some(status) => lineage.set_history(&status.position.id),
+        None => {}
+    }
     let failure = |error| source_failure(endpoint, &error);
     let name = endpoint.to_string();
     let waiting = job.report.progress(format!("waiting for the snapshot of {name}"), None);
@@ -67,13 +123,13 @@ async fn copy_master(job: Job<'_>, master: &Master, follows: bool) -> Result<(),
             Handshake::Forbidden(why) => {
                 drop(waiting);
                 job.report.note(&format!("{name}: no PSYNC, so copying by SCAN and DUMP ({why})"));
-                return Scanner::new(job, endpoint).run(follows).await;
+                return Scanner::new(job, lineage).run(follows).await;
             }
         };
-    if follows {
-        // `--follow` needs the permission to run `INFO` at the source. Detect a missing permission
-        // before the master's RDB data is copied, not afterwards.
-        Source::new(endpoint).offset().await?;
+    match status {
+        Some(_) => lineage.set_history(link.id()),
+        None if follows => return Err(source_failure(endpoint, &NEEDS_INFO)),
+        None => {}
     }
     let framing = job.unless_stopped(link.await_snapshot()).await?.map_err(failure)?;
     drop(waiting);
@@ -83,5 +139,5 @@ async fn copy_master(job: Job<'_>, master: &Master, follows: bool) -> Result<(),
     link.finish_snapshot(&framing, snapshot.length()).await.map_err(failure)?;
     let db = snapshot.stream_db();
     drop(snapshot);
-    if follows { Follower::new(job, master, link, db).run().await } else { Ok(()) }
+    if follows { Follower::new(job, lineage, link, db).run().await } else { Ok(()) }
 }

@@ -1,5 +1,4 @@
-//! `chickadee import`: copies an RDB file or a running Redis into the cluster, as an ordinary
-//! client.
+//! `chickadee import`: copies a running Redis or its files into the cluster, as an ordinary client.
 //!
 //! ```text
 //! file ──────────────► snapshot ─┐
@@ -17,25 +16,44 @@
 //! |---|---|
 //! | `job`, `report` | the shared state, the counts and the progress |
 //! | `snapshot`, `convert`, `batch` | from RDB data to writes |
-//! | `target`, `nodes` | sending writes to the cluster |
-//! | `live`, `link`, `source`, `scan` | reading a running server |
-//! | `follow`, `translate`, `stale`, `databases` | applying that server's later writes |
+//! | `files`, `input`, `manifest` | opening files, and recognizing their form |
+//! | `append_only`, `dataset` | replaying an append-only file in memory |
+//! | `target`, `nodes`, `stops` | sending writes to the cluster, and noticing losses there |
+//! | `live`, `link`, `source`, `fetch`, `scan`, `coverage` | reading a running server |
+//! | `masters`, `position`, `lineage`, `journal` | its cluster, replicas and failovers |
+//! | `follow`, `translate`, `replay`, `databases` | applying that server's later writes |
+//! | `stale`, `fields`, `lifetimes` | the keys and fields for which that is not enough |
 //! | `url`, `replies` | parsing the address of a source, and replies such as `INFO` and `HELLO` |
 
+mod append_only;
 mod batch;
 mod convert;
+mod coverage;
 mod databases;
+mod dataset;
+mod fetch;
+mod fields;
+mod files;
 mod follow;
+mod input;
 mod job;
+mod journal;
+mod lifetimes;
+mod lineage;
 mod link;
 mod live;
+mod manifest;
+mod masters;
 mod nodes;
+mod position;
+mod replay;
 mod replies;
 mod report;
 mod scan;
 mod snapshot;
 mod source;
 mod stale;
+mod stops;
 mod target;
 mod translate;
 mod url;
@@ -44,10 +62,10 @@ use crate::cli::admin_client::AdminClient;
 use crate::cli::args::ImportArgs;
 use crate::cli::connection::Endpoint;
 use crate::cli::failure::Failure;
+use crate::cli::import::files::Files;
 use crate::cli::import::job::Job;
 use crate::cli::import::nodes::Nodes;
 use crate::cli::import::report::{Count, Report};
-use crate::cli::import::snapshot::FileFeed;
 use crate::cli::import::url::SourceUrl;
 use crate::cli::output::Output;
 use crate::cli::serve::Signals;
@@ -59,7 +77,7 @@ use crate::tls::pem::PemFile;
 
 /// What is imported.
 enum Origin {
-    File(FileFeed),
+    Files(Files),
     Server(Endpoint),
 }
 
@@ -79,7 +97,7 @@ pub(super) async fn import(
     let job = Job { nodes: &nodes, report: &report, clock: &clock, stop: &stop };
     let copy = async {
         let copied = match &mut origin {
-            Origin::File(file) => file.import(job).await,
+            Origin::Files(files) => files.import(job).await,
             Origin::Server(endpoint) => live::import(job, endpoint, args.follow).await,
         };
         let kept = nodes.audit(admin_client, &report).await;
@@ -88,6 +106,7 @@ pub(super) async fn import(
     let copied = tokio::select! {
         biased;
         number = signals.twice(&stop) => Err(Failure::Signal(number)),
+        never = nodes.watch(admin_client) => match never {},
         copied = Box::pin(copy) => copied,
     };
     let failed = report.failed();
@@ -107,7 +126,8 @@ pub(super) async fn import(
 
 fn origin(args: &ImportArgs) -> Result<Origin, Failure> {
     let text = args.source.to_string_lossy();
-    let url = text.contains("://").then(|| SourceUrl::parse(&text));
+    let is_address = SourceUrl::is_address(&text) && !args.source.exists();
+    let url = is_address.then(|| SourceUrl::parse(&text));
     let url = url.transpose().map_err(Failure::Usage)?;
     let has_tls_files = args.tls_ca_file.is_some() || args.tls_cert_file.is_some();
     if has_tls_files && !url.as_ref().is_some_and(|url| url.is_tls) {
@@ -117,7 +137,7 @@ fn origin(args: &ImportArgs) -> Result<Origin, Failure> {
         if args.follow {
             return Err(Failure::Usage("--follow needs a redis:// URL, not a file".to_owned()));
         }
-        return FileFeed::open(&args.source).map(Origin::File);
+        return Files::open(&args.source).map(Origin::Files);
     };
     let password = std::env::var_os(SOURCE_PASSWORD_VARIABLE).filter(|it| !it.is_empty());
     if url.user.is_some() && password.is_none() {
@@ -136,10 +156,10 @@ fn origin(args: &ImportArgs) -> Result<Origin, Failure> {
     };
     let tls = url.is_tls.then(|| outgoing::config(files)).transpose();
     Ok(Origin::Server(Endpoint {
-        host: url.host.to_owned(),
+        host: url.host.into_owned(),
         port: url.port,
         tls: tls.map_err(|error| Failure::Usage(error.to_string()))?,
-        user: url.user.map(Into::into),
+        user: url.user.map(|user| user.into_owned().into()),
         password,
     }))
 }

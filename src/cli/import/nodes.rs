@@ -3,22 +3,26 @@
 //! Any node takes any key on its client port. Sending each key straight to its primary saves a hop,
 //! so the slot map is only a hint: a wrong or missing one costs time, not data.
 
+use std::cell::RefCell;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::connection::{Connection, Endpoint, error_text};
-use crate::cli::copies::RingMembers;
+use crate::cli::copies::{RingMembers, WriteSafety};
 use crate::cli::data::client_endpoint;
 use crate::cli::failure::Failure;
 use crate::cli::import::replies::{info_field, info_text, is_chickadee, map_entry, slot_ranges};
 use crate::cli::import::report::{Count, Report};
+use crate::cli::import::stops::Stops;
 use crate::cli::resp_client::connect_failure;
+use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::types::SLOTS;
@@ -28,9 +32,8 @@ pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 const EVICTIONS_UNKNOWN: &str = "evictions are unknown, because INFO could not be read";
 
-/// The default of `client.max_value_size`, assumed if the setting cannot be read, as when the
-/// import's ACL user is denied `CONFIG GET`.
-const ARGUMENT_MAX_DEFAULT: usize = 64 << 20;
+/// How often the import tries to reach a node that has stopped.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The nodes of the cluster, as they were when the import began.
 pub(super) struct Nodes {
@@ -46,10 +49,47 @@ pub(super) struct Nodes {
 
 struct Node {
     name: String,
-    endpoint: Endpoint,
+    /// Its client port. A restart may change it.
+    endpoint: RefCell<Endpoint>,
+    stops: Stops,
+    /// The number of copies that a write has when this node acknowledges it.
+    acked_copies: usize,
     cluster_address: Option<SocketAddr>,
     /// The node's statistics before the import, or `None` if `INFO` could not be read.
     stats: Option<Stats>,
+}
+
+impl Node {
+    async fn new(
+        name: String,
+        endpoint: Endpoint,
+        cluster_address: Option<SocketAddr>,
+        mut connection: Connection,
+    ) -> Self {
+        let stats = Stats::read(&mut connection).await;
+        let stops = Stops::default();
+        if let Some(stats) = &stats {
+            stops.note_run(&stats.run_id);
+        }
+        let acked_copies = match connection.call(&[b"WAIT", b"0", b"0"]).await {
+            Ok(Reply::Integer(replicas)) => usize::try_from(replicas).unwrap_or(0) + 1,
+            Ok(_) | Err(_) => 1,
+        };
+        Self { name, endpoint: RefCell::new(endpoint), stops, acked_copies, cluster_address, stats }
+    }
+
+    fn endpoint(&self) -> Endpoint {
+        self.endpoint.borrow().clone()
+    }
+
+    /// Looks up the node's address again, if the admin API answers.
+    async fn relocate(&self, admin: &AdminClient) -> Option<()> {
+        let members: Value = admin.get("/v1/members").await.ok()?;
+        let member =
+            Field(&members).items().find(|it| it.cell("name") == self.name && runs(*it))?;
+        self.endpoint.replace(probe(&self.endpoint(), member).await.ok()?.endpoint());
+        Some(())
+    }
 }
 
 /// A node's count of evictions, and the id of the process that counted them.
@@ -81,20 +121,17 @@ impl Nodes {
         }
         let limit = connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"]).await.ok();
         let limit = limit.as_ref().and_then(|reply| map_entry(reply, b"proto-max-bulk-len"));
-        let own = Node {
-            name: status.at("node").at("name").to_string(),
-            endpoint,
-            cluster_address: address(status.at("addresses").at("cluster")),
-            stats: Stats::read(&mut connection).await,
-        };
+        let name = status.at("node").at("name").to_string();
+        let cluster_address = address(status.at("addresses").at("cluster"));
+        let own = Node::new(name, endpoint.clone(), cluster_address, connection).await;
         let others =
             Field(&members).items().filter(|member| !member.at("self").is_true() && runs(*member));
-        let probed = join_all(others.map(|member| probe(&own.endpoint, member))).await;
+        let probed = join_all(others.map(|member| probe(&endpoint, member))).await;
         let mut nodes = Self {
             reachable: vec![own],
             unreachable: Vec::new(),
             node_of_slot: vec![0; SLOTS.into()],
-            argument_max: limit.and_then(|text| text.parse().ok()).unwrap_or(ARGUMENT_MAX_DEFAULT),
+            argument_max: limit.and_then(|text| text.parse().ok()).unwrap_or(usize::MAX),
             ring: RingMembers::fetch(admin).await?,
         };
         for node in probed {
@@ -112,7 +149,7 @@ impl Nodes {
     /// Reads the slot map from the first node's cluster port, if that can be reached.
     async fn learn_slots(&mut self) -> Option<()> {
         let own = self.reachable.first()?;
-        let endpoint = own.endpoint.sibling(&own.endpoint.host, own.cluster_address?.port());
+        let endpoint = Endpoint { port: own.cluster_address?.port(), ..own.endpoint() };
         let mut connection = Connection::open(&endpoint).await.ok()?;
         let reply = connection.call(&[b"CLUSTER", b"SLOTS"]).await.ok()?;
         for range in slot_ranges(&reply)? {
@@ -129,7 +166,7 @@ impl Nodes {
         self.reachable.len()
     }
 
-    /// Returns the longest argument that the nodes take.
+    /// Returns the longest argument that the nodes take; `usize::MAX` if they do not tell.
     pub(super) const fn argument_max(&self) -> usize {
         self.argument_max
     }
@@ -143,31 +180,70 @@ impl Nodes {
     pub(super) async fn connect_near(&self, index: usize) -> Result<Connection, String> {
         let mut failure = String::new();
         for node in self.reachable.iter().cycle().skip(index).take(self.count()) {
-            match connect(&node.endpoint).await {
+            match connect(&node.endpoint()).await {
                 Ok(connection) => return Ok(connection),
-                Err(error) => failure = format!("{}: {error}", node.endpoint),
+                Err(error) => failure = format!("{}: {error}", node.endpoint()),
             }
         }
         Err(failure)
     }
 
-    /// Reports the evictions since the import began, and fails if a slot may have lost all its
-    /// copies since then.
-    pub(super) async fn audit(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
-        let steady = self.report_evictions(report).await;
-        let Ok(members) = admin.get::<Value>("/v1/members").await else {
-            report.warn(&"nodes that joined meanwhile, if any", EVICTIONS_UNKNOWN);
-            return self.ring.check_steady(&steady, "Import");
+    /// Observes the stops and restarts of the nodes.
+    pub(super) async fn watch(&self, admin: &AdminClient) -> Infallible {
+        let watch = async |node: &Node| -> Infallible {
+            loop {
+                if let Ok(connection) = connect(&node.endpoint()).await {
+                    let _an_unannounced_stop_counts_as_a_crash =
+                        node.stops.listen(connection).await;
+                } else {
+                    node.relocate(admin).await;
+                }
+                tokio::time::sleep(WATCH_INTERVAL).await;
+            }
         };
-        self.report_newcomers(&members, report).await;
-        self.ring.check_copies(admin, NODE_SILENCE_MAX, "Import").await
+        select_all(self.reachable.iter().map(|node| Box::pin(watch(node)))).await.0
     }
 
-    /// Reports the evictions at each node that was running when the import began. Returns the names
-    /// of the nodes that are known not to have restarted since.
-    async fn report_evictions(&self, report: &Report) -> Vec<String> {
-        let read = async |node: &Node| Stats::read(&mut connect(&node.endpoint).await.ok()?).await;
-        let later = join_all(self.reachable.iter().map(read)).await;
+    /// Reports the evictions since the import began, and fails if the cluster may have lost a write
+    /// since then.
+    pub(super) async fn audit(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
+        let read =
+            async |node: &Node| Stats::read(&mut connect(&node.endpoint()).await.ok()?).await;
+        let later = join_all(self.reachable.iter().map(async |node| match read(node).await {
+            None if node.relocate(admin).await.is_some() => read(node).await,
+            stats => stats,
+        }))
+        .await;
+        let mut safety = WriteSafety { acked_copies: usize::MAX, handed_over: Vec::new() };
+        for (node, stats) in self.reachable.iter().zip(&later) {
+            if let Some(stats) = stats {
+                node.stops.note_run(&stats.run_id);
+            }
+            if node.stops.are_orderly(stats.is_some()) {
+                safety.handed_over.push(node.name.clone());
+            }
+            safety.acked_copies = safety.acked_copies.min(node.acked_copies);
+        }
+        if safety.handed_over.len() >= safety.acked_copies {
+            let cause = "an orderly stop began; keys may be missing if it was cut short by a kill";
+            report.warn(&format_args!("nodes {}", safety.handed_over.join(", ")), cause);
+        }
+        let ring = self.ring.for_writes(safety);
+        let steady = self.report_evictions(later, report);
+        if let Ok(members) = admin.get::<Value>("/v1/members").await {
+            self.report_newcomers(&members, report).await;
+            match ring.check_copies(admin, NODE_SILENCE_MAX, "Import").await {
+                Err(Failure::Unreachable(_)) => {}
+                checked => return checked,
+            }
+        }
+        report.warn(&"nodes that joined meanwhile, if any", EVICTIONS_UNKNOWN);
+        ring.check_steady(&steady, "Import")
+    }
+
+    /// Reports the evictions at each node that was running when the import began, given their
+    /// `later` statistics. Returns the names of the nodes that are known not to have restarted.
+    fn report_evictions(&self, later: Vec<Option<Stats>>, report: &Report) -> Vec<String> {
         let mut steady = Vec::new();
         for (Node { name, stats, .. }, after) in self.reachable.iter().zip(later) {
             let (Some(before), Some(after)) = (stats, after) else {
@@ -198,7 +274,7 @@ impl Nodes {
             let name = member.cell("name");
             !self.unreachable.contains(&name) && self.reachable.iter().all(|it| it.name != name)
         };
-        let own = &self.reachable[0].endpoint;
+        let own = &self.reachable[0].endpoint();
         let newcomers = Field(members).items().filter(|member| runs(*member)).filter(is_new);
         for node in join_all(newcomers.map(|member| probe(own, member))).await {
             match node {
@@ -239,9 +315,8 @@ async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
     if client.ip().is_loopback() && !is_local {
         return Err(name);
     }
-    let Ok(mut connection) = connect(&endpoint).await else { return Err(name) };
-    let stats = Stats::read(&mut connection).await;
-    Ok(Node { name, endpoint, cluster_address: address(member.at("cluster")), stats })
+    let Ok(connection) = connect(&endpoint).await else { return Err(name) };
+    Ok(Node::new(name, endpoint, address(member.at("cluster")), connection).await)
 }
 
 /// Connects to a node, and verifies that the server is a Chickadee node. During a migration, a

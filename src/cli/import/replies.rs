@@ -16,6 +16,18 @@ pub(super) fn info_text(reply: &Reply, name: &str) -> Option<String> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::to_owned)
 }
 
+/// Returns one part of a value of `INFO` that has the form `a=1,b=2`.
+pub(super) fn info_part<'a>(value: &'a str, name: &str) -> Option<&'a str> {
+    value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Returns how often a command has run, from the reply to `INFO commandstats`.
+pub(super) fn calls_of(reply: &Reply, command: &str) -> u64 {
+    let stats = info_text(reply, &format!("cmdstat_{command}")).unwrap_or_default();
+    let count = |name| info_part(&stats, name).and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
+    count("calls").saturating_sub(count("failed_calls"))
+}
+
 /// Returns a text from a reply that lists alternating names and values.
 pub(super) fn map_entry<'a>(reply: &'a Reply, name: &[u8]) -> Option<&'a str> {
     let Reply::Array(items) = reply else { return None };

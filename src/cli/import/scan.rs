@@ -13,10 +13,12 @@ use futures_util::FutureExt;
 use crate::cli::connection::{Connection, Endpoint, SILENCE_MAX, error_text};
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::SourceKey;
+use crate::cli::import::coverage::Coverage;
+use crate::cli::import::fetch::{Fetcher, Isolation};
 use crate::cli::import::job::{FETCH_KEYS, Job, LagDisplay};
-use crate::cli::import::replies::map_entry;
+use crate::cli::import::lineage::{DETACHED, Lineage};
 use crate::cli::import::report::{Count, Report};
-use crate::cli::import::source::{Source, scan_page};
+use crate::cli::import::source::{scan_page, source_failure};
 use crate::cli::import::target::Target;
 use crate::rdb::Payload;
 use crate::resp::Reply;
@@ -36,49 +38,74 @@ const CHANGED_MAX: usize = 100_000;
 /// The interval at which `PING` is sent on the subscription.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-const EVENTS_SETTING: &str = "notify-keyspace-events";
+pub(super) const COPIED_AGAIN: &str =
+    "it is copied again, and keys that it has deleted meanwhile may remain in the cluster";
 
 /// The import from one server by `SCAN`.
-pub(super) struct Scanner<'a> {
+pub(super) struct Scanner<'a, 'l> {
     job: Job<'a>,
-    endpoint: &'a Endpoint,
-    source: Source<'a>,
+    lineage: &'l mut Lineage<'a>,
+    fetcher: Fetcher<'a>,
     target: Target<'a>,
 }
 
-impl<'a> Scanner<'a> {
-    pub(super) fn new(job: Job<'a>, endpoint: &'a Endpoint) -> Self {
-        Self { job, endpoint, source: Source::new(endpoint), target: job.target() }
+impl<'a, 'l> Scanner<'a, 'l> {
+    pub(super) fn new(job: Job<'a>, lineage: &'l mut Lineage<'a>) -> Self {
+        Self { job, lineage, fetcher: Fetcher::new(job, Isolation::None), target: job.target() }
     }
 
     pub(super) async fn run(mut self, follows: bool) -> Result<(), Failure> {
-        let mut changes = if follows { Some(self.subscribe().await?) } else { None };
+        if !follows {
+            self.scan(None).await?;
+            return match self.lineage.status().await? {
+                Some(status) if status.age.is_none() => {
+                    Err(self.lineage.source().failure(&DETACHED))
+                }
+                Some(_) | None => Ok(()),
+            };
+        }
+        let subscribed = Changes::subscribe(self.lineage.endpoint()).await;
+        let mut changes = subscribed.map_err(|error| self.lineage.source().failure(&error))?;
+        let coverage = Coverage::start(self.lineage.source(), self.job.report).await?;
+        self.scan(Some(&mut changes)).await?;
+        self.follow(changes, coverage).await
+    }
+
+    async fn scan(&mut self, mut changes: Option<&mut Changes>) -> Result<(), Failure> {
         self.copy_libraries().await?;
-        let progress = self.job.report.progress(format!("scanning {}", self.endpoint), None);
+        let progress =
+            self.job.report.progress(format!("scanning {}", self.lineage.endpoint()), None);
         'databases: for db in 0..DATABASES_MAX {
             let mut cursor = b"0".to_vec();
-            let mut connection = self.source.connections();
+            let mut connection = self.lineage.source().connections();
             let mut restarts = 0;
             loop {
                 let scan = [b"SCAN".as_slice(), &cursor, b"COUNT", b"1000"];
-                let reply = self.job.unless_stopped(self.source.call_in(db, &scan)).await??;
+                let reply =
+                    self.job.unless_stopped(self.lineage.source().call_in(db, &scan)).await??;
                 // A cursor is valid only in the server process that returned it. After a
                 // reconnection the server may be another process, so the scan of this database
                 // starts again.
-                let previous = std::mem::replace(&mut connection, self.source.connections());
+                let previous =
+                    std::mem::replace(&mut connection, self.lineage.source().connections());
                 if previous != connection && cursor != b"0" {
                     restarts += 1;
                     if restarts > RESTARTS_MAX {
-                        return Err(self.source.failure(&"its connection breaks again and again"));
+                        return Err(self
+                            .lineage
+                            .source()
+                            .failure(&"its connection breaks again and again"));
                     }
                     let note = format!("reconnected, so database {db} is scanned again");
-                    self.job.report.note(&format!("{}: {note}", self.endpoint));
+                    self.job.report.note(&format!("{}: {note}", self.lineage.endpoint()));
                     cursor = b"0".to_vec();
                     continue;
                 }
                 let (next, names) = match scan_page(reply) {
                     Ok(page) => page,
-                    Err(why) if db == 0 || cursor != b"0" => return Err(self.source.failure(&why)),
+                    Err(why) if db == 0 || cursor != b"0" => {
+                        return Err(self.lineage.source().failure(&why));
+                    }
                     // The source refuses this database number, so all its databases were scanned.
                     Err(why) if why.starts_with("ERR") => break 'databases,
                     Err(why) => {
@@ -99,28 +126,11 @@ impl<'a> Scanner<'a> {
                 }
             }
         }
-        drop(progress);
-        match changes {
-            Some(changes) => self.follow(changes).await,
-            None => Ok(()),
-        }
-    }
-
-    async fn subscribe(&mut self) -> Result<Changes, Failure> {
-        let reply = self.source.call(&[b"CONFIG", b"GET", EVENTS_SETTING.as_bytes()]).await?;
-        let needed = format!("without PSYNC, --follow needs `{EVENTS_SETTING} EA`");
-        match map_entry(&reply, EVENTS_SETTING.as_bytes()) {
-            Some(classes) if classes.contains('A') && classes.contains(['E', 'K']) => {}
-            Some(_) => return Err(self.source.failure(&needed)),
-            None => {
-                self.job.report.warn(self.endpoint, &format!("{needed}; CONFIG cannot confirm it"));
-            }
-        }
-        Changes::subscribe(self.endpoint).await.map_err(|error| self.source.failure(&error))
+        Ok(())
     }
 
     async fn copy_libraries(&mut self) -> Result<(), Failure> {
-        let reply = self.source.call(&[b"FUNCTION", b"DUMP"]).await?;
+        let reply = self.lineage.source().call(&[b"FUNCTION", b"DUMP"]).await?;
         let mut converter = self.job.converter();
         if let Reply::Bulk(dump) = &reply {
             match Payload::open(dump).and_then(|payload| payload.libraries()) {
@@ -134,8 +144,8 @@ impl<'a> Scanner<'a> {
     }
 
     async fn copy_keys(&mut self, keys: &[SourceKey]) -> Result<(), Failure> {
-        for keys in self.source.portions(keys, 4 * FETCH_KEYS).await? {
-            let fetched = self.source.fetch(&[keys], false, self.job.clock.wall()).await?;
+        for keys in self.lineage.source().portions(keys, 4 * FETCH_KEYS).await? {
+            let fetched = self.fetcher.values(self.lineage.source(), &[keys]).await?;
             let values = fetched.into_iter().flat_map(|group| group.values);
             self.job.store_fetched(&mut self.target, keys.iter().zip(values)).await?;
         }
@@ -151,43 +161,94 @@ impl<'a> Scanner<'a> {
         Ok(keys.len())
     }
 
-    /// Copies changed keys until the import is stopped. The answer to a `PING` on the subscription
-    /// comes after all earlier notifications, so its delay measures the lag. After the stop, one
-    /// last `PING` ensures that all earlier changes are copied.
-    async fn follow(&mut self, mut changes: Changes) -> Result<(), Failure> {
-        let Job { clock, stop, .. } = self.job;
-        let mut display = LagDisplay::new(self.job, self.endpoint);
+    /// Copies changed keys until the import is stopped, and then those changed before that moment.
+    async fn follow(
+        &mut self,
+        mut changes: Changes,
+        mut coverage: Coverage,
+    ) -> Result<(), Failure> {
+        let Job { clock, stop, report, .. } = self.job;
+        let mut display = LagDisplay::new(self.job, self.lineage.endpoint());
+        let mut stopped_at = None;
+        let mut end = None;
+        let mut was_detached = false;
+        // The oldest sampled offset of its master that a replica has not reached, and its time.
+        let mut awaited = None;
         loop {
-            let is_last = stop.is_open();
-            let pinged_at = clock.now();
-            changes.ping().await.map_err(|error| self.lost(&error))?;
-            let mut heard_at = pinged_at;
-            let mut lag = None;
-            while lag.is_none() || !(stop.is_open() || clock.now() > pinged_at + PING_INTERVAL) {
-                match within(PING_INTERVAL / 10, changes.connection.fill()).await {
-                    Some(Err(error)) => return Err(self.lost(&error)),
-                    None if clock.now() > heard_at + SILENCE_MAX => {
-                        return Err(self.lost(&io::ErrorKind::TimedOut.into()));
-                    }
-                    Some(Ok(())) | None => {}
-                }
-                if self.copy_changed(&mut changes).await? > 0 {
-                    heard_at = clock.now();
-                }
-                let waited = clock.now().saturating_since(pinged_at);
-                lag = lag.or_else(|| (!changes.awaits_pong).then_some(waited));
-                if lag.is_some() || waited > PING_INTERVAL {
-                    display.show(&format_args!("{}s", lag.unwrap_or(waited).as_secs()));
-                }
+            let started_at = clock.now();
+            stopped_at = stopped_at.or_else(|| stop.is_open().then_some(started_at));
+            let mut is_last = stopped_at.is_some();
+            let mut age = Some(Duration::ZERO);
+            if let Some(status) = self.lineage.status().await? {
+                end = end.or(self.lineage.check(&status, stopped_at)?);
+                is_last = end.is_some_and(|end| status.position.offset >= end);
+                awaited.take_if(|(offset, _)| was_detached || *offset <= status.position.offset);
+                let (_, since) = *awaited.get_or_insert((status.newest, started_at));
+                age = status.age.map(|age| age.max(started_at.saturating_since(since)));
+                self.lineage.set_history(&status.position.id);
+            }
+            // A replica sends no notifications for a snapshot that it loads from its master.
+            if std::mem::replace(&mut was_detached, age.is_none()) && age.is_some() {
+                report.warn(self.lineage.endpoint(), COPIED_AGAIN);
+                self.scan(Some(&mut changes)).await?;
+            }
+            coverage.sample(self.lineage.source(), changes.writes).await?;
+            self.catch_up(&mut changes, &mut display).await?;
+            let is_covered = coverage.judge(self.lineage.source(), report, changes.writes)?;
+            let waited = clock.now().saturating_since(started_at);
+            match age.filter(|_| is_covered) {
+                Some(age) => display.show(&format_args!("{}s", age.max(waited).as_secs())),
+                None => display.show(&"unknown, writes may be missed"),
             }
             if is_last {
-                return Ok(());
+                return coverage.finish(self.lineage.source(), changes.writes);
+            }
+            while clock.now() < started_at + PING_INTERVAL && stop.is_open() == stopped_at.is_some()
+            {
+                self.await_changes(&mut changes).await?;
             }
         }
     }
 
+    /// Copies all keys that have changed so far. The answer to a `PING` on the subscription comes
+    /// after all earlier notifications.
+    async fn catch_up(
+        &mut self,
+        changes: &mut Changes,
+        display: &mut LagDisplay<'_>,
+    ) -> Result<(), Failure> {
+        let clock = self.job.clock;
+        let pinged_at = clock.now();
+        let mut heard_at = pinged_at;
+        changes.ping().await.map_err(|error| self.lost(&error))?;
+        while changes.awaits_pong {
+            let waited = clock.now().saturating_since(pinged_at);
+            if clock.now() > heard_at + SILENCE_MAX {
+                return Err(self.lost(&io::ErrorKind::TimedOut.into()));
+            } else if waited > PING_INTERVAL {
+                display.show(&format_args!("{}s", waited.as_secs()));
+            }
+            if self.await_changes(changes).await? > 0 {
+                heard_at = clock.now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits briefly for notifications, copies their keys, and returns the number of those.
+    async fn await_changes(&mut self, changes: &mut Changes) -> Result<usize, Failure> {
+        match within(PING_INTERVAL / 10, changes.connection.fill()).await {
+            Some(Err(error)) => Err(self.lost(&error)),
+            Some(Ok(())) | None => self.copy_changed(changes).await,
+        }
+    }
+
     fn lost(&self, error: &io::Error) -> Failure {
-        self.source.failure(&format_args!("notifications were lost: {error}"))
+        let hint = "see `client-output-buffer-limit pubsub`";
+        source_failure(
+            self.lineage.endpoint(),
+            &format_args!("notifications were lost: {error}; {hint}"),
+        )
     }
 }
 
@@ -195,6 +256,8 @@ impl<'a> Scanner<'a> {
 struct Changes {
     connection: Connection,
     awaits_pong: bool,
+    /// The number of notifications so far, without those of expiries and evictions.
+    writes: u64,
 }
 
 impl Changes {
@@ -202,7 +265,7 @@ impl Changes {
         let mut connection = Connection::open(endpoint).await?;
         match error_text(&connection.call(&[b"PSUBSCRIBE", b"__key*@*__:*"]).await?) {
             Some(error) => Err(io::Error::other(error)),
-            None => Ok(Self { connection, awaits_pong: false }),
+            None => Ok(Self { connection, awaits_pong: false, writes: 0 }),
         }
     }
 
@@ -221,7 +284,9 @@ impl Changes {
                 }
                 let Reply::Array(parts) = reply else { continue };
                 if let [_, _, Reply::Bulk(channel), Reply::Bulk(message)] = parts.as_slice() {
-                    keys.extend(changed_key(channel, message));
+                    let Some((key, event)) = changed_key(channel, message) else { continue };
+                    keys.insert(key);
+                    self.writes += u64::from(!matches!(event, b"expired" | b"evicted"));
                     report.add(Count::Writes, 1);
                 } else {
                     self.awaits_pong = false;
@@ -235,8 +300,8 @@ impl Changes {
     }
 }
 
-/// Returns the key of a notification: `__keyevent@DB__:EVENT KEY` or `__keyspace@DB__:KEY EVENT`.
-fn changed_key(channel: &[u8], message: &[u8]) -> Option<SourceKey> {
+/// Returns the key and the event of `__keyevent@DB__:EVENT KEY` or `__keyspace@DB__:KEY EVENT`.
+fn changed_key<'n>(channel: &'n [u8], message: &'n [u8]) -> Option<(SourceKey, &'n [u8])> {
     let (kind, rest) = channel.split_at_checked("__keyevent@".len())?;
     let (db, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'_')?);
     let in_channel = rest.strip_prefix(b"__:")?;
@@ -249,7 +314,7 @@ fn changed_key(channel: &[u8], message: &[u8]) -> Option<SourceKey> {
     if event == b"keymiss" {
         return None;
     }
-    Some(SourceKey { db: str::from_utf8(db).ok()?.parse().ok()?, name: name.to_vec() })
+    Some((SourceKey { db: str::from_utf8(db).ok()?.parse().ok()?, name: name.to_vec() }, event))
 }
 
 #[cfg(test)]
@@ -259,10 +324,11 @@ mod tests {
     #[test]
     fn a_miss_is_no_change() {
         for (event, key) in [("set", Some(b"k".to_vec())), ("keymiss", None)] {
-            let by_event = changed_key(format!("__keyevent@3__:{event}").as_bytes(), b"k");
+            let channel = format!("__keyevent@3__:{event}");
+            let by_event = changed_key(channel.as_bytes(), b"k");
             let by_key = changed_key(b"__keyspace@3__:k", event.as_bytes());
-            assert_eq!(by_event.map(|it| it.name), key);
-            assert_eq!(by_key.map(|it| it.name), key);
+            assert_eq!(by_event.map(|(it, _)| it.name), key);
+            assert_eq!(by_key.map(|(it, _)| it.name), key);
         }
     }
 }

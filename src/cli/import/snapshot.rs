@@ -3,20 +3,18 @@
 //! The data is converted into batches of commands for the cluster. The next batch is read while the
 //! cluster stores the previous one.
 
-use std::fs::File;
-use std::io::{self, Read, Seek};
-use std::path::Path;
+use std::io;
 
 use bytes::{Buf, BytesMut};
 use indicatif::{HumanBytes, ProgressBar};
 
-use crate::cli::connection::{Connection, READ_BYTES};
+use crate::cli::connection::Connection;
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::Batch;
 use crate::cli::import::convert::Converter;
+use crate::cli::import::dataset::Dataset;
 use crate::cli::import::job::Job;
 use crate::cli::import::target::Target;
-use crate::cli::output::printable;
 use crate::rdb::{Fault, FileReader, Record, Step};
 
 /// Where RDB data comes from.
@@ -33,86 +31,15 @@ impl Feed for Connection {
     }
 
     async fn read_more(&mut self) -> io::Result<bool> {
-        self.fill().await.map(|()| true)
-    }
-}
-
-/// An open RDB file.
-pub(super) struct FileFeed {
-    name: String,
-    file: File,
-    /// Its length, unless it is a pipe.
-    length: Option<u64>,
-    buffer: BytesMut,
-}
-
-impl Feed for FileFeed {
-    fn unread(&mut self) -> &mut BytesMut {
-        &mut self.buffer
-    }
-
-    async fn read_more(&mut self) -> io::Result<bool> {
-        // The read blocks this thread, so first let the thread serve the connections and handle
-        // signals.
-        tokio::task::yield_now().await;
-        let start = self.buffer.len();
-        self.buffer.resize(start + READ_BYTES, 0);
-        let read = self.file.read(&mut self.buffer[start..]);
-        self.buffer.truncate(start + *read.as_ref().unwrap_or(&0));
-        Ok(read? > 0)
-    }
-}
-
-impl FileFeed {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
-        let name = printable(path.as_os_str().as_encoded_bytes());
-        let unreadable = |error| Failure::Failed(format!("cannot read {name}: {error}"));
-        let file = File::open(path).map_err(unreadable)?;
-        let about = file.metadata().map_err(unreadable)?;
-        let length = about.is_file().then_some(about.len());
-        Ok(Self { name, file, length, buffer: BytesMut::new() })
-    }
-
-    /// Imports the file. The checksum is at its end, so the file is first read once to verify it,
-    /// without writing to the cluster. A pipe cannot be read twice, so it is imported without that
-    /// first pass.
-    pub(super) async fn import(&mut self, job: Job<'_>) -> Result<(), Failure> {
-        let name = self.name.clone();
-        if self.length.is_some() {
-            let mut scan = Snapshot::new(job, &name, "checking", self.length);
-            let checked = async {
-                scan.read(self, None).await?;
-                self.expect_end(scan.reader.offset()).await
-            };
-            checked.await.map_err(|failure| {
-                Failure::Failed(format!(
-                    "{}; nothing was imported",
-                    failure.message().unwrap_or("")
-                ))
-            })?;
-            self.file.rewind().map_err(|error| Failure::Failed(format!("{name}: {error}")))?;
-        }
-        let mut snapshot = Snapshot::new(job, &name, "importing", self.length);
-        snapshot.import(self, &mut job.target()).await?;
-        self.expect_end(snapshot.length()).await
-    }
-
-    /// Fails if bytes follow the RDB data. That happens in an append-only file, where commands
-    /// follow an RDB preamble.
-    async fn expect_end(&mut self, offset: u64) -> Result<(), Failure> {
-        let why = match self.read_more().await {
-            Ok(_) if self.buffer.is_empty() => return Ok(()),
-            Ok(_) => "more bytes follow the end; is it an append-only file?".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        Err(Failure::Failed(format!("{}: at offset {offset}: {why}", self.name)))
+        let hint = "its log has the cause, such as `client-output-buffer-limit replica`";
+        self.fill().await.map(|()| true).map_err(|it| io::Error::other(format!("{it}; {hint}")))
     }
 }
 
 /// One pass over RDB data.
 pub(super) struct Snapshot<'a> {
     job: Job<'a>,
-    name: &'a str,
+    name: String,
     reader: FileReader,
     progress: ProgressBar,
     /// The database that is selected when the replication stream continues after the RDB data.
@@ -120,8 +47,9 @@ pub(super) struct Snapshot<'a> {
 }
 
 impl<'a> Snapshot<'a> {
-    pub(super) fn new(job: Job<'a>, name: &'a str, activity: &str, length: Option<u64>) -> Self {
+    pub(super) fn new(job: Job<'a>, name: &str, activity: &str, length: Option<u64>) -> Self {
         let progress = job.report.progress(format!("{activity} {name}"), length);
+        let name = name.to_owned();
         Self { job, name, reader: FileReader::default(), progress, stream_db: 0 }
     }
 
@@ -132,6 +60,25 @@ impl<'a> Snapshot<'a> {
 
     pub(super) const fn stream_db(&self) -> u64 {
         self.stream_db
+    }
+
+    /// Reads all data, without storing it.
+    pub(super) async fn verify(mut self, feed: &mut impl Feed) -> Result<(), Failure> {
+        self.read(feed, None).await
+    }
+
+    /// Adds all keys to a dataset, including those that have expired.
+    pub(super) async fn load(
+        mut self,
+        feed: &mut impl Feed,
+        dataset: &mut Dataset<'_>,
+    ) -> Result<(), Failure> {
+        let mut converter = Converter::new(self.job.report, usize::MAX);
+        while !self.reader.is_finished() {
+            self.read(feed, Some(&mut converter)).await?;
+            dataset.apply_batch(&converter.take_batch())?;
+        }
+        Ok(())
     }
 
     /// Stores all keys. If the data has an error, the keys that precede the error are still stored.

@@ -29,10 +29,11 @@ const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
 /// The error of a node that sees only a minority of its cluster.
 const CUT_OFF: &str = "CLUSTERDOWN";
-/// The errors after which a command has certainly not run, and may succeed later.
-const NOT_RUN: [&str; 5] = ["TRYAGAIN", "LOADING", "NOREPLICAS", "BUSY ", CUT_OFF];
-/// The error after which a command may have run.
-const MAY_HAVE_RUN: &str = "ERR outcome unknown";
+/// The errors after which a command may succeed later.
+const TEMPORARY: [&str; 6] =
+    ["TRYAGAIN", "LOADING", "NOREPLICAS", "BUSY ", CUT_OFF, "ERR outcome unknown"];
+/// The errors for the parts of a stream that an interrupted attempt has already added.
+const ALREADY_ADDED: [&str; 2] = ["ERR The ID specified in XADD is equal or smaller", "BUSYGROUP"];
 
 /// The result of a write.
 #[derive(Debug)]
@@ -41,8 +42,8 @@ pub(super) enum Outcome {
     Done(SmallVec<[Reply; 1]>),
     /// A command failed with this error, and would fail again.
     Refused(String),
-    /// The cluster was unavailable.
-    Interrupted { why: String, may_have_run: bool },
+    /// The cluster was unavailable. Any of the commands may have run.
+    Interrupted { why: String },
 }
 
 impl Outcome {
@@ -52,17 +53,12 @@ impl Outcome {
         // Later errors may be effects of the first.
         let Some(error) = replies.iter().find_map(error_text) else {
             return match lost {
-                Some(why) => Self::Interrupted { why: why.to_owned(), may_have_run: true },
+                Some(why) => Self::Interrupted { why: why.to_owned() },
                 None => Self::Done(replies),
             };
         };
-        let has_not_run = |error: &str| NOT_RUN.iter().any(|code| error.starts_with(code));
-        if has_not_run(&error) {
-            let none_ran =
-                replies.iter().all(|reply| reply.as_error().is_some_and(|it| has_not_run(&it)));
-            Self::Interrupted { why: error, may_have_run: !none_ran || lost.is_some() }
-        } else if error.starts_with(MAY_HAVE_RUN) {
-            Self::Interrupted { why: error, may_have_run: true }
+        if TEMPORARY.iter().any(|code| error.starts_with(code)) {
+            Self::Interrupted { why: error }
         } else {
             Self::Refused(error)
         }
@@ -115,7 +111,7 @@ impl Lane {
         let mut connection = match self.open(nodes, index, first.db).await {
             Ok(connection) => connection,
             Err(why) => {
-                let unsent = |_| Outcome::Interrupted { why: why.clone(), may_have_run: false };
+                let unsent = |_| Outcome::Interrupted { why: why.clone() };
                 return writes.iter().map(unsent).collect();
             }
         };
@@ -167,8 +163,12 @@ impl Lane {
                     self.db = write.db;
                 }
             }
-            let own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
+            let mut own: SmallVec<[Reply; 1]> = replies.by_ref().take(write.commands).collect();
             let lost = lost.filter(|_| own.len() < write.commands);
+            if let Purpose::Piece { kind: ValueKind::Stream, .. } = write.purpose {
+                let is_repeat = |error: &str| ALREADY_ADDED.iter().any(|it| error.starts_with(it));
+                own.retain(|reply| !reply.as_error().is_some_and(|error| is_repeat(&error)));
+            }
             let Some(why) = select_error.clone().filter(|_| self.db != write.db) else {
                 return Outcome::of(own, lost);
             };
@@ -177,7 +177,7 @@ impl Lane {
                 let cause = format!("it may have changed database {}: {why}", self.db.get());
                 report.fail(&subject, &cause);
             }
-            Outcome::Interrupted { why, may_have_run: lost.is_some() }
+            Outcome::Interrupted { why }
         };
         writes.iter().map(outcome).collect()
     }
@@ -221,7 +221,7 @@ impl<'a> Target<'a> {
         let mut batch = Batch::default();
         batch.push_one(db, b"", Purpose::Command, args);
         let mut result = Err(String::new());
-        self.settle(batch.writes(), true, &mut |_, outcome| {
+        self.settle(batch.writes(), &mut |_, outcome| {
             result = outcome.map(|replies| replies.into_iter().next().unwrap_or(Reply::Null));
         })
         .await?;
@@ -235,10 +235,10 @@ impl<'a> Target<'a> {
         let is_piece = |write: &Write<'_>| matches!(write.purpose, Purpose::Piece { .. });
         for run in writes.chunk_by(|first, second| !is_piece(first) && !is_piece(second)) {
             if let [piece] = run
-                && let Purpose::Piece { kind, is_first, is_last } = piece.purpose
+                && let Purpose::Piece { kind, is_first, is_last, length } = piece.purpose
             {
                 self.is_value_broken &= !is_first;
-                self.store_piece(*piece, is_first || is_idempotent(kind)).await?;
+                self.store_piece(*piece, length).await?;
                 if is_last && !self.is_value_broken && self.counts_keys {
                     self.report.add_key(kind);
                 }
@@ -254,20 +254,25 @@ impl<'a> Target<'a> {
                 (_, Ok(_)) => {}
                 (_, Err(why)) => report.fail(&write.key(), &why),
             };
-            self.settle(run.to_vec(), true, &mut count).await?;
+            self.settle(run.to_vec(), &mut count).await?;
         }
         Ok(())
     }
 
     /// Stores one piece of a value that is too large for one write. If that fails, the key is
     /// deleted, and its other pieces are skipped.
-    async fn store_piece(&mut self, piece: Write<'_>, is_repeatable: bool) -> Result<(), Failure> {
+    async fn store_piece(&mut self, piece: Write<'_>, length: Option<i64>) -> Result<(), Failure> {
         if self.is_value_broken {
             return Ok(());
         }
         let mut result = Ok(SmallVec::new());
-        self.settle(vec![piece], is_repeatable, &mut |_, settled| result = settled).await?;
+        self.settle(vec![piece], &mut |_, settled| result = settled).await?;
         let key: SourceKey = piece.key();
+        if let (Ok(replies), Some(length)) = (&result, length)
+            && !replies.contains(&Reply::Integer(length))
+        {
+            result = Err("it was changed, evicted or partly lost while it was written".to_owned());
+        }
         match result {
             // Only an `XCLAIM` that finds no entry replies with an empty array.
             Ok(replies) if replies.contains(&Reply::Array(Vec::new())) => {
@@ -289,7 +294,6 @@ impl<'a> Target<'a> {
     async fn settle(
         &mut self,
         mut pending: Vec<Write<'_>>,
-        is_repeatable: bool,
         settled: &mut dyn FnMut(Write<'_>, Settled),
     ) -> Result<(), Failure> {
         let Self { nodes, report, .. } = *self;
@@ -309,15 +313,11 @@ impl<'a> Target<'a> {
             for (write, outcome) in shares.into_iter().flatten().zip(outcomes) {
                 match outcome {
                     Outcome::Done(replies) => settled(write, Ok(replies)),
-                    Outcome::Interrupted { why, may_have_run }
-                        if is_repeatable || !may_have_run =>
-                    {
+                    Outcome::Interrupted { why } => {
                         pending.push(write);
                         reason = why;
                     }
-                    Outcome::Refused(why) | Outcome::Interrupted { why, .. } => {
-                        settled(write, Err(why));
-                    }
+                    Outcome::Refused(why) => settled(write, Err(with_setting(why))),
                 }
             }
             let now = self.clock.now();
@@ -336,10 +336,15 @@ impl<'a> Target<'a> {
 /// The replies to a write, or the reason why it has failed permanently.
 type Settled = Result<SmallVec<[Reply; 1]>, String>;
 
-/// Returns whether, for a value of this type, adding the same items twice has the same result as
-/// adding them once.
-const fn is_idempotent(kind: ValueKind) -> bool {
-    matches!(kind, ValueKind::Hash | ValueKind::Set | ValueKind::Sorted)
+/// Adds the setting that causes a refusal, if there is one.
+fn with_setting(why: String) -> String {
+    if why.starts_with("OOM") {
+        format!("{why} (See `memory.limit` and `memory.policy`.)")
+    } else if why.contains("invalid bulk length") || why.contains("proto-max-bulk-len") {
+        format!("{why} (See `client.max_value_size`.)")
+    } else {
+        why
+    }
 }
 
 #[cfg(test)]
@@ -365,23 +370,16 @@ mod tests {
         assert!(matches!(outcomes[..], [Outcome::Interrupted { .. }, Outcome::Interrupted { .. }]));
     }
 
-    /// So the import can repeat a write that is not idempotent, such as a piece of a list.
     #[test]
-    fn a_write_that_lacked_replicas_has_not_run() {
-        let refused = || Reply::error(NOREPLICAS);
-        let outcome = Outcome::of([refused(), refused()].into_iter().collect(), None);
-        assert!(matches!(outcome, Outcome::Interrupted { may_have_run: false, .. }));
-        let outcome = Outcome::of([refused(), Reply::Null].into_iter().collect(), None);
-        assert!(matches!(outcome, Outcome::Interrupted { may_have_run: true, .. }));
+    fn a_write_that_lacked_replicas_is_retried() {
+        let outcome = Outcome::of([Reply::error(NOREPLICAS)].into_iter().collect(), None);
+        assert!(matches!(outcome, Outcome::Interrupted { .. }));
     }
 
     #[test]
     fn a_refusal_concerns_only_its_own_write() {
         let outcomes = outcomes_of_two(vec![Reply::error(OOM)]);
-        assert!(matches!(
-            outcomes[..],
-            [Outcome::Refused(_), Outcome::Interrupted { may_have_run: true, .. }]
-        ));
+        assert!(matches!(outcomes[..], [Outcome::Refused(_), Outcome::Interrupted { .. }]));
     }
 
     #[test]

@@ -1,19 +1,14 @@
 //! Decides what a command in the replication stream of the source (the Redis being imported) means
-//! for the cluster. It does no I/O.
-//!
-//! A Redis replica never expires a key by itself, but the Chickadee cluster, which takes a
-//! replica's place here, does. So a command that the source ran just before a key's expiry can
-//! reach the cluster after the key has expired there. At the source, the key outlives its old
-//! expiry only if the command changes the expiry. Commands that change an expiry are therefore sent
-//! in a form whose reply shows whether the key still had an expiry in the cluster. The same holds
-//! for the fields of a hash. Any other late command may create the key again, without an expiry, so
-//! the module `follow` afterwards checks whether a key without an expiry in the cluster has none at
-//! the source either.
+//! for the cluster.
+
+use std::ops::Range;
 
 use crate::cli::import::batch::SourceKey;
+use crate::cli::import::convert::NO_PRODUCERS;
 use crate::cli::import::link::Command;
+use crate::cli::import::report::Report;
 use crate::command::table::parse;
-use crate::resp::Reply;
+use crate::types::WallMillis;
 
 /// The effect of a command.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,7 +23,6 @@ pub(super) enum Action {
     Apply {
         keys: Vec<SourceKey>,
         check: Check,
-        reads_other_keys: bool,
     },
     /// It cannot be replayed in the cluster, for example because Chickadee does not know it. Its
     /// keys are fetched from the source instead.
@@ -49,22 +43,24 @@ pub(super) enum Check {
     /// The reply shows that the command took effect, as it did at the source: its condition, such
     /// as `XX`, held.
     TookEffect,
-    /// The reply shows that the command took effect on each hash field that it names.
-    FieldsChanged,
-    /// No reply can confirm that the states were the same, so the check always fails.
-    Never,
+    /// The key had an expiry before it got this one, unless it is known to be intact.
+    HadExpiry,
+    /// Each field that the command names had an expiry. Only the other fields are fetched.
+    FieldsHadExpiry,
 }
 
-impl Check {
-    pub(super) fn accepts(self, reply: &Reply) -> bool {
-        match (self, reply) {
-            (Self::Any, _) | (Self::TookEffect, Reply::Integer(1) | Reply::Simple(_)) => true,
-            (Self::FieldsChanged, Reply::Array(fields)) => {
-                fields.iter().all(|field| matches!(field, Reply::Integer(1..)))
-            }
-            (Self::TookEffect | Self::FieldsChanged | Self::Never, _) => false,
-        }
-    }
+/// The effect of a command on the expiry of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    Kept,
+    /// The key is deleted, or replaced by a value without an expiry.
+    Cleared,
+    At(WallMillis),
+    Unknown,
+}
+
+fn is(word: &[u8], expected: &str) -> bool {
+    word.eq_ignore_ascii_case(expected.as_bytes())
 }
 
 fn number(text: &[u8]) -> Option<u64> {
@@ -72,12 +68,10 @@ fn number(text: &[u8]) -> Option<u64> {
 }
 
 /// Returns the effect of a command in database `db`, and rewrites it into the form to send.
-pub(super) fn translate(command: &mut Command, db: u64) -> Action {
+pub(super) fn translate(command: &mut Command, db: u64, report: &Report) -> Action {
     let Some((name, rest)) = command.split_first_mut() else { return Action::Ignore };
     name.make_ascii_uppercase();
-    let is = |word: &[u8], expected: &str| word.eq_ignore_ascii_case(expected.as_bytes());
     let mut check = Check::Any;
-    let mut reads_other_keys = true;
     // The key that `MOVE` or `COPY` writes in another database.
     let mut foreign = None;
     match (name.as_slice(), &*rest) {
@@ -97,31 +91,21 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
             make_repeatable(command);
             return Action::Functions;
         }
-        (b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT", [_, _, ..]) => {
-            // The source sends only commands that took effect, so the command's original condition
-            // is no longer needed. `XX` replaces it, so that the reply shows whether the key still
-            // has an expiry in the cluster.
-            command.truncate(3);
-            command.push(b"XX".to_vec());
-            check = Check::TookEffect;
+        (b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT", _) => check = Check::HadExpiry,
+        (b"PERSIST" | b"SET" | b"SETNX" | b"HSETEX" | b"MSETEX", _) => check = Check::TookEffect,
+        (b"HPEXPIREAT", [_, _, word, count, fields @ ..])
+            if is(word, "FIELDS") && number(count).is_some_and(|it| it < fields.len() as u64) =>
+        {
+            // Redis 8 also takes the condition after the fields.
+            command[3..].rotate_right(1);
+            check = Check::FieldsHadExpiry;
         }
-        (b"PERSIST" | b"SET" | b"SETNX" | b"HSETEX", _) => check = Check::TookEffect,
-        (b"MSETEX", _) => {
-            check = Check::TookEffect;
-            reads_other_keys = false;
+        (b"HPEXPIREAT" | b"HPERSIST", _) => check = Check::FieldsHadExpiry,
+        (b"XADD" | b"XTRIM", _) => drop_stream_options(command, db, report),
+        (b"XCFGSET" | b"XIDMPRECORD", [key, ..]) => {
+            report.warn(&SourceKey { db, name: key.clone() }, NO_PRODUCERS);
+            return Action::Ignore;
         }
-        (b"HPEXPIREAT", [_, _, word, ..]) if is(word, "FIELDS") => {
-            command.insert(3, b"XX".to_vec());
-            check = Check::FieldsChanged;
-        }
-        // The replicated command may also list fields for which its condition failed at the source,
-        // so the condition must be kept.
-        (b"HPEXPIREAT", [_, _, word, ..]) if is(word, "XX") || is(word, "GT") => {
-            check = Check::FieldsChanged;
-        }
-        (b"HPEXPIREAT", _) => check = Check::Never,
-        (b"HPERSIST", _) => check = Check::FieldsChanged,
-        (b"DEL" | b"UNLINK" | b"MSET", _) => reads_other_keys = false,
         (b"MOVE", [key, to]) => foreign = number(to).map(|db| SourceKey { db, name: key.clone() }),
         (b"COPY", [_, key, options @ ..]) => {
             let to = options.windows(2).rfind(|pair| is(&pair[0], "DB"));
@@ -139,7 +123,67 @@ pub(super) fn translate(command: &mut Command, db: u64) -> Action {
     if keys.is_empty() || parse::reads_other_keys(row, &args) {
         return Action::Unknown;
     }
-    Action::Apply { reads_other_keys: reads_other_keys && keys.len() > 1, keys, check }
+    Action::Apply { keys, check }
+}
+
+/// Removes the options of `XADD` or `XTRIM` that only a replica accepts, or that Chickadee lacks.
+fn drop_stream_options(command: &mut Command, db: u64, report: &Report) {
+    let mut is_exact = true;
+    let mut limit = None;
+    let mut at = 2;
+    while let Some([option, rest @ ..]) = command.get(at..) {
+        at += match (option.to_ascii_uppercase().as_slice(), rest) {
+            (b"MAXLEN" | b"MINID", [mode, ..]) => {
+                is_exact = mode != b"~";
+                2 + usize::from(!is_exact || mode == b"=")
+            }
+            (b"LIMIT", [_, ..]) => {
+                limit = Some(at..at + 2);
+                2
+            }
+            (b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED", _) => 1,
+            (name @ (b"IDMP" | b"IDMPAUTO"), [_, _, ..]) => {
+                report.warn(&SourceKey { db, name: command[1].clone() }, NO_PRODUCERS);
+                command.drain(at..at + 2 + usize::from(name == b"IDMP"));
+                0
+            }
+            _ => break,
+        };
+    }
+    // The source has replaced an approximate trim by its exact result, but has kept the limit.
+    if let Some(limit) = limit.filter(|_| is_exact) {
+        command.drain(limit);
+    }
+}
+
+/// Returns which of the `count` keys of a translated command affect its other keys.
+pub(super) fn inputs(command: &Command, count: usize) -> Range<usize> {
+    match command[0].as_slice() {
+        _ if count == 1 => 0..0,
+        b"DEL" | b"UNLINK" | b"MSET" | b"MSETEX" => 0..0,
+        b"LMOVE" | b"RPOPLPUSH" | b"SMOVE" | b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE"
+        | b"SORT" => 0..1,
+        name if name.ends_with(b"STORE") || name == b"BITOP" => 1..count,
+        _ => 0..count,
+    }
+}
+
+/// Returns the effect of a translated command on the expiry of its keys, except its `inputs`.
+pub(super) fn expiry_of(command: &Command) -> Expiry {
+    match (command[0].as_slice(), &command[1..]) {
+        (b"PEXPIREAT", [_, at, ..]) => Expiry::At(WallMillis(number(at).unwrap_or(0))),
+        (b"SET", [_, _]) | (b"DEL" | b"UNLINK" | b"MSET" | b"BITOP" | b"SORT", _) => {
+            Expiry::Cleared
+        }
+        (
+            b"SET" | b"SETEX" | b"PSETEX" | b"GETEX" | b"MSETEX" | b"EXPIRE" | b"PEXPIRE"
+            | b"EXPIREAT" | b"RESTORE" | b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE",
+            _,
+        ) => Expiry::Unknown,
+        (name, _) if name.starts_with(b"EVAL") => Expiry::Unknown,
+        (name, _) if name.ends_with(b"STORE") => Expiry::Cleared,
+        _ => Expiry::Kept,
+    }
 }
 
 /// Returns whether the result of a translated command is independent of the previous values of its
@@ -175,7 +219,7 @@ mod tests {
     /// Returns the action for a line in database 2, and the line to send.
     fn translated(line: &str) -> (Action, String) {
         let mut command: Command = line.split(' ').map(Vec::from).collect();
-        let action = translate(&mut command, 2);
+        let action = translate(&mut command, 2, &Report::new());
         (action, String::from_utf8(command.join(&b' ')).unwrap())
     }
 
@@ -195,19 +239,17 @@ mod tests {
     }
 
     #[test]
-    fn a_new_expiry_shows_whether_the_old_one_was_still_there() {
-        let (action, line) = translated("pexpireat k 5 GT");
-        assert_eq!(line, "PEXPIREAT k 5 XX");
-        assert!(matches!(action, Action::Apply { check: Check::TookEffect, .. }));
-        assert!(!Check::TookEffect.accepts(&Reply::Integer(0)));
-        assert!(!Check::TookEffect.accepts(&Reply::Null));
-        let fields = |codes: [i64; 2]| Reply::Array(codes.map(Reply::Integer).into());
-        assert!(Check::FieldsChanged.accepts(&fields([1, 2])));
-        assert!(!Check::FieldsChanged.accepts(&fields([1, 0])));
-        assert_eq!(translated("hpexpireat k 5 FIELDS 1 a").1, "HPEXPIREAT k 5 XX FIELDS 1 a");
-        let (action, _) = translated("hpexpireat k 5 NX FIELDS 1 a");
-        assert!(matches!(action, Action::Apply { check: Check::Never, .. }));
-        assert!(!Check::FieldsChanged.accepts(&fields([1, -2])));
+    fn options_are_rewritten_into_a_form_that_a_client_may_send() {
+        for (line, sent) in [
+            ("XADD s MAXLEN = 5 LIMIT 9 1-1 LIMIT 2", "XADD s MAXLEN = 5 1-1 LIMIT 2"),
+            ("XADD s limit 9 IDMP p i minid = 5 1-1 f v", "XADD s minid = 5 1-1 f v"),
+            ("XADD s ACKED IDMPAUTO p 1-1 f v", "XADD s ACKED 1-1 f v"),
+            ("XTRIM s MAXLEN = 0 LIMIT 9", "XTRIM s MAXLEN = 0"),
+            ("XTRIM s MAXLEN ~ 0 LIMIT 9", "XTRIM s MAXLEN ~ 0 LIMIT 9"),
+            ("HPEXPIREAT k 5 FIELDS 1 a NX", "HPEXPIREAT k 5 NX FIELDS 1 a"),
+        ] {
+            assert_eq!(translated(line).1, sent);
+        }
     }
 
     #[test]

@@ -3,6 +3,9 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
 pub(crate) mod contents;
+mod faults;
+mod forms;
+mod load;
 mod manual;
 pub(crate) mod real_server;
 pub(crate) mod workload;
@@ -233,6 +236,7 @@ fn what_the_cluster_refuses_or_evicts_fails_the_import() {
         summary.assert_failed(1, &format!("not copied: key {name}"));
     }
     assert_eq!([&summary.counts["keys"], &summary.counts["failed"]], [4, 3]);
+    summary.assert_failed(1, "exceeds `client.max_value_size`");
     let keys: Vec<String> = Contents::of(&mut strict.client(0)).0.into_keys().collect();
     assert_eq!(keys, ["0/a", "0/b", "0/c", "0/d"]);
 

@@ -37,9 +37,13 @@ struct RestoreOptions {
 pub(crate) fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
     // Use time 0, at which no field has expired. The hash seed does not matter, because the value
     // is not stored.
-    let now = WallMillis(0);
-    let owned = level_one::decode(payload, 0, now)?;
-    encode::encode(owned.view().value, 0, now, usize::MAX)
+    payload_of(&level_one::decode(payload, 0, WallMillis(0))?, 0)
+}
+
+/// Returns the payload of a value that was built with the hash seed `seed`. It includes the fields
+/// that have expired.
+pub(crate) fn payload_of(owned: &OwnedEntry, seed: u64) -> Option<Vec<u8>> {
+    encode::encode(owned.view().value, seed, WallMillis(0), usize::MAX)
 }
 
 pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
