@@ -408,7 +408,11 @@ pub(crate) const STORE_PAGE_MAX: usize = 64 * 1024;
 /// differs. This is the maximum number of slots that one round pulls from one replica.
 pub(crate) const PULLS_PER_ROUND_MAX: usize = 256;
 
-/// The minimum time for which a tombstone is kept.
+/// The age at which a key's tombstone is removed while all copies are complete. By then a copy that
+/// missed the deletion is known to be incomplete, and peers reject the writes that preceded it.
+pub(crate) const TOMBSTONE_SETTLED: Duration = Duration::from_secs(10);
+
+/// The minimum time for which the tombstone of a ledger or a watched key is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
 /// The longest time that a node with an outdated snapshot (such as one older than
@@ -421,13 +425,9 @@ pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
 /// removes one.
 pub(crate) const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
-/// Tombstones that are older than a minute and kept for absent replicas may use at most the budget
-/// divided by this number.
-pub(crate) const OLD_TOMBSTONES_DIVISOR: u64 = 8;
-
-/// Deletes of absent keys are refused while all tombstones use more than the budget divided by this
+/// The oldest tombstones are removed while all together use more than the budget divided by this
 /// number.
-pub(crate) const ALL_TOMBSTONES_DIVISOR: u64 = 4;
+pub(crate) const TOMBSTONES_DIVISOR: u64 = 50;
 
 /// Maximum attempts of a write to reserve memory. Other writes may take the memory that was freed
 /// for it.

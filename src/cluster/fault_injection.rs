@@ -83,11 +83,13 @@ pub enum Rule {
     WaitUpward,
     /// Intents whose coordinator has died are applied or discarded.
     Recovery,
+    /// A sync removes the deleted keys whose tombstones are gone, before the copy is in sync.
+    SyncIsVerified,
 }
 
 impl Rule {
     /// The rules whose violation the simulation of whole clusters must detect.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::PrimaryRole,
         Self::Handover,
         Self::FailoverPings,
@@ -112,6 +114,7 @@ impl Rule {
         Self::RedirectBlocked,
         Self::PausedIsAwaited,
         Self::Custody,
+        Self::SyncIsVerified,
     ];
 
     /// The rules of transactions. Breaking most of them has an effect only if something happens

@@ -104,12 +104,9 @@ pub enum CommandError {
     /// here would still run in a Redis that is out of memory.
     #[error("{}", errors::OOM)]
     OutOfMemory,
-    /// Deleting a missing key also stores a tombstone, and there is no capacity for another one.
-    /// Redis has no such error, because it keeps no tombstones.
-    #[error(
-        "OOM too many deletes are remembered: deleting a missing key is refused until older tombstones \
-         expire, a minute after their deletion"
-    )]
+    /// Never returned. The variant exists because earlier releases exported it.
+    #[doc(hidden)]
+    #[error("{}", errors::OOM)]
     TooManyTombstones,
     /// The reply, together with the client's unsent replies, exceeds the output buffer limit. Redis
     /// closes the connection instead.

@@ -55,6 +55,9 @@ pub trait Keyspace {
     /// Returns the state of a key for `WATCH`, without counting an access.
     fn seen(&self, name: &[u8]) -> WatchedState;
 
+    /// Records that a client has begun to watch a missing key.
+    fn watch_missing(&mut self, _name: &[u8]) {}
+
     /// Returns whether a key is known to have been missing for the whole time between the versions
     /// `before` and `after`.
     fn stayed_missing(&self, _name: &[u8], _before: Version, _after: Version) -> bool {
@@ -133,8 +136,7 @@ pub trait Keyspace {
     /// Removes a live entry. Returns `false` if there is none.
     ///
     /// # Errors
-    /// Removing a key that has no entry can still write a tombstone. That fails if the store has no
-    /// room for more tombstones.
+    /// An implementation may refuse the write, but never for lack of memory in the store.
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError>;
 }
 

@@ -11,7 +11,6 @@ use super::*;
 struct Memory {
     now: WallMillis,
     entries: OwnedEntries,
-    full_of_tombstones: bool,
     full_of_entries: bool,
 }
 
@@ -110,10 +109,6 @@ impl Keyspace for Memory {
     }
 
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {
-        let is_known = self.entries.contains_key(&(Db::default(), name.to_vec()));
-        if self.full_of_tombstones && !is_known {
-            return Err(CommandError::TooManyTombstones);
-        }
         self.slot().remove(name)
     }
 }
@@ -204,28 +199,6 @@ fn getex_and_getdel_return_and_change_a_key() {
          set k v => +OK
          getdel k => $1~v
          getdel k => $-1",
-    );
-}
-
-#[test]
-fn a_delete_without_capacity_for_a_tombstone_is_refused_and_changes_nothing() {
-    let full_of_tombstones = true;
-    let mut memory = Memory { full_of_tombstones, ..Memory::at(1_000_000) };
-    let refusal = CommandError::TooManyTombstones;
-    for request in ["DEL b", "UNLINK a b", "GETDEL b", "SET b 1 PXAT 999", "SET b 1 GET PXAT 999"] {
-        memory.script("SET a 1 => +OK");
-        assert_eq!(memory.run(request), format!("-{refusal}"), "{request}");
-        assert_eq!(memory.run("GET a"), "$1~1", "{request}");
-    }
-    // The tombstone of an existing key replaces its entry, so it needs no extra capacity.
-    memory.script(
-        "DEL a => :1
-         SET a 1 => +OK
-         GETDEL a => $1~1
-         SET a 1 => +OK
-         SET a 2 PXAT 999 => +OK
-         GET a => $-1
-         SET b 1 NX PX 1 => +OK",
     );
 }
 

@@ -156,6 +156,9 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
     let now = call.keyspace.seen(key);
+    if !now.is_live {
+        call.keyspace.watch_missing(key);
+    }
     let has_stayed_missing = |earlier: WatchedState| {
         !earlier.is_live
             && !now.is_live

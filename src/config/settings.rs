@@ -254,7 +254,8 @@ pub const SETTINGS: &[Setting] = &[
         more: "A node that was away for longer uses its snapshot only if the whole cluster stopped \
                at about the time of that snapshot, and some slots still have no primary after the \
                restart; otherwise the node syncs all its slots. Must be longer than \
-               `cluster.ring_grace`.",
+               `cluster.ring_grace`. The oldest deletions are forgotten earlier while they take \
+               more than 2 % of `memory.limit`; a returning node then syncs their slots in full.",
         put: |c, v| c.cluster.tombstone_grace = v.span(),
         get: |c| Value::Span(c.cluster.tombstone_grace),
         ..BLANK

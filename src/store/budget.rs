@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES};
+use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES, TOMBSTONES_DIVISOR};
 
 use super::order::Order;
 use super::slabs::SlabPool;
@@ -118,6 +118,11 @@ impl Budget {
 
     pub(super) fn tombstones(&self) -> u64 {
         self.tombstones.load(Ordering::Relaxed)
+    }
+
+    /// Returns the tombstones' share of the budget, in bytes.
+    pub(super) fn tombstones_max(&self) -> u64 {
+        self.limit() / TOMBSTONES_DIVISOR
     }
 
     /// Records that the size of a shard's tombstones changed from `before` to `after` bytes.

@@ -18,8 +18,7 @@
 //! Entries whose primary is another node are normally evicted when that node says so. This node
 //! drops them by itself only if evicting entries of its primary slots does not free enough. An
 //! entry may be in the wrong queue because its slot's primary has changed; eviction then moves it
-//! to the right one. Tombstones are never evicted: a deleted key would come back from a replica
-//! that missed the deletion.
+//! to the right one. Tombstones are not evicted: [`super::tombstones`] bounds them.
 
 use std::mem;
 use std::ops::AddAssign;

@@ -1,4 +1,4 @@
-//! Finds and removes expired values and old tombstones, in bounded steps.
+//! Finds and removes expired values, in bounded steps.
 //!
 //! Reads never serve an expired value, whether or not the sweep has removed it. There is no index
 //! of expiry times. Instead, each scan of a page (a fixed-size buffer of entries) computes when
@@ -34,8 +34,6 @@ pub(super) struct Sweep {
     scan: Option<PageScan>,
     /// Whether a page is scanned as soon as any of its entries expires.
     is_prompt: bool,
-    /// The number of tombstones that were removed.
-    reaped: u64,
 }
 
 /// A scan of one page that is in progress.
@@ -51,14 +49,13 @@ struct PageScan {
 
 impl Default for Sweep {
     fn default() -> Self {
-        Self { from: NEVER, due: Vec::new(), scan: None, is_prompt: false, reaped: 0 }
+        Self { from: NEVER, due: Vec::new(), scan: None, is_prompt: false }
     }
 }
 
 impl Sweep {
-    /// Resets the state, except for the count of removed tombstones.
     pub(super) fn reset(&mut self) {
-        *self = Self { reaped: self.reaped, ..Self::default() };
+        *self = Self::default();
     }
 
     /// Records the expiry of an entry that is written or moved, so that the sweep does not miss it.
@@ -227,50 +224,6 @@ impl Shard {
             self.log.set_scan_from(scan.page, next);
             self.sweep.from = self.sweep.from.min(next);
         }
-    }
-
-    /// Removes tombstones whose clock is below `bound`, examining `limit` entries plus at most one
-    /// page. `is_incomplete` means that a replica may not have seen the tombstones; the eviction
-    /// watermarks of their slots are then raised. Returns the number removed.
-    pub fn reap_tombstones(&mut self, bound: u64, limit: usize, is_incomplete: bool) -> usize {
-        if self.garbage.has_detached_entries() {
-            return 0;
-        }
-        let mut examined = 0;
-        let mut removed = 0;
-        for page in self.log.with_tombstones_below(bound) {
-            if examined >= limit {
-                break;
-            }
-            let mut at = 0;
-            let mut oldest = NEVER;
-            while let Some(handle) = self.log.next_entry(page, &mut at) {
-                examined += 1;
-                let entry = self.log.entry(handle);
-                let clock = entry.version().clock;
-                if clock < bound {
-                    let key = entry.key();
-                    let slot = self.slot_of(key);
-                    let hash = self.key_hash(key);
-                    self.remove_entry(slot, hash, handle);
-                    removed += 1;
-                    if is_incomplete {
-                        self.header_mut(slot).forget(clock);
-                    }
-                } else {
-                    oldest = oldest.min(clock);
-                }
-            }
-            self.log.set_oldest(page, oldest);
-        }
-        self.sweep.reaped += removed as u64;
-        self.charge();
-        removed
-    }
-
-    /// Returns the number of tombstones removed since the store was created.
-    pub const fn reaped(&self) -> u64 {
-        self.sweep.reaped
     }
 
     /// Returns by how many milliseconds the expiry sweep is overdue.

@@ -26,9 +26,9 @@ pub struct SlotHeader {
     pub followers: ThinVec<NodeId>,
     /// The watermarks: for each other replica the clock up to which it was proved equal.
     pub watermarks: ThinVec<(NodeId, u64)>,
-    /// The eviction watermark: the highest clock of the entries evicted here, and of tombstones
-    /// removed before every replica had seen them. If this copy lacks a record whose clock is at or
-    /// below the watermark, the record may have been evicted or deleted.
+    /// The eviction watermark: the highest clock of the entries evicted here, and of retired
+    /// tombstones. If this copy lacks a record whose clock is at or below the watermark, the record
+    /// may have been evicted or deleted.
     pub forgotten: u64,
     /// Whether any key of the slot is locked, or any request is in the slot's queue for key locks.
     pub has_locks: bool,

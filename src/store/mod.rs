@@ -31,7 +31,7 @@
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `arrival` |
 //! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
-//! | other removals | `removal`, `expire`, `garbage`, `shrink` |
+//! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
 //! | statistics | `header_sums`, `census` |
 
 mod arrival;
@@ -68,12 +68,13 @@ mod stamps;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 
 use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::limits::{ALL_TOMBSTONES_DIVISOR, STORE_SHARD_MIN, STORE_SHARDS_MAX};
+use crate::limits::{STORE_SHARD_MIN, STORE_SHARDS_MAX};
 use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
@@ -350,11 +351,9 @@ impl Store {
         self.budget.tombstones()
     }
 
-    /// Returns whether tombstones use less than their fraction of the budget. If not, the caller
-    /// must not add a tombstone for an absent key. The limit exists because tombstones are never
-    /// evicted.
+    /// Returns whether tombstones use less than their share of the budget.
     pub fn has_room_for_tombstones(&self) -> bool {
-        self.budget.tombstones() < self.limit() / ALL_TOMBSTONES_DIVISOR
+        self.budget.tombstones() < self.budget.tombstones_max()
     }
 
     /// Returns the charged bytes. It takes no lock.

@@ -14,8 +14,7 @@ pub(super) enum Queue {
     Replica,
     /// Entries that are exempt from eviction, at primaries and replicas.
     Retained,
-    /// Tombstones. They are never evicted. They are removed when they are old, normally after every
-    /// replica has seen them.
+    /// Tombstones. Eviction does not walk them: see [`super::tombstones`].
     Tombstones,
 }
 

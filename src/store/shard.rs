@@ -31,6 +31,7 @@ use super::place::KeyPlace;
 use super::queue::{Queue, Target};
 use super::shrink::Shrinkage;
 use super::table::{KeyReader, SlotTable};
+use super::tombstones::Reaper;
 use super::{MemoryKinds, Policy, ShardLayout};
 
 /// The outcome of [`Shard::merge`].
@@ -95,6 +96,7 @@ pub struct Shard {
     pub(super) garbage: Garbage,
     pub(super) eviction: Eviction,
     pub(super) sweep: Sweep,
+    pub(super) reaper: Reaper,
     pub(super) shrinkage: Shrinkage,
     /// A reusable scratch buffer for changing small collections.
     pub(super) draft: OwnBlocks,
@@ -129,6 +131,7 @@ impl Shard {
             garbage: Garbage::default(),
             eviction: Eviction::new(layout.slots()),
             sweep: Sweep::default(),
+            reaper: Reaper::default(),
             shrinkage: Shrinkage::default(),
             draft: OwnBlocks::default(),
         }
@@ -302,6 +305,16 @@ impl Shard {
         self.table_bytes = self.table_bytes + table.bytes() - before;
         self.entry_count -= 1;
         self.log.take_value(handle)
+    }
+
+    /// Moves an entry to the end of a queue, with this use count. The entry must not be in that
+    /// queue's last page.
+    pub(super) fn move_entry(&mut self, slot: Slot, hash: u64, from: Handle, to: Queue, uses: u8) {
+        let entry = self.log.entry(from);
+        self.sweep.note(entry.expires_at());
+        self.open_for(Target::End(to), entry.len());
+        let moved = self.log.relocate(from, Target::End(to), uses);
+        self.slots[self.layout.local(slot)].table.replace(hash, from, moved);
     }
 
     /// Starts a new page for `target` if an entry of `length` bytes does not fit its current one.

@@ -126,6 +126,9 @@ pub(crate) struct Script {
     /// Whether tombstones expire long before absent nodes return.
     #[serde(default)]
     pub(crate) forgetful: bool,
+    /// Whether a client deletes more keys than the nodes can keep tombstones for.
+    #[serde(default)]
+    pub(crate) many_deletions: bool,
     /// Whether nodes have weights and zones.
     pub(crate) lopsided: bool,
     /// Whether nodes write periodic snapshots, so that they restart with old data after a crash.
@@ -177,6 +180,7 @@ impl Script {
             // New draws go last, so that existing seeds keep their values for the fields above.
             slow_disks: rng.random_bool(0.2),
             second_level: rng.random_bool(0.2),
+            many_deletions: rng.random_bool(0.2),
             only_pairs: false,
             troubles,
         }

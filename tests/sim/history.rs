@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::client::Client;
 
 /// The number of hash tags. With so few slots, each is written to during every fault.
-const TAGS: u64 = 24;
+pub(crate) const TAGS: u64 = 24;
 /// A TTL in seconds that outlasts any world (one run of the simulation).
 const LONG_TTL: &str = "900";
 /// The number of hash tags for logs. With so few, logs grow long enough to be replicated as

@@ -19,6 +19,7 @@
 //!
 //! - no acknowledged write is lost, no two clients succeed with `SET NX` on the same key, and no
 //!   write that was reported as not executed is visible (`history`);
+//! - no deleted key returns, even if its tombstone is retired at once (`deletions`);
 //! - pipelined commands run in order (`pipeline`);
 //! - a client with a local cache receives every invalidation (`tracking`);
 //! - blocked workers pop each element of a queue once, in order (`workers`);
@@ -45,6 +46,7 @@
 
 mod bank;
 mod client;
+mod deletions;
 mod entropy;
 mod faults;
 mod history;
@@ -179,6 +181,7 @@ fn a_broken_rule_is_found() {
                 Rule::FormerReplicaKeeps => spec.with_script(stories::leave_and_crash()),
                 Rule::HighestTerm => spec.with_script(stories::mute_and_leave()),
                 Rule::Groups => spec.with_script(stories::crashes_with_pairs()),
+                Rule::SyncIsVerified => spec.with_script(stories::stops_with_deletions()),
                 Rule::NodeClock => spec.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())

@@ -34,6 +34,7 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         first_level: false,
         second_level: false,
         forgetful: false,
+        many_deletions: false,
         lopsided: false,
         saving: false,
         slow_disks: false,

@@ -26,6 +26,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         quorum: false,
         short_grace: true,
         forgetful: false,
+        many_deletions: false,
         lopsided: false,
         saving: false,
         slow_disks: false,
@@ -315,6 +316,21 @@ fn a_command_from_before_a_stall_is_not_executed() {
 fn a_deleted_key_stays_deleted_after_its_tombstone_is_gone() {
     let script = strict(&[&[fault(Kind::Cut, 1, 20_000)], &[fault(Kind::Cut, 0, 20_000)]]);
     run_story_with(&Script { forgetful: true, ..script }, 5..12);
+}
+
+/// Stops nodes for so long that the keys in their snapshots are deleted, and the tombstones gone.
+pub(crate) fn stops_with_deletions() -> Script {
+    let script = strict(&[&[fault(Kind::Stop, 1, 6_000)], &[fault(Kind::Stop, 2, 6_000)]]);
+    Script { many_deletions: true, strict: false, short_grace: false, ..script }
+}
+
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn a_deleted_key_stays_deleted_when_tombstones_exceed_their_share() {
+    run_story_with(&stops_with_deletions(), 0..2);
+    for script in [cuts(), stalls(), crashes_and_join()] {
+        run_story_with(&Script { many_deletions: true, saving: true, ..script }, 0..2);
+    }
 }
 
 /// Partitions a node while another joins and becomes the primary of some of its slots. On its

@@ -30,7 +30,7 @@ use super::history::{Claims, CommandOutcome, Counts, History};
 use super::pipeline::{Model, Step};
 use super::tracking::CachingClient;
 use super::workers::work;
-use super::{bank, history, members, sleepers, workers};
+use super::{bank, deletions, history, members, sleepers, workers};
 
 /// The number of clients: two for each initial node.
 const CLIENTS: usize = 2 * INITIAL_NODES;
@@ -124,6 +124,9 @@ struct WorldState {
     /// Whether the world has settled after the clients' final checks.
     over: bool,
     claims: Claims,
+    /// The keys of `deletions` that were deleted since the last inspection, and before it.
+    newly_deleted: Vec<String>,
+    deleted: BTreeSet<String>,
     counts: Counts,
     /// The number of clients whose final checks passed.
     finished_clients: usize,
@@ -282,6 +285,9 @@ impl World {
             let stays_connected = self.script.stays_connected();
             sim.client("bank", trade_and_check(self.seed, stays_connected, self.state.clone()));
         }
+        if self.script.many_deletions {
+            sim.client("deleter", delete_and_check(self.seed, self.state.clone()));
+        }
         let state = Arc::clone(&self.state);
         sim.client("end", async move {
             while !locked(&state).over {
@@ -305,6 +311,7 @@ impl World {
             assert!(primary <= usize::from(SLOTS), "after {now} ms there are {primary} primaries");
         }
         check_contents(&locked(&self.state).running, changing_slots());
+        self.check_deleted_keys();
         let gaps: usize = locked(&self.state).running.values().map(|it| it.gaps()).sum();
         assert_eq!(gaps, 0, "after {now} ms a replica lacks a write, and the gap is not tracked");
         match phase {
@@ -329,6 +336,16 @@ impl World {
                 phase
             }
             Phase::Quiet { .. } | Phase::Checking => phase,
+        }
+    }
+
+    /// Checks that no in-sync copy has a deleted key, if the only faults are graceful stops. With
+    /// other faults, a copy may not know yet that it has missed a deletion.
+    fn check_deleted_keys(&self) {
+        if self.script.faults().all(|fault| fault.kind == Kind::Stop) {
+            let state = &mut *locked(&self.state);
+            state.running.values().for_each(|node| deletions::check_copies(node, &state.deleted));
+            state.deleted.extend(state.newly_deleted.drain(..));
         }
     }
 
@@ -719,6 +736,9 @@ fn config(node: usize, script: &Script) -> Config {
     if script.forgetful {
         config.cluster.tombstone_grace = SHORT_TOMBSTONE_GRACE;
     }
+    if script.many_deletions {
+        config.memory.limit = deletions::MEMORY_LIMIT;
+    }
     if script.saving {
         config.snapshot.interval = SNAPSHOT_INTERVAL;
     }
@@ -827,6 +847,19 @@ async fn work_and_check(
         members::change(nodes(), over, settled()),
         sleepers::wait(nodes(), settled()),
     );
+    Ok(())
+}
+
+/// Sets and deletes keys until the checks begin, then checks which of them exist.
+async fn delete_and_check(
+    seed: u64,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
+    let nodes = (0..INITIAL_NODES).map(address).collect();
+    let over = || locked(&state).checking;
+    let on_deleted = |key: &str| locked(&state).newly_deleted.push(key.to_owned());
+    deletions::churn(seed, nodes, over, on_deleted, settled_node(&state)).await;
     Ok(())
 }
 

@@ -61,11 +61,8 @@ fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool])
         let (Some((db, name)), Some(row)) = (key, table::by_number(command)) else { continue };
         keyspace.select(db);
         keyspace.begins(row.id);
-        match apply_change(keyspace, name, change) {
-            // `TooManyTombstones` only refuses the deletion of a key that is already absent. The
-            // transaction is complete without that tombstone.
-            Ok(()) | Err(CommandError::TooManyTombstones) => {}
-            Err(error) => tracing::error!(%error, "a write of a transaction was not applied"),
+        if let Err(error) = apply_change(keyspace, name, change) {
+            tracing::error!(%error, "a write of a transaction was not applied");
         }
     }
 }

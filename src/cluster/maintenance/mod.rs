@@ -17,7 +17,7 @@ use crate::cluster::status::StatusReporter;
 use crate::cluster::status::gauges::update_store_gauges;
 use crate::cluster::transaction::Transactor;
 use crate::hlc;
-use crate::limits::OLD_TOMBSTONES_DIVISOR;
+use crate::limits::{TOMBSTONE_AGE_MIN, TOMBSTONE_SETTLED};
 use crate::runtime::beat;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::Stop;
@@ -43,8 +43,6 @@ const TIDY_STEPS_MAX: usize = 32;
 /// The maximum number of steps in which one call of `reap_tombstones` removes the old tombstones of
 /// a shard.
 const REAP_STEPS_MAX: usize = 8;
-/// The minimum age at which a tombstone is removed, in milliseconds.
-const TOMBSTONE_MILLIS: u64 = crate::limits::TOMBSTONE_AGE_MIN.as_secs() * 1_000;
 
 /// Runs the periodic work on the store.
 pub(super) struct Maintenance {
@@ -176,37 +174,34 @@ impl Maintenance {
                 remains
             });
         }
+        // The sweep may have left tombstones.
+        (0..expired).take_while(|_| shard.trim_tombstones() > 0).for_each(drop);
         expired
     }
 
-    /// Removes old tombstones.
+    /// Removes old tombstones: after `TOMBSTONE_SETTLED` if every replica is reachable, in sync and
+    /// has missed no writes, and otherwise after `tombstone_grace`.
     ///
-    /// - If every replica is reachable, in sync and has missed no writes, a tombstone is removed a
-    ///   minute after the delete.
-    /// - Otherwise it is removed after `tombstone_grace`, or after a minute while tombstones exceed
-    ///   their share of the memory limit. A replica that was unreachable may then still have the
-    ///   deleted entry. A later repair makes that replica drop the entry, because this node's copy
-    ///   lacks it and the removal of the tombstone has raised the slot's eviction watermark to
-    ///   cover it.
+    /// A replica that was unreachable may then still have the deleted entry. Its sync or repair
+    /// drops the entry, because this node's copy lacks it and the eviction watermark covers it.
     async fn reap_tombstones(&self) {
+        let store = &self.context.store;
         let wall = self.context.clock.wall();
+        let older_than = |age: Duration| {
+            let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            hlc::reading_at(WallMillis(wall.0.saturating_sub(age)))
+        };
         let is_incomplete = !self.replication.is_fully_replicated();
         self.replication.set_incomplete(is_incomplete);
-        let grace = if is_incomplete {
-            let grace = self.context.view.load().table.facts.tombstone_grace.as_millis();
-            let grace = u64::try_from(grace).unwrap_or(u64::MAX);
-            effective_grace(grace, self.context.store.tombstone_bytes(), self.context.store.limit())
-        } else {
-            TOMBSTONE_MILLIS
-        };
-        let older_than = hlc::reading_at(WallMillis(wall.0.saturating_sub(grace)));
-        for index in 0..self.context.store.shards() {
+        let grace = self.context.view.load().table.facts.tombstone_grace;
+        let settled = older_than(if is_incomplete { grace } else { TOMBSTONE_SETTLED });
+        let outdated = older_than(if is_incomplete { grace } else { TOMBSTONE_AGE_MIN });
+        for index in 0..store.shards() {
             let reap = || {
-                self.context.store.lock_shard(index).reap_tombstones(
-                    older_than,
-                    SWEEP_STEP,
-                    is_incomplete,
-                )
+                let mut shard = store.lock_shard(index);
+                shard.trim_tombstones()
+                    + shard.retire_tombstones(settled, SWEEP_STEP)
+                    + shard.reap_tombstones(outdated, SWEEP_STEP, is_incomplete)
             };
             for _ in 0..REAP_STEPS_MAX {
                 if reap() == 0 {
@@ -216,12 +211,6 @@ impl Maintenance {
             }
         }
     }
-}
-
-/// Returns how long a tombstone is kept while a replica may not have seen it, in milliseconds.
-fn effective_grace(configured: u64, bytes: u64, limit: u64) -> u64 {
-    let too_many = bytes > limit / OLD_TOMBSTONES_DIVISOR;
-    if too_many { configured.min(TOMBSTONE_MILLIS) } else { configured }
 }
 
 #[cfg(test)]
@@ -271,17 +260,5 @@ mod tests {
         assert_eq!(left_after(ends(Some(&[]))).await, (0, 0), "it has arrived");
         assert_eq!(left_after(|_, _| {}).await, (0, 1), "it is on its way");
         assert_eq!(left_after(ends(None)).await, (0, 1), "it was given up");
-    }
-
-    #[test]
-    fn tombstones_beyond_their_share_are_removed_after_a_minute() {
-        let hour = 3_600_000;
-        let limit = 1 << 30;
-        assert_eq!(effective_grace(hour, limit / OLD_TOMBSTONES_DIVISOR, limit), hour);
-        assert_eq!(
-            effective_grace(hour, limit / OLD_TOMBSTONES_DIVISOR + 1, limit),
-            TOMBSTONE_MILLIS
-        );
-        assert_eq!(effective_grace(1_000, limit, limit), 1_000);
     }
 }

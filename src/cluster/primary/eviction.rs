@@ -514,20 +514,39 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_of_missing_keys_are_limited() {
+    fn deletions_always_succeed_and_evict_nothing() {
         let shared = one_of_two();
+        let slot = crate::ring::slot_of(b"own");
         make_primary(&shared, b"own");
         assert_eq!(run(&shared, &[b"SET", b"{own}kept", b"v"]), "+OK");
-        let delete = |number: u32| run(&shared, &[b"DEL", format!("{{own}}{number}").as_bytes()]);
-        let refused = (0..100_000).find(|number| delete(*number) != ":0").expect("one is refused");
-        assert!(delete(refused).starts_with("-OOM too many deletes"));
-        assert_eq!(delete(0), ":0", "the key has a tombstone already");
-        assert_eq!(run(&shared, &[b"DEL", b"{own}new", b"{own}kept"]), delete(refused));
-        assert_eq!(run(&shared, &[b"EXISTS", b"{own}kept"]), ":1", "nothing was done");
-        assert_eq!(run(&shared, &[b"DEL", b"{own}kept"]), ":1");
-        assert_eq!(run(&shared, &[b"SET", b"{own}new", b"v"]), "+OK");
-        let totals = shared.context.store.totals(shared.context.clock.wall());
-        assert!(totals.memory.tombstones <= totals.limit_bytes / 4 + 1_000);
-        assert!(totals.used_bytes <= totals.limit_bytes / 2);
+        let store = &shared.context.store;
+        for (length, count) in [(8, 40_000), (2_000, 2_000)] {
+            for number in 0..count {
+                let key = format!("{{own}}{number:0length$}");
+                if number % 2 == 1 {
+                    assert_eq!(run(&shared, &[b"SET", key.as_bytes(), b"v"]), "+OK");
+                }
+                assert_eq!(run(&shared, &[b"DEL", key.as_bytes()]), format!(":{}", number % 2));
+                assert!(store.used() < store.limit() / 10, "{} after {number}", store.used());
+            }
+        }
+        assert_eq!(run(&shared, &[b"EXISTS", b"{own}kept"]), ":1");
+        assert!(store.lock(slot).header(slot).forgotten > 0);
+    }
+
+    #[test]
+    fn a_watch_notices_a_short_lived_key_among_many_deletions() {
+        let shared = one_of_two();
+        make_primary(&shared, b"k");
+        assert_eq!(run(&shared, &[b"WATCH", b"k"]), "$13");
+        let missing = command::WatchedState::default().to_bytes();
+        let commit = || exec(&shared, &[&[b"WATCH", b"k", &missing]]);
+        assert_eq!(commit(), "*0\r\n");
+        assert_eq!(run(&shared, &[b"SET", b"k", b"v"]), "+OK");
+        assert_eq!(run(&shared, &[b"DEL", b"k"]), ":1");
+        for number in 0..10_000 {
+            assert_eq!(run(&shared, &[b"DEL", format!("{{k}}{number}").as_bytes()]), ":0");
+        }
+        assert_eq!(commit(), "*-1\r\n");
     }
 }

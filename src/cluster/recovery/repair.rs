@@ -245,7 +245,11 @@ impl CopyTransfer {
         Some(shard.header(slot).digest())
     }
 
-    async fn ask(&self, node: NodeId, request: &Request<'_>) -> Result<bytes::Bytes, CallError> {
+    pub(super) async fn ask(
+        &self,
+        node: NodeId,
+        request: &Request<'_>,
+    ) -> Result<bytes::Bytes, CallError> {
         self.calls.peers.call(node, request.encode(), self.context.options.op_timeout).await
     }
 
@@ -365,7 +369,10 @@ impl CopyTransfer {
             last = Some(self.context.store.key_hash(record.key));
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(wall, record.version.clock);
-            if shard.merge(slot, record) == MergeOutcome::Applied {
+            // The key may have been deleted while the answer was in flight.
+            let is_removed =
+                shard.header(slot).copy.is_primary() && shard.may_have_removed(slot, &record);
+            if !is_removed && shard.merge(slot, record) == MergeOutcome::Applied {
                 if shard.header(slot).copy.is_primary() {
                     if ledger_slot(record.key).is_none() {
                         self.observers.events.note(Event::Set, record.key);
@@ -532,7 +539,7 @@ pub(in crate::cluster) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64
 
 /// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the hash at which
 /// to continue, if the list is incomplete.
-fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
+pub(super) fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
     let mut listed = Vec::new();
     let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
         let record = entry.record();

@@ -58,7 +58,8 @@ impl Recovery {
         let shard = self.context.store.lock(slot);
         let header = shard.header(slot);
         let floors: Vec<_> = header.floors().collect();
-        let is_empty = !header.has_entries() && floors.is_empty();
+        // A copy whose keys were all removed must win over an older snapshot of another node.
+        let is_empty = !header.has_entries() && floors.is_empty() && header.forgotten == 0;
         let is_kept = self.roles.warm_restart().until() != 0 && header.copy.as_of() != 0;
         if is_empty || !(header.copy.is_in_sync() || is_kept) {
             return (0, None);

@@ -116,6 +116,7 @@ impl Replication {
         let lost = header.copy.follow(item.term, Some(from), before);
         debug_assert!(header.copy.term() >= previous, "terms only grow");
         let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_repaired;
+        let is_late = number.is_some_and(|number| number != header.copy.writes());
         let applied = match (header.copy.is_in_sync(), has_gap) {
             (true, false) => ApplyOutcome::InSync,
             (true, true) => ApplyOutcome::Gap,
@@ -129,7 +130,8 @@ impl Replication {
             all(ApplyOutcome::MissingBase);
         } else {
             for item in items {
-                let refused = self.apply_op(&mut shard, wall, slot, item.op);
+                let op = Some(item.op).filter(|op| !(is_late && may_revive(&shard, slot, op)));
+                let refused = op.and_then(|op| self.apply_op(&mut shard, wall, slot, op));
                 outcomes(refused.unwrap_or(applied));
             }
         }
@@ -180,6 +182,9 @@ impl Replication {
         match op {
             ReplicationOp::Record(record @ RecordRef { key, version, .. }) => {
                 shard.clock_mut().observe(wall, version.clock);
+                if record.body.is_tombstone() {
+                    shard.trim_tombstones();
+                }
                 let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
                 if !is_ignored && shard.merge(slot, record) == MergeOutcome::Older {
                     return Some(superseded(
@@ -256,6 +261,11 @@ fn prefetch<'i, 'b: 'i>(store: &Store, items: impl Iterator<Item = &'i Item<'b>>
     store.warm(keys.map(|(slot, key)| (slot, store.key_hash(key))), Access::Write);
 }
 
+/// Returns whether a write that later ones have overtaken may bring back a key that they deleted.
+fn may_revive(shard: &Shard, slot: Slot, op: &ReplicationOp<'_>) -> bool {
+    matches!(op, ReplicationOp::Record(record) if shard.may_have_removed(slot, record))
+}
+
 fn superseded(
     metrics: &Metrics,
     shard: &Shard,
@@ -322,12 +332,13 @@ fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
     })
 }
 
-/// Removes the entry with this key hash, unless it is newer than `version`.
+/// Removes the entry with this key hash, unless it is newer than `version`. No tombstone remains,
+/// so the eviction watermark must keep a third copy from bringing the entry back.
 pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
     let mut found = None;
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
-    if let Some(key) = found {
-        shard.remove(slot, &key, version);
+    if found.is_some_and(|key| shard.remove(slot, &key, version)) {
+        shard.header_mut(slot).forget(version.clock);
     }
 }
 

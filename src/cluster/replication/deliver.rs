@@ -368,6 +368,26 @@ mod tests {
     }
 
     #[test]
+    fn a_late_duplicate_revives_no_key_whose_tombstone_is_gone() {
+        let replica = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
+        let slot = crate::ring::slot_of(b"a");
+        let store = &replica.context.store;
+        store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        let has_key_after = |body, number: u32| {
+            let version = version(number.into());
+            let record = RecordRef { key: b"\0a", version, expires_at: None, body };
+            let mut batch = group(slot, &[ReplicationOp::Record(record)]);
+            put_number(&mut batch, 0, number);
+            replica.replication.apply_batch(NodeId(1), &batch);
+            store.lock(slot).header(slot).keys() == 1
+        };
+        let value = BodyRef::String(b"v");
+        assert!(has_key_after(value, 1) && !has_key_after(BodyRef::Tombstone, 2));
+        assert_eq!(store.lock(slot).retire_tombstones(3, 1), 1);
+        assert!(!has_key_after(value, 1) && has_key_after(value, 3));
+    }
+
+    #[test]
     fn a_replica_detects_a_missed_write() {
         let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
         let [replica, primary] = [0, 1].map(|_| node(Arc::clone(&members)));

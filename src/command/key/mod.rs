@@ -22,17 +22,9 @@ use crate::types::WallMillis;
 /// DEL and UNLINK.
 pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
-    // Deleting a missing key fails if there is no capacity for its tombstone. Delete the missing
-    // keys first, so that an error leaves the existing keys untouched.
-    for key in keys.iter().filter(|_| keys.len() > 1) {
-        if call.keyspace.peek(key).is_none() {
-            call.keyspace.remove(key)?;
-        }
-    }
     let mut deleted = 0_usize;
     for key in keys {
-        let is_due = keys.len() == 1 || call.keyspace.peek(key).is_some();
-        deleted = deleted.saturating_add(usize::from(is_due && call.keyspace.remove(key)?));
+        deleted = deleted.saturating_add(usize::from(call.keyspace.remove(key)?));
     }
     call.reply.count(deleted);
     Ok(())

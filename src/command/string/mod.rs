@@ -292,13 +292,7 @@ pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
         for [key, value] in pairs {
             let old = if options.keep_ttl { call.keyspace.peek(key) } else { None };
             let kept = old.and_then(|entry| entry.expires_at);
-            match call.store(key, value, expires_at.or(kept)) {
-                // If the expiry has passed, `store` removes the key. That fails with
-                // `TooManyTombstones` only if the key is already missing, which is the intended
-                // result. Returning the error would leave the command half done.
-                Ok(()) | Err(CommandError::TooManyTombstones) => {}
-                Err(error) => return Err(error),
-            }
+            call.store(key, value, expires_at.or(kept))?;
         }
     }
     call.reply.integer(i64::from(is_met));

@@ -301,7 +301,7 @@ impl Log {
         }
     }
 
-    const fn open_page(&self, target: Target) -> Option<u16> {
+    pub(super) const fn open_page(&self, target: Target) -> Option<u16> {
         match target {
             Target::End(queue) => self.open[queue.index()],
             Target::Compacted(queue) => self.compacted[queue.index()],

@@ -577,7 +577,7 @@ fn tombstones_use_a_bounded_share_of_the_budget_and_release_it() {
         assert!(number < 1 << 20, "tombstones must reach their limit");
     }
     assert_eq!(store.tombstone_bytes(), store.totals(WallMillis(0)).memory.tombstones);
-    assert!(store.tombstone_bytes() >= 1 << 20);
+    assert!(store.tombstone_bytes() >= store.limit() / 50);
     check(&store, slot(5));
     for index in 0..store.shards() {
         store.lock_shard(index).reap_tombstones(number / 2, usize::MAX, false);

@@ -509,6 +509,10 @@ impl Keyspace for SlotKeyspace<'_> {
         WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, self.now)) }
     }
 
+    fn watch_missing(&mut self, name: &[u8]) {
+        self.shard.pin_tombstone(&self.place(name));
+    }
+
     fn stayed_missing(&self, name: &[u8], before: Version, after: Version) -> bool {
         self.primary.missed_deletions.explain(self.place(name).hash(), before, after)
     }
@@ -653,11 +657,8 @@ impl Keyspace for SlotKeyspace<'_> {
         let is_swept = is_kept && !was_live && self.command == Id::HDel;
         let is_alone = || self.view.is_some_and(|view| view.table.members.len() == 1);
         if self.leaves_tombstones() && !(is_swept && is_alone()) {
-            if found.is_none() && !self.primary.context.store.has_room_for_tombstones() {
-                self.primary.context.metrics.store.refused.increment(1);
-                return Err(CommandError::TooManyTombstones);
-            }
             let before = found.map_or(Version::ZERO, EntryRef::version);
+            self.shard.trim_tombstones();
             self.write(name, BodyRef::Tombstone, None);
             if !was_live && self.shortage.is_none() {
                 let after = self.seen(name).version;

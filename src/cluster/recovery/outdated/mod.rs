@@ -53,7 +53,7 @@ struct Evidence<'a> {
     taken_at: WallMillis,
     now: WallMillis,
     /// How long another node may have kept running after the snapshot without making it unusable.
-    /// If it stopped within that time, its own snapshot still has the tombstones of all deletions,
+    /// If it stopped within that time, its own snapshot is newer and reflects all deletions,
     /// and no slot of this node was reassigned.
     tolerance: Duration,
     /// The *former members*: the other members at the time when this node last stopped.

@@ -20,11 +20,14 @@
 //!   again, and the digests should now be equal.
 //! - If they still differ after two attempts, the source sends the whole slot, and a repair
 //!   follows.
+//!
+//! A copy that may contain deleted keys is checked before `Synced` takes effect: see `verify`.
 
 #[cfg(test)]
 mod golden;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,6 +56,7 @@ use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
 
 use super::chunked::TransferPurpose;
 use super::{CopyTransfer, Recovery};
+use verify::Verifier;
 
 /// The age of a message's oldest data at which the message is sent, even if it is not full. This
 /// limit is needed because the target aborts the stream if it receives a message whose data was
@@ -139,11 +143,9 @@ impl CopyTransfer {
         let mut refusals = Refusals::new();
         let mut stream =
             self.calls.peers.open_bulk(source, self.context.options.op_timeout).await?;
-        self.send_to_source(
-            &stream,
-            &SyncRequest { slots: left.clone(), existing: self.recovery.existing_copies(left) },
-        )
-        .await?;
+        let existing = self.recovery.existing_copies(left);
+        let mut verifier = Verifier::new(self, source, &existing);
+        self.send_to_source(&stream, &SyncRequest { slots: left.clone(), existing }).await?;
         while let Some(message) = stream.incoming.recv().await {
             let message = sync_items(source, message?)?;
             let had_slots = !left.is_empty();
@@ -151,9 +153,17 @@ impl CopyTransfer {
             if had_slots && left.is_empty() {
                 return Ok(());
             }
-            self.recovery.receive_sync(source, &message, left, &mut refusals)?;
+            self.context.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
+            let defers = |item: &Item<'_>| verifier.defers(item);
+            self.recovery.receive_sync(source, &message, left, &mut refusals, defers)?;
+            if verifier.is_due() {
+                let ends = verifier.verify().await?;
+                self.recovery.receive_sync(source, &ends, left, &mut refusals, |_| false)?;
+            }
             self.evictor.evict_after_replication();
         }
+        let ends = verifier.verify().await?;
+        self.recovery.receive_sync(source, &ends, left, &mut refusals, |_| false)?;
         if !refusals.is_empty() {
             self.send_to_source(&stream, &refusals).await?;
         }
@@ -487,18 +497,20 @@ impl Recovery {
     }
 
     /// Applies one message of a sync to the slots in `left`, and removes those whose sync it ends.
+    /// Skips the items for which `defers` returns `true`.
     fn receive_sync(
         &self,
         source: NodeId,
         message: &[u8],
         left: &mut SlotSet,
         refusals: &mut Refusals,
+        mut defers: impl FnMut(&Item<'_>) -> bool,
     ) -> Result<(), CallError> {
         let mut keys = 0;
         for group in replication::groups(message) {
             let group = group.map_err(|_| CallError::not_understood())?;
-            let Some(&Item { slot, op, .. }) = group.items.first() else { continue };
-            if !left.contains(slot) {
+            let Some(item @ &Item { slot, op, .. }) = group.items.first() else { continue };
+            if !left.contains(slot) || defers(item) {
                 continue;
             }
             keys += u64::from(matches!(op, ReplicationOp::Record(_)));
@@ -517,7 +529,6 @@ impl Recovery {
             left.remove(slot);
             self.roles.syncs().end(slot, is_synced);
         }
-        self.context.metrics.cluster.sync_bytes_received.increment(message.len() as u64);
         self.context.metrics.cluster.sync_keys_received.increment(keys);
         self.context.metrics.store.writes_sync.increment(keys);
         Ok(())

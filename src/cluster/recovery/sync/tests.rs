@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use crate::cluster::link::OutgoingGroup;
 use crate::cluster::roles::active_syncs::TRIES_MAX;
+use crate::cluster::serve::PeerService;
 use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::cluster::tests::{cache_beside, clock, node, node_by, put, table, table_of};
+use crate::cluster::tests::{
+    FixedMembers, cache_beside, clock, node, node_by, put, table, table_of,
+};
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{Serve, ServerAnswer};
 use crate::runtime::clock::within;
@@ -22,8 +25,8 @@ const TERM: Term = Term { counter: 3, node: 0 };
 struct Source(ClusterHandle);
 
 impl Serve for Source {
-    fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
-        unreachable!("a sync makes no calls")
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
+        PeerService::new(self.0.clone(), Arc::new(FixedMembers)).serve(from, request, budget)
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
@@ -137,4 +140,37 @@ async fn a_message_is_sent_before_it_is_too_old() {
     clock.skip(MESSAGE_AGE_MAX);
     sender.end_step().await.unwrap();
     assert_eq!(sent.try_recv().unwrap().bytes.len(), 1);
+}
+
+/// The target has a key that the source has deleted: from before the sync, or because the deletion
+/// overtook the scan. No tombstone is left.
+#[tokio::test(start_paused = true)]
+async fn a_copy_has_no_deleted_key_once_it_is_in_sync() {
+    let at = |clock| Version { term: 3, clock, origin: 0 };
+    for is_overtaken in [false, true] {
+        let (source, target) = source_and_target();
+        let store = &target.shared.context.store;
+        source.context.store.lock(SLOT).header_mut(SLOT).forget(8);
+        store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::STALE;
+        let add_keys = || {
+            put(&target.shared, SLOT, b"\0deleted", at(7));
+            put(&target.shared, SLOT, b"\0unknown to the source", at(10));
+        };
+        let sync = || target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect());
+        if is_overtaken {
+            let mut sync = Box::pin(sync());
+            assert!((&mut sync).now_or_never().is_none());
+            store.lock(SLOT).header_mut(SLOT).forget(8);
+            add_keys();
+            sync.await;
+        } else {
+            add_keys();
+            for _ in 0..=TRIES_MAX {
+                sync().await;
+            }
+        }
+        assert!(copy(&target.shared).is_in_sync());
+        let has = |key: &[u8]| store.lock(SLOT).find(SLOT, key).is_some();
+        assert!(!has(b"\0deleted") && has(b"\0key") && has(b"\0unknown to the source"));
+    }
 }
