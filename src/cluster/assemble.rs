@@ -158,6 +158,8 @@ impl ClusterHandle {
         });
         let evictor = Arc::new(Evictor {
             context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            calls: Arc::clone(&calls),
             replication: Arc::clone(&shared.replication),
             replicator: Arc::clone(&replicator),
             primary: Arc::clone(&shared.primary),

@@ -101,8 +101,13 @@ impl PeerService {
     /// Applies a batch of a primary's writes.
     fn replicate(&self, primary: NodeId, batch: &[u8]) -> ServerAnswer {
         let response = self.cache.shared.replication.apply_batch(primary, batch);
-        self.cache.services.evictor.evict_after_replication();
-        respond_now(&response)
+        let Some(relieved) = self.cache.services.evictor.evict_after_replication() else {
+            return respond_now(&response);
+        };
+        ServerAnswer::Later(Box::pin(async move {
+            relieved.await;
+            response.encode()
+        }))
     }
 
     fn replicate_compressed(&self, primary: NodeId, compressed: &[u8]) -> ServerAnswer {
@@ -190,6 +195,12 @@ impl Serve for PeerService {
                 respond_now(&ownership.answer_report(known, heard))
             }
             Request::Handover { slots } => services.reconciler.serve_handover(from.node, &slots),
+            Request::UseCounts { slots, from: hash } => {
+                respond_now(&ownership.answer_use_counts(from.node, &slots, hash))
+            }
+            Request::Nominate(nominees) => {
+                respond_now(&services.evictor.judge_nominees(from.node, &nominees))
+            }
             Request::Keys(_) => services.keyspace.serve_keys(request),
             Request::DeleteKeys(_) => services.coordinator.serve_delete_keys(request, budget),
             Request::Flush { db, slots } => self.flush(db, slots, budget),

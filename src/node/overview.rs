@@ -172,6 +172,7 @@ impl NodeState {
             more: Trailer(None),
         };
         figures.set(FigureId::UPTIME_SECONDS, self.uptime().as_secs());
+        figures.set(FigureId::WEIGHT, self.config.node.weight.get().into());
         self.shared.add_load(&mut figures);
         let faults = self.disk_faults(&totals);
         let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());

@@ -13,8 +13,8 @@
 //! asked, even about nodes that are gone. The overview is computed only from *scenes*. A scene is
 //! what this node knows about the cluster at one moment.
 //!
-//! `scene` defines the input, and `majority` counts the members that answer. `disk` and `upgrade`
-//! hold rules of the verdict, and `words` formats numbers, names and times.
+//! `scene` defines the input, and `majority` counts the members that answer. `disk`, `upgrade` and
+//! `weights` hold rules of the verdict, and `words` formats numbers, names and times.
 
 mod disk;
 mod history;
@@ -25,6 +25,7 @@ mod scene;
 mod strain;
 mod upgrade;
 mod verdict;
+mod weights;
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ pub(crate) use majority::MajorityTracker;
 pub use scene::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
 pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
+pub(crate) use weights::{NodeCapacity, memory_advice};
 
 use history::{History, proxied_in_span};
 use journal::Journal;

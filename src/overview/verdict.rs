@@ -13,6 +13,7 @@ use super::hot_spot::hot_spots;
 use super::scene::{Member, Scene};
 use super::strain::{has_broken_links, is_overloaded};
 use super::upgrade::{incompatible_releases, pending_upgrade};
+use super::weights::memory_advice_for;
 use super::words::{about, count, names, time};
 
 /// A summary of the cluster's health.
@@ -470,6 +471,10 @@ fn is_well(scene: &Scene, observations: Observations) -> Verdict {
     };
     let advice = match pending_upgrade(&scene.level) {
         Some(pending) => format!("{advice} {pending}"),
+        None => advice,
+    };
+    let advice = match memory_advice_for(scene) {
+        Some(settings) => format!("{advice} To use all memory, {settings}."),
         None => advice,
     };
     let evicting = of(scene, |it| it.is_well() && it.figure(FigureId::PERSISTENT_EVICTIONS) > 0);

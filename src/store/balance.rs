@@ -7,16 +7,22 @@
 //! Keys spread evenly over the slots, so a node can detect this imbalance locally: if other nodes
 //! do the evicting, its primary slots hold more keys on average than its replica slots. The node
 //! then lowers its eviction threshold by a *margin* that is proportional to the difference.
+//!
+//! A node with less memory than the others fills up long before they do. Once its primary slots
+//! hold clearly fewer keys than its replica slots, it nominates entries of those instead.
 
 use std::sync::atomic::Ordering;
 
 use super::Store;
+use super::nominations::SHARE_UNIT;
 use super::queue::Queue;
 use super::shard::Shard;
 
 /// The margin is at most the memory budget divided by this number. It reaches that maximum when a
 /// primary slot holds on average twice as many keys as a replica slot.
 const MARGIN_DIVISOR: u64 = 16;
+/// Nominations begin when a primary slot has this percentage of a replica slot's keys and bytes.
+const NOMINATING_PERCENT: u64 = 80;
 
 /// Keys in a number of slots.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,6 +52,16 @@ impl Census {
         }
     }
 
+    /// Returns the ratio of the two weights at which nominations begin, in `SHARE_UNIT`s.
+    fn primary_share(&self, primary_weight: u64, replica_weight: u64) -> u64 {
+        let unit = SHARE_UNIT * NOMINATING_PERCENT / 100;
+        let by_bytes = unit * self.primary.slots / self.replica.slots.max(1);
+        // A large value in a replica slot is no reason to spare unused entries of primary slots.
+        let own_size = primary_weight / self.primary.keys.max(1);
+        let their_size = replica_weight / self.replica.keys.max(1);
+        by_bytes.min(by_bytes.saturating_mul(own_size) / their_size.max(1))
+    }
+
     fn margin(&self, limit: u64) -> u64 {
         let own = u128::from(self.primary.keys * self.replica.slots);
         let theirs = u128::from(self.replica.keys * self.primary.slots);
@@ -60,7 +76,7 @@ impl Store {
     /// entries that this node stored as a replica, in slots of which it has since become the
     /// primary. Call it a few times a second.
     pub fn balance(&self) {
-        if !self.evicts() || self.has_free(self.budget.page_size() as u64) {
+        if !self.evicts() || self.used() < self.limit() / 2 {
             return self.budget.set_margin(0);
         }
         // An idle node does not count its keys again.
@@ -77,6 +93,10 @@ impl Store {
         }
         if let Some(census) = census {
             self.budget.set_margin(census.margin(self.limit()));
+            let survey = order.survey();
+            let share =
+                census.primary_share(survey.primary_weight(), survey.weight(Queue::Replica));
+            self.budget.nominations.set_primary_share(share);
         }
     }
 }

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES, TOMBSTONES_DIVISOR};
 
+use super::nominations::Nominations;
 use super::order::Order;
 use super::slabs::SlabPool;
 
@@ -41,6 +42,7 @@ pub(super) struct Budget {
     /// only its primary slots would lose keys. See [`super::balance`].
     margin: AtomicU64,
     order: Arc<Order>,
+    pub(super) nominations: Arc<Nominations>,
     /// Bytes in use, plus bytes reserved for writes that are about to use them.
     used: AtomicU64,
     /// Bytes that writes need and are currently evicting for. They count as pressure, so that other
@@ -67,6 +69,7 @@ impl Budget {
             margin: AtomicU64::new(0),
             pool: SlabPool::new(page_size).into(),
             order: Order::new(limit, shards, page_size).into(),
+            nominations: Arc::default(),
             used: AtomicU64::new(0),
             claimed: AtomicU64::new(0),
             tombstones: AtomicU64::new(0),
@@ -108,6 +111,11 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Returns the used bytes without those of nominated entries.
+    fn staying(&self) -> u64 {
+        self.used().saturating_sub(self.nominations.credit())
+    }
+
     pub(super) fn add(&self, bytes: usize) {
         self.used.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -136,7 +144,8 @@ impl Budget {
 
     /// Reserves `bytes` if they fit below the limit.
     pub(super) fn reserve(&self, bytes: usize) -> bool {
-        let fits = |used: u64| used.checked_add(bytes as u64).filter(|sum| *sum <= self.limit());
+        let limit = self.limit().saturating_add(self.nominations.credit());
+        let fits = |used: u64| used.checked_add(bytes as u64).filter(|sum| *sum <= limit);
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
@@ -152,12 +161,12 @@ impl Budget {
 
     /// Returns whether `bytes` more fit below the limit.
     pub(super) fn fits(&self, bytes: usize) -> bool {
-        self.used().saturating_add(bytes as u64) <= self.limit()
+        self.staying().saturating_add(bytes as u64) <= self.limit()
     }
 
     /// Returns whether `bytes` more fit without eviction.
     pub(super) fn fits_soft(&self, bytes: usize) -> bool {
-        self.used().saturating_add(bytes as u64) <= self.threshold()
+        self.staying().saturating_add(bytes as u64) <= self.threshold()
     }
 
     /// Returns whether `bytes` is at most two pages. That covers an ordinary write, even one that
@@ -175,12 +184,12 @@ impl Budget {
 
     /// Returns the bytes by which the store must shrink, including claimed bytes.
     pub(super) fn pressure(&self) -> u64 {
-        (self.used() + self.claimed.load(Ordering::Relaxed)).saturating_sub(self.threshold())
+        (self.staying() + self.claimed.load(Ordering::Relaxed)).saturating_sub(self.threshold())
     }
 
     /// Returns the used bytes above the soft limit, ignoring claimed bytes and the margin.
     pub(super) fn excess(&self) -> u64 {
-        self.used().saturating_sub(self.soft())
+        self.staying().saturating_sub(self.soft())
     }
 }
 

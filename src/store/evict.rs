@@ -15,15 +15,16 @@
 //! the sparsest one is *cleaned* instead: its live entries are compacted into a page that takes its
 //! position in the queue.
 //!
-//! Entries whose primary is another node are normally evicted when that node says so. This node
-//! drops them by itself only if evicting entries of its primary slots does not free enough. An
-//! entry may be in the wrong queue because its slot's primary has changed; eviction then moves it
-//! to the right one. Tombstones are not evicted: [`super::tombstones`] bounds them.
+//! Entries whose primary is another node are evicted when that node says so, which this node can
+//! request ([`super::nominations`]). It drops them by itself only as a last resort. An entry may be
+//! in the wrong queue because its slot's primary has changed; eviction then moves it to the right
+//! one. Tombstones are not evicted: [`super::tombstones`] bounds them.
 
 use std::mem;
 use std::ops::AddAssign;
 
 use crate::limits::STORE_EVICT_STEP;
+use crate::types::eviction::{Nominee, NomineeState};
 use crate::types::{BodyRef, RecordRef, Slot};
 
 use super::Policy;
@@ -43,7 +44,7 @@ const TIDY_DIVISOR: usize = 4;
 /// entries is above this threshold, because an entry is smaller than an eighth of a page.
 const SPARSE_EIGHTHS: usize = 7;
 /// The use count that promotes an entry from the small queue to the main queue.
-const PROMOTING_USES: u8 = 2;
+pub(super) const PROMOTING_USES: u8 = 2;
 /// The number of `free_garbage` steps that a small write must take before it is allowed to exceed
 /// the memory limit.
 const FLUSHED_STEPS: usize = 16;
@@ -139,6 +140,7 @@ struct Victim {
     /// The remainder of the segment.
     segment: Segment,
     cleans: bool,
+    nominates: bool,
 }
 
 /// The parameters of one step, and the bytes that it has handled.
@@ -295,15 +297,19 @@ impl Shard {
         match task {
             Task::Resume => None,
             Task::Clean => self.take_sparsest(),
+            Task::Nominate => {
+                let victim = self.begin(Task::Evict(Queue::Replica))?;
+                Some(Victim { nominates: true, ..victim })
+            }
             Task::Evict(queue) => {
                 let page = self.log.oldest(queue)?;
                 let segment = self.log.take_out(page);
+                self.count_keys();
                 let eviction = &mut self.eviction;
-                eviction.keys = self.log.entries(Queue::Small) + self.log.entries(Queue::Main);
                 if queue == Queue::Replica && segment.end.is_none() {
                     eviction.inherited_pages = eviction.inherited_pages.saturating_sub(1);
                 }
-                Some(Victim { page, queue, segment, cleans: false })
+                Some(Victim { page, queue, segment, cleans: false, nominates: false })
             }
         }
     }
@@ -318,7 +324,7 @@ impl Shard {
         let queue = self.log.queue_of_page(page);
         let segment = Segment { end: None, ..self.log.take_out(page) };
         self.eviction.counts.cleaned += 1;
-        Some(Victim { page, queue, segment, cleans: true })
+        Some(Victim { page, queue, segment, cleans: true, nominates: false })
     }
 
     /// Processes up to `limit` entries of the victim, and stops once a page's worth is evicted.
@@ -371,6 +377,10 @@ impl Shard {
         match self.fate(victim, handle, candidate, step) {
             Fate::Move { target, uses } => {
                 let length = entry.len();
+                if victim.nominates && target == Target::End(Queue::Replica) {
+                    step.tally.evicted += entry.charged();
+                    self.nominate(slot, hash, handle);
+                }
                 // Opening a page may put the store one page over its memory limit, until the victim
                 // is freed.
                 if self.log.remaining(target) < length {
@@ -383,28 +393,56 @@ impl Shard {
                 self.sweep.note(expires_at);
             }
             Fate::Drop { remembered } => {
-                let weight = entry.charged();
-                let clock = entry.version().clock;
                 let is_forced = victim.queue == Queue::Main
                     && entry.uses() > 0
                     && !entry.is_expired(self.approximate_now());
-                let is_persistent = expires_at.is_none() && self.header(slot).copy.is_primary();
-                step.tally.evicted += weight;
-                let counts = &mut self.eviction.counts;
-                counts.evicted_bytes += weight as u64;
-                counts.forced += u64::from(is_forced);
-                counts.persistent += u64::from(is_persistent);
-                if remembered {
-                    self.remember(hash);
-                }
-                // Raise the eviction watermark on a replica too: this node may be the slot's
-                // primary by the time another replica returns with its old data. The watermark then
-                // shows that this entry was evicted rather than missed, so repair does not bring it
-                // back.
-                self.header_mut(slot).forget(clock);
-                self.remove_and_report(slot, hash, handle, evicted);
+                step.tally.evicted += entry.charged();
+                self.eviction.counts.forced += u64::from(is_forced);
+                self.evict_entry(slot, hash, handle, remembered, evicted);
             }
         }
+    }
+
+    fn nominate(&self, slot: Slot, hash: u64, handle: Handle) {
+        let entry = self.log.entry(handle);
+        let copy = &self.header(slot).copy;
+        let is_old = copy.is_stale() || !copy.is_in_sync() && copy.as_of() != 0;
+        let state = if is_old { NomineeState::Unconfirmed } else { NomineeState::Held };
+        let nominee = Nominee { slot, hash, version: entry.version(), state };
+        self.budget.nominations.add(nominee, entry.charged());
+    }
+
+    /// Evicts an entry. If it is `remembered`, its key enters the ghost queue.
+    pub(super) fn evict_entry(
+        &mut self,
+        slot: Slot,
+        hash: u64,
+        handle: Handle,
+        remembered: bool,
+        evicted: &mut OnRemoval<'_>,
+    ) {
+        let entry = self.log.entry(handle);
+        let version = entry.version();
+        self.eviction.counts.evicted_bytes += entry.charged() as u64;
+        if self.header(slot).copy.is_primary() {
+            self.eviction.counts.persistent += u64::from(entry.expires_at().is_none());
+        } else {
+            let nominee = Nominee { slot, hash, version, state: NomineeState::Dropped };
+            self.budget.nominations.add(nominee, 0);
+        }
+        if remembered {
+            self.remember(hash);
+        }
+        // Raise the eviction watermark on a replica too: this node may be the slot's primary by the
+        // time another replica returns with its old data. The watermark then shows that this entry
+        // was evicted rather than missed, so repair does not bring it back.
+        self.header_mut(slot).forget(version.clock);
+        self.remove_and_report(slot, hash, handle, evicted);
+    }
+
+    /// Counts the entries that determine the size of the ghost queue.
+    pub(super) const fn count_keys(&mut self) {
+        self.eviction.keys = self.log.entries(Queue::Small) + self.log.entries(Queue::Main);
     }
 
     fn remember(&mut self, hash: u64) {

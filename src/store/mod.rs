@@ -22,6 +22,7 @@
 //! - The charged bytes never exceed the limit, provided that writes reserve memory first. There are
 //!   two exceptions: a page allocated for the entries that eviction keeps and must move out of the
 //!   page that it empties, and a page allocated for a write while flushed entries wait to be freed.
+//!   Entries that await eviction by their primary do not count (`nominations`).
 //!
 //! The files, in reading order:
 //!
@@ -30,7 +31,8 @@
 //! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `arrival` |
-//! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
+//! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost` |
+//! | eviction among copies | `balance`, `nominations`, `use_counts` |
 //! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
 //! | statistics | `header_sums`, `census` |
 
@@ -53,6 +55,7 @@ mod handle;
 mod header;
 mod header_sums;
 mod large_values;
+mod nominations;
 mod order;
 mod pages;
 mod place;
@@ -69,6 +72,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod tombstones;
+mod use_counts;
 
 use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -88,6 +92,7 @@ pub use entry::EntryRef;
 pub use evict::EvictionCounts;
 pub use exempt::Pins;
 pub use header::SlotHeader;
+pub(crate) use nominations::NomineeBatch;
 pub use place::KeyPlace;
 pub use prefetch::Access;
 pub use removal::{EvictionSink, Remains, RemovedEntry};

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::limits::STORE_SHARDS_MAX;
 
+use super::nominations::Nominations;
 use super::queue::Queue;
 
 /// Eviction prefers the small queue while it holds at least 1/N of the evictable bytes of primary
@@ -66,13 +67,15 @@ pub(super) enum Task {
     /// Empties the oldest *segment* of a queue: a run of entries in one page that were appended at
     /// about the same time.
     Evict(Queue),
+    /// Like `Evict` for the replica queue, and nominates the entries of replica slots.
+    Nominate,
 }
 
 /// The bytes that an eviction *step* has handled. A step processes a bounded part of one page under
 /// the shard's lock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
-    /// The weight of the evicted entries.
+    /// The weight of the evicted and the nominated entries.
     pub(super) evicted: usize,
     /// The weight of the entries that are temporarily exempt from eviction (*pinned*), such as the
     /// keys of the operation that needs the memory.
@@ -150,11 +153,11 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    const fn weight(&self, queue: Queue) -> u64 {
+    pub(super) const fn weight(&self, queue: Queue) -> u64 {
         self.weights[queue.index()]
     }
 
-    const fn primary_weight(&self) -> u64 {
+    pub(super) const fn primary_weight(&self) -> u64 {
         self.weight(Queue::Small) + self.weight(Queue::Main)
     }
 
@@ -170,6 +173,14 @@ impl Survey {
     /// Returns whether a run of eviction with [`Scope::Primary`] has entries to evict.
     pub(super) const fn has_primary_victims(&self) -> bool {
         self.inherited.shard.is_some() || self.primary_weight() > 0 && !self.is_displaced()
+    }
+
+    /// Returns the task that nominates entries, if it is the turn of the replica slots.
+    fn nominate(&self, nominations: &Nominations) -> Option<(usize, Task)> {
+        let replicas = self.weight(Queue::Replica);
+        let is_due = self.is_displaced() || nominations.are_due(self.primary_weight(), replicas);
+        let shard = self.oldest[Queue::Replica.index()].shard?;
+        (is_due && nominations.have_capacity(replicas)).then_some((shard, Task::Nominate))
     }
 
     fn evict(&self, queue: Queue) -> Option<(usize, Task)> {
@@ -312,7 +323,12 @@ impl Order {
     /// Chooses the next task and its shard; `None` if no shard has anything to clean, or to evict
     /// within `scope`. `skipped` is the weight of the pinned entries that the caller has
     /// encountered since its last eviction.
-    pub(super) fn choose(&self, scope: Scope, skipped: u64) -> Option<(usize, Task)> {
+    pub(super) fn choose(
+        &self,
+        scope: Scope,
+        skipped: u64,
+        nominations: &Nominations,
+    ) -> Option<(usize, Task)> {
         /// The number of passes over a queue after which the use count of every unpinned entry is
         /// zero.
         const ROUNDS: u64 = 5;
@@ -325,7 +341,8 @@ impl Order {
                 let is_spared = scope == Scope::Primary && survey.is_displaced();
                 let is_exhausted = skipped > ROUNDS * survey.primary_weight();
                 let own = self.choose_queue(&survey, skipped);
-                self.alternate(&survey, own.filter(|_| !is_spared && !is_exhausted))
+                let own = own.filter(|_| !is_spared && !is_exhausted);
+                survey.nominate(nominations).or_else(|| self.alternate(&survey, own))
             }
         };
         clean(survey.with_many_holes).or_else(evict).or_else(|| clean(survey.with_holes))
@@ -335,6 +352,10 @@ impl Order {
     fn choose_queue(&self, survey: &Survey, skipped: u64) -> Option<(usize, Task)> {
         let small = survey.weight(Queue::Small);
         let all = survey.primary_weight();
+        if survey.inherited.shard.is_some() {
+            // The unused entries among the inherited ones must go before any of the main queue.
+            return survey.evict(Queue::Small).filter(|_| small * SMALL_DIVISOR_IN_DEBT >= all);
+        }
         let is_in_debt = self.spared.get() > DEBT_PAGES * self.page_size;
         let part = if is_in_debt { SMALL_DIVISOR_IN_DEBT } else { SMALL_DIVISOR };
         let small_first = small * part >= all || skipped > survey.weight(Queue::Main);

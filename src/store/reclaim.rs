@@ -11,6 +11,7 @@ use crate::limits::STORE_EVICT_STEPS;
 
 use super::evict::Step;
 use super::exempt::Pins;
+use super::nominations::NomineeBatch;
 use super::order::{Scope, Task};
 use super::queue::Queue;
 use super::removal::EvictionSink;
@@ -70,7 +71,8 @@ impl<'a> Pass<'a> {
             left &= left - 1;
         }
         let busy = (started != 0).then_some((started.trailing_zeros() as usize, Task::Resume));
-        let (index, task) = order.choose(self.scope, self.skipped).or(busy)?;
+        let nominations = &store.budget.nominations;
+        let (index, task) = order.choose(self.scope, self.skipped, nominations).or(busy)?;
         Some((store.lock_shard(index), task))
     }
 
@@ -154,12 +156,29 @@ impl Store {
     }
 
     /// Drops entries of replica slots while the store is far over its soft limit, unless it can
-    /// evict entries of primary slots instead. This is needed on a node with less memory than its
-    /// peers: their replicated writes fill it before they begin to evict.
+    /// nominate them, or evict entries of primary slots instead.
     pub fn shed_replicas(&self, pins: &Pins, sink: &mut dyn EvictionSink) {
-        if !self.budget.order().survey().has_primary_victims() {
+        let survey = self.budget.order().survey();
+        let can_nominate = self.budget.nominations.have_capacity(survey.weight(Queue::Replica));
+        if !can_nominate && !survey.has_primary_victims() {
             Pass::new(self, Scope::Replicas, pins, sink).run(|| !self.is_far_over());
         }
+    }
+
+    /// Sets whether eviction may nominate entries of replica slots. Call it again after the limit
+    /// has changed.
+    pub(crate) fn set_nominating(&self, is_enabled: bool) {
+        self.budget.nominations.enable(is_enabled.then(|| self.limit()));
+    }
+
+    /// Returns the entries that were nominated since the last call.
+    pub(crate) fn take_nominees(&self) -> Option<NomineeBatch> {
+        self.budget.nominations.take()
+    }
+
+    /// Returns whether so many nominees await their answers that incoming records should wait.
+    pub(crate) fn awaits_primaries(&self) -> bool {
+        self.budget.nominations.credit() > self.limit() / FAR_OVER_DIVISOR
     }
 
     /// Returns whether the used bytes exceed the budget.

@@ -157,6 +157,12 @@ impl SlotTable {
         part.handles.find(table_hash(hash), |handle| log.entry(*handle).key() == key).copied()
     }
 
+    /// Looks up an entry by the hash of its key alone.
+    pub(super) fn find_hash(&self, keys: KeyReader<'_>, hash: u64) -> Option<Handle> {
+        let part = self.parts.get(self.part_index(hash))?;
+        part.handles.find(table_hash(hash), |handle| keys.key_hash(*handle) == hash).copied()
+    }
+
     /// Prefetches the first part's header, which has the pointer to its buckets, into the CPU cache
     /// by reading it. The result only serves to keep the compiler from removing the read.
     pub(super) fn warm(&self) -> u8 {

@@ -106,6 +106,8 @@ impl FigureId {
     pub const DISK_SHORTFALL: Self = Self(6);
     /// 1 while the node sees no majority of its cluster.
     pub const MINORITY: Self = Self(7);
+    /// The node's weight.
+    pub const WEIGHT: Self = Self(8);
     /// The recent CPU use of the node's process, in thousandths of a core.
     pub const CPU_PERMILLE: Self = Self(10);
     /// The operations a second that the node has recently executed for other nodes.

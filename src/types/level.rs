@@ -34,6 +34,10 @@ pub(crate) enum Feature {
     UsageRequests,
     /// Summaries of subscriptions.
     Summaries,
+    /// Requests of a replica that its primary evict entries.
+    Nominations,
+    /// The transfer of use counts with a handover.
+    UseCounts,
     /// `DUMP` payloads in the format of Redis.
     RedisDumps,
     /// Answers to Sentinel clients.
@@ -61,7 +65,7 @@ impl Feature {
             | Self::Summaries
             | Self::RedisDumps
             | Self::Sentinel => 2,
-            Self::TypedOperations | Self::LivenessChecks => 3,
+            Self::Nominations | Self::UseCounts | Self::TypedOperations | Self::LivenessChecks => 3,
         }
     }
 

@@ -13,6 +13,8 @@ pub mod blocks;
 pub mod channel;
 mod draws;
 pub mod event;
+#[doc(hidden)]
+pub mod eviction;
 pub mod figures;
 pub mod key;
 pub(crate) mod ledger_index;

@@ -114,7 +114,7 @@ fn evict_volatile_keeps_keys_without_an_expiry_through_a_restart() {
     assert_eq!(count(&mut cluster.client(0), "job:", 0..4_000), jobs);
 }
 
-/// The second node has half the memory, so it evicts copies on its own.
+/// The second node has half the memory, so it decides how many keys stay.
 #[test]
 fn protected_keys_stay_at_a_replica_that_is_too_small() {
     let mut cluster = Cluster::new(&["memory.protect=session:,bull:"]);
@@ -141,4 +141,74 @@ fn a_collection_can_be_renamed_while_writes_are_refused() {
     assert!(fill(&mut client, "job:", 0..4_000, None) < 4_000);
     assert_eq!(client.run(&["RENAME", "{t}old", "{t}new"]), ok());
     assert_eq!(client.run(&["LLEN", "{t}new"]), Reply::Int(1));
+}
+
+/// Reads the keys `hot:0` to `hot:<keys>`, and returns the number of hits.
+fn read_hot(client: &mut Client, keys: usize) -> usize {
+    (0..keys).filter(|it| client.run(&["GET", &format!("hot:{it}")]).text().is_some()).count()
+}
+
+/// Overfills a cache with keys that nobody reads, while `hot` keys are in use.
+fn fill_around_hot_keys(client: &mut Client, hot: usize) {
+    assert_eq!(fill(client, "hot:", 0..hot, None), hot);
+    for round in 0..10 {
+        assert_eq!(read_hot(client, hot), hot, "round {round}");
+        assert_eq!(fill(client, "cold:", round * 800..(round + 1) * 800, None), 800);
+    }
+}
+
+#[test]
+fn every_key_has_two_copies_though_one_node_has_less_memory() {
+    let mut cluster = Cluster::new(&[]);
+    for limit in ["memory.limit=48MiB", "memory.limit=48MiB", "memory.limit=16MiB"] {
+        cluster.add(&[limit]);
+    }
+    cluster.wait_settled(3);
+    let mut client = cluster.client(0);
+    fill_around_hot_keys(&mut client, 500);
+    wait_verdict(&cluster.nodes[0], "advice", "set `node.weight` to 3 on");
+    wait_for("two copies of each key, within the limit", || {
+        let figure = |node: &Node, name| node.status()?["store"][name].as_i64();
+        let copies: i64 = cluster.nodes.iter().filter_map(|node| figure(node, "keys")).sum();
+        let fits = figure(&cluster.nodes[2], "used_bytes")? <= 16 << 20;
+        (fits && copies == 2 * client.run(&["DBSIZE"]).int()?).then_some(())
+    });
+    cluster.nodes[1].kill();
+    wait_for("all keys in use", || (count(&mut client, "hot:", 0..500) == 500).then_some(()));
+}
+
+#[test]
+fn the_keys_in_use_survive_a_leave_and_a_join_in_a_full_cache() {
+    let mut cluster = Cluster::started(3, &["memory.limit=16MiB"]);
+    let mut client = cluster.client(0);
+    fill_around_hot_keys(&mut client, 500);
+    assert!(cluster.nodes[2].cli(&["leave"]).status.success());
+    cluster.wait_agreed(&[0, 1], 2);
+    assert_eq!(count(&mut client, "hot:", 0..500), 500);
+    let new = cluster.add(&[]);
+    cluster.wait_agreed(&[0, 1, new], 3);
+    assert_eq!(fill(&mut client, "later:", 0..6_000, None), 6_000);
+    let kept = count(&mut client, "hot:", 0..500);
+    assert!(kept >= 475, "{kept}");
+}
+
+#[test]
+fn deletions_evict_nothing_while_a_node_is_away_and_reach_it_afterwards() {
+    let mut cluster = Cluster::started(2, &["memory.limit=16MiB"]);
+    let mut client = cluster.client(0);
+    assert_eq!(fill(&mut client, "session:", 0..1_600, None), 1_600);
+    assert_eq!(cluster.nodes[1].terminate(), Some(0));
+    let mut delete = |keys: &mut dyn Iterator<Item = String>| {
+        client.run(&["DEL".to_owned()].into_iter().chain(keys).collect::<Vec<_>>())
+    };
+    assert_eq!(delete(&mut (0..100).map(|it| format!("session:{it}"))), Reply::Int(100));
+    for round in 0..200 {
+        assert_eq!(delete(&mut (0..500).map(|it| format!("{round}:{it:0200}"))), Reply::Int(0));
+    }
+    cluster.nodes[1].start();
+    cluster.wait_settled(2);
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    let mut client = cluster.client(1);
+    assert_eq!(count(&mut client, "session:", 0..100), 0);
+    assert_eq!(count(&mut client, "session:", 100..1_600), 1_500);
 }

@@ -8,6 +8,7 @@ use crate::cli::inspect;
 use crate::cli::output::span;
 use crate::config::keys;
 use crate::config::load::Origin;
+use crate::overview::{NodeCapacity, memory_advice};
 use crate::types::{ByteSize, MemberState};
 
 use super::Finding;
@@ -18,8 +19,6 @@ use super::facts::{Facts, NodeFacts};
 const CLOCK_OFFSET_WARN: f64 = 1.0;
 /// The clock offset that fails the check, in seconds.
 const CLOCK_OFFSET_FAIL: f64 = 5.0;
-/// The largest accepted ratio between two members' memory per unit of weight.
-const MEMORY_RATIO_MAX: f64 = 1.2;
 
 /// A value causes a warning if it is larger than both [`LARGE_VALUE_MIN`] and the node's memory
 /// limit divided by this number.
@@ -278,38 +277,29 @@ pub(super) fn largest_value(facts: &Facts) -> Vec<Finding> {
 pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "memory by weight";
     let Some(node) = &facts.node else { return Vec::new() };
-    let mut shares: Vec<(f64, &str)> = Vec::new();
+    let mut nodes = Vec::new();
     for member in alive(node) {
         let status = if member.is_self { Some(&node.status) } else { node.others.get(&member.id) };
         let Some(status) = status else { continue };
-        #[expect(clippy::cast_precision_loss, reason = "compared by parts of a hundred")]
-        let limit = status.store.limit_bytes as f64;
-        shares.push((limit / f64::from(member.weight.max(1)), member.name.as_str()));
+        let weight = member.weight.max(1).into();
+        nodes.push(NodeCapacity { name: &member.name, limit: status.store.limit_bytes, weight });
     }
-    shares.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let (Some(least), Some(most)) = (shares.first(), shares.last()) else { return Vec::new() };
-    if shares.len() < 2 {
-        return Vec::new();
-    }
-    let size = |share: f64| ByteSize(super::host::whole(share));
+    nodes.sort_by_key(|it| it.limit / it.weight);
+    let [least, .., most] = nodes[..] else { return Vec::new() };
     let found = format!(
         "{} has {} for each unit of weight, {} has {} ({} members answered)",
-        least.1,
-        size(least.0),
-        most.1,
-        size(most.0),
-        shares.len()
+        least.name,
+        ByteSize(least.limit / least.weight),
+        most.name,
+        ByteSize(most.limit / most.weight),
+        nodes.len()
     );
-    vec![if most.0 > least.0 * MEMORY_RATIO_MAX {
-        let limit = keys::MEMORY_LIMIT;
-        let weight = keys::WEIGHT;
+    let is_fully_copied = alive(node).count() <= node.ring.replicas.into();
+    vec![if let Some(advice) = memory_advice(&nodes, is_fully_copied) {
         Finding::warn(
             CHECK,
-            format!(
-                "{found}: the node with the least memory per weight evicts while others have free \
-                 memory"
-            ),
-            format!("let {weight} follow {limit}: twice the memory, twice the weight"),
+            format!("{found}: keys are evicted while some nodes have free memory"),
+            advice,
         )
     } else {
         Finding::ok(CHECK, found)
@@ -466,6 +456,7 @@ mod tests {
     fn memory_follows_the_weight() {
         let limits = |limit: u64, weight: u8| {
             with(|node| {
+                node.ring.replicas = 1;
                 node.members[1].weight = weight;
                 let other = node.others.values_mut().next().unwrap();
                 other.store.limit_bytes = limit;
@@ -477,6 +468,7 @@ mod tests {
         let found = memory_per_weight(&limits(2 * gib, 1));
         assert_eq!(found[0].level, Warn);
         assert!(found[0].found.starts_with("n1 has 1GiB"), "{found:?}");
+        assert!(format!("{found:?}").contains("to 2 on n2, to 1 on n1"), "{found:?}");
         assert_eq!(memory_per_weight(&limits(2 * gib, 2))[0].level, Ok);
         let silent = with(|node| node.others.clear());
         assert!(memory_per_weight(&silent).is_empty(), "nothing is known of the others");

@@ -69,7 +69,7 @@ pub(super) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
         }
         maintenance.observers.events.stop_if_idle(maintenance.context.clock.now());
         maintenance.compact_store(sweeps.is_multiple_of(SIZE_REVIEW_EVERY)).await;
-        maintenance.evictor.relieve().await;
+        maintenance.evictor.maintain().await;
         maintenance.context.store.release_memory();
         maintenance.status.update_slot_gauges(&mut shown);
         sweeps = sweeps.wrapping_add(1);

@@ -25,7 +25,16 @@ const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
 impl Reconciler {
     /// Asks `primary` to hand over `slots`. First repairs the slots in `both`, for which both this
     /// node and `primary` currently act as the primary.
-    pub(super) async fn ask_handover(&self, primary: NodeId, slots: &Arc<SlotSet>, both: &SlotSet) {
+    pub(super) async fn ask_handover(
+        self: &Arc<Self>,
+        primary: NodeId,
+        slots: &Arc<SlotSet>,
+        both: &SlotSet,
+    ) {
+        let missing_counts = self.fetch_use_counts(primary, slots).await;
+        if !self.ownership.pending_handovers.contains(slots) {
+            return;
+        }
         if let Some(link) = self.links.link(primary) {
             both.iter().for_each(|slot| link.set_dirty(slot));
         }
@@ -46,6 +55,7 @@ impl Reconciler {
             self.replicator.drive(attempt.to_drive);
             if taken > 0 {
                 tracing::info!(node = %self.context.name(primary), slots = taken, "slots taken over by handover");
+                self.finish_use_counts(missing_counts);
                 self.roles.request_round();
             }
         }

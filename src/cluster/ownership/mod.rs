@@ -22,6 +22,7 @@
 //! - `pacing`: the rate of rounds, and their timeouts under overload.
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
 //! - `mass_join`: the work that is delayed or omitted when many nodes start at once.
+//! - `use_counts`: the eviction state that moves with a handover.
 //! - `attempt`, `terms`, `take`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `after_fence`: validating the copies after a fence.
@@ -47,6 +48,7 @@ mod round_effects;
 mod table;
 mod take;
 mod terms;
+mod use_counts;
 mod witnesses;
 
 use std::sync::{Arc, Mutex};

@@ -3,9 +3,9 @@
 //! Before a write takes its lock, it evicts entries whose primary is this node. The keys of that
 //! write are *pinned*: they are not evicted for it. Each eviction reaches the replicas through the
 //! replication queues, in order with the writes. A node that receives more records than it has
-//! capacity for also evicts entries of the slots whose primary it is. On its own initiative, a node
-//! drops entries of slots that it holds as a replica in only two cases: it is well over its budget,
-//! or it would otherwise have to refuse a write.
+//! capacity for evicts entries of its primary slots too, or asks the other primaries to evict
+//! (`nomination`). If neither helps, it drops entries of replica slots in two cases: it is well
+//! over its budget, or it would otherwise have to refuse a write.
 
 use crate::cluster::call::args_len;
 use crate::cluster::context::ClusterOptions;
@@ -33,7 +33,7 @@ const MAINTENANCE_STEPS: usize = 128;
 const MAINTENANCE_BATCHES: usize = 256;
 
 /// Notifies clients and replicas of evicted entries.
-struct Notifier<'a> {
+pub(super) struct Notifier<'a> {
     primary: &'a Primary,
     to_drive: &'a mut ToDrive,
     /// The replication items that announce the entries evicted since the last `flush`.
@@ -172,7 +172,7 @@ impl Primary {
         is_free || self.context.store.make_room(need, &pins, &mut self.notifier(to_drive))
     }
 
-    const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
+    pub(super) const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {
         Notifier { primary: self, to_drive, notices: Vec::new(), count: 0, now: None }
     }
 }
@@ -218,9 +218,8 @@ pub(in crate::cluster) fn edited_len(
 }
 
 impl Evictor {
-    /// Evicts entries of the slots whose primary is this node, if records from other nodes pushed
-    /// the store over its memory budget.
-    pub(in crate::cluster) fn evict_after_replication(&self) {
+    /// Evicts or nominates entries while the store is over its memory budget.
+    pub(super) fn return_to_limit(&self) {
         if self.context.store.is_over_limit() {
             let mut to_drive = ToDrive::new();
             self.context.store.return_to_limit(&mut self.primary.notifier(&mut to_drive));
@@ -230,7 +229,7 @@ impl Evictor {
 
     /// Brings the store back under its soft limit, the memory use at which eviction begins, a few
     /// steps at a time.
-    pub(in crate::cluster) async fn relieve(&self) {
+    pub(super) async fn relieve(&self) {
         self.context.store.balance();
         for _ in 0..MAINTENANCE_BATCHES {
             let pins = Pins::default();

@@ -20,13 +20,16 @@ pub(super) mod eviction;
 pub(super) mod execute;
 pub(super) mod keyspace;
 mod missed_deletions;
+mod nomination;
 mod peer_operations;
 
 use std::sync::Arc;
 
 use crate::cluster::context::NodeContext;
+use crate::cluster::links::Links;
 use crate::cluster::locks::KeyLocks;
 use crate::cluster::observers::Observers;
+use crate::cluster::peer_calls::PeerCalls;
 use crate::cluster::replication::{Replication, Replicator};
 use crate::cluster::roles::Roles;
 use crate::cluster::usage::Usage;
@@ -73,6 +76,8 @@ impl Primary {
 /// Evicts entries outside any write, and tells the replicas.
 pub(super) struct Evictor {
     pub(super) context: Arc<NodeContext>,
+    pub(super) links: Arc<Links>,
+    pub(super) calls: Arc<PeerCalls>,
     pub(super) replication: Arc<Replication>,
     pub(super) replicator: Arc<Replicator>,
     pub(super) primary: Arc<Primary>,

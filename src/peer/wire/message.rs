@@ -37,6 +37,8 @@
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Usage` | any → every node | `Usage` |
+//! | `Nominate` | replica → primary | `Evicted` |
+//! | `UseCounts` | next primary → primary | `UseCounts` |
 //! | `Present` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
 
@@ -47,6 +49,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::channel::ChannelKind;
+use crate::types::eviction::{Nominee, UseCount};
 use crate::types::{
     Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
 };
@@ -277,6 +280,15 @@ pub enum Request<'a> {
         is_long: bool,
         /// The command.
         run: SlotOperation<'a>,
+    },
+    /// Asks for the eviction of entries, because the sender is short of memory.
+    Nominate(Vec<Nominee>),
+    /// Asks for a page of the use counts of slots.
+    UseCounts {
+        /// The remaining slots.
+        slots: SlotSet,
+        /// The key hash at which to resume in the first slot.
+        from: u64,
     },
 }
 
@@ -621,6 +633,10 @@ pub enum Response<'a> {
         /// The encoded reply for the client.
         reply: Raw<'a>,
     },
+    /// For each nominee, whether the primary no longer has it.
+    Evicted(Vec<bool>),
+    /// The counts of the used entries, and the slot and key hash at which to resume.
+    UseCounts(Vec<UseCount>, Option<(Slot, u64)>),
 }
 
 impl Request<'_> {

@@ -230,6 +230,11 @@ impl Log {
         entry::touch(self.bytes_mut(handle));
     }
 
+    /// Sets the use count of an entry.
+    pub(super) fn set_uses(&mut self, handle: Handle, uses: u8) {
+        entry::set_uses(self.bytes_mut(handle), uses);
+    }
+
     /// Overwrites an entry with a record that is not longer. This counts as an access for the
     /// eviction policy.
     pub(super) fn overwrite(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {

@@ -160,7 +160,9 @@ impl CopyTransfer {
                 let ends = verifier.verify().await?;
                 self.recovery.receive_sync(source, &ends, left, &mut refusals, |_| false)?;
             }
-            self.evictor.evict_after_replication();
+            if let Some(relieved) = self.evictor.evict_after_replication() {
+                relieved.await;
+            }
         }
         let ends = verifier.verify().await?;
         self.recovery.receive_sync(source, &ends, left, &mut refusals, |_| false)?;

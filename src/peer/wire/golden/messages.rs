@@ -15,11 +15,17 @@ use crate::peer::wire::usage::{
     UsageQuery, UsageReport, ValueSize,
 };
 use crate::types::channel::ChannelKind;
+use crate::types::eviction::{Nominee, NomineeState, UseCount};
 use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
 
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, db, slot, slots};
+
+fn nominees() -> Vec<Nominee> {
+    let states = [NomineeState::Held, NomineeState::Unconfirmed, NomineeState::Dropped];
+    states.map(|state| Nominee { slot: slot(401), hash: 402, version: VERSION, state }).to_vec()
+}
 
 pub(super) fn run(resp3: bool) -> SlotOperation<'static> {
     SlotOperation {
@@ -98,6 +104,8 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::ReplicateCompressed(Raw(b"compressed items")),
         Request::Usage(UsageQuery::Prefixes { depth: 2 }),
         Request::Usage(UsageQuery::HotKeys { count: 10 }),
+        Request::Nominate(nominees()),
+        Request::UseCounts { slots: slots(90), from: 403 },
     ]
 }
 
@@ -230,6 +238,8 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Reply(Raw(b"+OK\r\n")),
         Response::ReplyUnder(363, Raw(b":1\r\n")),
         Response::Executed { term: 363, details: full_details(), reply: Raw(b":1\r\n") },
+        Response::Evicted(vec![true, false]),
+        Response::UseCounts(vec![UseCount { slot: slot(4), hash: 5, uses: 3 }], Some((slot(6), 7))),
         Response::All(Raw(b"bundle")),
         Response::NotPrimary(Some(hint(Some("[2001:db8::7]:7401")))),
         Response::NotPrimary(Some(hint(None))),

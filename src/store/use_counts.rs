@@ -1,0 +1,100 @@
+//! Applies a primary's use counts on behalf of the slot's other copies, which see no reads: judges
+//! the nominees of a replica, and passes the counts to the next primary.
+
+use crate::types::Slot;
+use crate::types::eviction::{Nominee, NomineeState, UseCount};
+
+use super::evict::PROMOTING_USES;
+use super::exempt::{Candidate, Pins};
+use super::handle::Handle;
+use super::queue::Queue;
+use super::removal::EvictionSink;
+use super::shard::Shard;
+use super::table::KeyReader;
+
+impl Shard {
+    /// Treats a replica's nominee as if this primary's eviction had reached it. Returns whether the
+    /// entry is gone.
+    pub(crate) fn judge(&mut self, nominee: Nominee, sink: &mut dyn EvictionSink) -> bool {
+        let Nominee { slot, hash, version, state } = nominee;
+        let Some(handle) = self.find_value(slot, hash) else { return true };
+        let entry = self.log.entry(handle);
+        let candidate =
+            Candidate { slot, key: entry.key(), hash, expires: entry.expires_at().is_some() };
+        if state != NomineeState::Held
+            || entry.version() != version
+            || self.exemption(candidate, Some(&Pins::default())).is_some()
+        {
+            return false;
+        }
+        let is_in_main = self.log.queue_of(handle) == Queue::Main;
+        let uses = entry.uses();
+        let is_unused = !is_in_main && uses < PROMOTING_USES;
+        if is_unused {
+            self.count_keys();
+            self.evict_entry(slot, hash, handle, true, &mut |gone| sink.evicted(gone));
+            sink.flush(self);
+        } else if !is_in_main {
+            self.move_entry(slot, hash, handle, Queue::Main, uses - 1);
+        } else if uses > 0 {
+            self.log.set_uses(handle, uses - 1);
+        } else {
+            // A promotion resets the count, so the entry may be in use. One more use saves it.
+            self.move_entry(slot, hash, handle, Queue::Small, PROMOTING_USES - 1);
+        }
+        self.drop_empty_victim();
+        self.charge();
+        is_unused
+    }
+
+    /// Removes a nominee that its primary no longer has, unless it has changed or this node has
+    /// become the primary. Returns whether it was removed.
+    pub(crate) fn remove_nominee(&mut self, Nominee { slot, hash, version, .. }: Nominee) -> bool {
+        let found = self.find_value(slot, hash).filter(|handle| {
+            self.log.entry(*handle).version() == version && !self.header(slot).copy.is_primary()
+        });
+        let Some(handle) = found else { return false };
+        self.header_mut(slot).forget(version.clock);
+        self.remove_entry(slot, hash, handle);
+        self.charge();
+        true
+    }
+
+    /// Appends the counts of the used entries in the part of a slot's table that covers the key
+    /// hash `from`. Returns the number of entries in that part, and the start of the next one.
+    pub(crate) fn use_counts(
+        &self,
+        slot: Slot,
+        from: u64,
+        counts: &mut Vec<UseCount>,
+    ) -> (usize, Option<u64>) {
+        let table = self.table(slot);
+        let index = table.part_index(from);
+        let Some(part) = table.parts().get(index) else { return (0, None) };
+        for handle in part.handles() {
+            let entry = self.log.entry(handle);
+            let uses = match self.log.queue_of(handle) {
+                // The next primary must promote the entry again.
+                Queue::Main => PROMOTING_USES + entry.uses().min(1),
+                Queue::Small | Queue::Replica => entry.uses(),
+                Queue::Retained | Queue::Tombstones => 0,
+            };
+            if uses > 0 {
+                counts.push(UseCount { slot, hash: self.key_hash(entry.key()), uses });
+            }
+        }
+        (part.handles().len(), table.start_of(index + 1))
+    }
+
+    /// Raises an entry's use count to the one that its last primary had.
+    pub(crate) fn inherit_uses(&mut self, UseCount { slot, hash, uses }: UseCount) {
+        if let Some(handle) = self.find_value(slot, hash) {
+            self.log.set_uses(handle, uses.max(self.log.entry(handle).uses()));
+        }
+    }
+
+    fn find_value(&self, slot: Slot, hash: u64) -> Option<Handle> {
+        let keys = KeyReader { log: &self.log, seeds: self.seeds };
+        self.table(slot).find_hash(keys, hash).filter(|it| !self.log.entry(*it).is_tombstone())
+    }
+}
