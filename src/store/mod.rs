@@ -22,6 +22,7 @@
 //! - The charged bytes never exceed the limit, provided that writes reserve memory first. There are
 //!   two exceptions: a page allocated for the entries that eviction keeps and must move out of the
 //!   page that it empties, and a page allocated for a write while flushed entries wait to be freed.
+//!   Entries that await eviction by their primary do not count (`nominations`).
 //!
 //! The files, in reading order:
 //!
@@ -30,8 +31,9 @@
 //! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `arrival` |
-//! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost`, `balance` |
-//! | other removals | `removal`, `expire`, `garbage`, `shrink` |
+//! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost` |
+//! | eviction among copies | `balance`, `nominations`, `use_counts` |
+//! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
 //! | statistics | `header_sums`, `census` |
 
 mod arrival;
@@ -53,6 +55,7 @@ mod handle;
 mod header;
 mod header_sums;
 mod large_values;
+mod nominations;
 mod order;
 mod pages;
 mod place;
@@ -69,12 +72,14 @@ mod stamps;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tombstones;
+mod use_counts;
 
 use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::limits::{ALL_TOMBSTONES_DIVISOR, STORE_SHARD_MIN, STORE_SHARDS_MAX};
+use crate::limits::{STORE_SHARD_MIN, STORE_SHARDS_MAX};
 use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
@@ -88,6 +93,7 @@ pub use entry::EntryRef;
 pub use evict::EvictionCounts;
 pub use exempt::Pins;
 pub use header::SlotHeader;
+pub(crate) use nominations::NomineeBatch;
 pub use place::KeyPlace;
 pub use prefetch::Access;
 pub use removal::{EvictionSink, Remains, RemovedEntry};
@@ -351,11 +357,9 @@ impl Store {
         self.budget.tombstones()
     }
 
-    /// Returns whether tombstones use less than their fraction of the budget. If not, the caller
-    /// must not add a tombstone for an absent key. The limit exists because tombstones are never
-    /// evicted.
+    /// Returns whether tombstones use less than their share of the budget.
     pub fn has_room_for_tombstones(&self) -> bool {
-        self.budget.tombstones() < self.limit() / ALL_TOMBSTONES_DIVISOR
+        self.budget.tombstones() < self.budget.tombstones_max()
     }
 
     /// Returns the charged bytes. It takes no lock.

@@ -37,6 +37,8 @@
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Usage` | any → every node | `Usage` |
+//! | `Nominate` | replica → primary | `Evicted` |
+//! | `UseCounts` | next primary → primary | `UseCounts` |
 //! | `Present` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
 
@@ -47,6 +49,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::channel::ChannelKind;
+use crate::types::eviction::{Nominee, UseCount};
 use crate::types::{
     CallId, Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
 };
@@ -282,6 +285,15 @@ pub enum Request<'a> {
     },
     /// Like `RunAll`, and stores receipts. From cluster level 3.
     RunAllOnce(Raw<'a>, BundleReceipts),
+    /// Asks for the eviction of entries, because the sender is short of memory.
+    Nominate(Vec<Nominee>),
+    /// Asks for a page of the use counts of slots.
+    UseCounts {
+        /// The remaining slots.
+        slots: SlotSet,
+        /// The key hash at which to resume in the first slot.
+        from: u64,
+    },
 }
 
 /// The request for the receipts of a bundle.
@@ -637,6 +649,10 @@ pub enum Response<'a> {
     /// The operations of a `RunAllOnce` have run, but may not survive. The coordinator must ask
     /// the current primaries.
     Unconfirmed,
+    /// For each nominee, whether the primary no longer has it.
+    Evicted(Vec<bool>),
+    /// The counts of the used entries, and the slot and key hash at which to resume.
+    UseCounts(Vec<UseCount>, Option<(Slot, u64)>),
 }
 
 impl Request<'_> {
