@@ -140,7 +140,10 @@ impl Ownership {
         }
         shard.receipts.note_discontinuity(None, self.context.clock.now());
         let header = shard.header_mut(slot);
-        if header.has_entries() || !some_are_dead {
+        // A restored copy whose keys were all deleted still knows more than an absent one.
+        let is_emptied =
+            header.forgotten > 0 && header.copy.as_of() != 0 && !header.copy.is_stale();
+        if header.has_entries() || is_emptied || !some_are_dead {
             header.copy.declare_in_sync();
             drop(shard);
             self.take_free(slot, attempt);

@@ -4,13 +4,16 @@
 //! ```text
 //! slot u16 | as_of u64 | floors u8 | { database u8 (255: all) | version 12 } … | records …
 //! ```
+//!
+//! A slot's first record may be its eviction watermark: a tombstone of the ledger, with that clock
+//! and with term and origin 0. For a release that does not know it, any real ledger replaces it.
 
 use bytes::BufMut;
 
 use crate::hlc;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
-use crate::types::{Db, Slot, WallMillis};
+use crate::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, ledger_key};
 
 use super::Recovery;
 
@@ -42,6 +45,13 @@ impl Loaded {
     }
 }
 
+/// Returns the record for a slot's eviction watermark. Without it, a key whose tombstone was
+/// retired could return from a copy that missed the deletion.
+const fn watermark_record(ledger_key: &[u8], clock: u64) -> RecordRef<'_> {
+    let version = Version { clock, ..Version::ZERO };
+    RecordRef { key: ledger_key, version, expires_at: None, body: BodyRef::Tombstone }
+}
+
 impl Recovery {
     /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
     /// Returns their number, and the hash at which to continue.
@@ -71,6 +81,9 @@ impl Recovery {
         for (db, version) in floors {
             body.put_u8(db.map_or(u8::MAX, Db::get));
             body.put_slice(&version.to_bytes());
+        }
+        if from == 0 && header.forgotten > 0 && !header.copy.term().is_hollow() {
+            put_record(body, watermark_record(&ledger_key(slot), header.forgotten));
         }
         let mut entries = 0;
         let mut last = None;
@@ -117,6 +130,10 @@ impl Recovery {
                 continue;
             };
             shard.clock_mut().observe(wall, record.version.clock);
+            if record == watermark_record(&ledger_key(slot), record.version.clock) {
+                shard.header_mut(slot).forget(record.version.clock);
+                continue;
+            }
             if record.expires_at.is_some_and(|at| at <= wall) {
                 loaded.expired += 1;
                 continue;
@@ -133,5 +150,27 @@ impl Recovery {
     pub(in crate::cluster) fn has_room(&self) -> bool {
         !self.context.store.evicts()
             || self.context.store.excess() <= self.context.store.limit() / SNAPSHOT_EXCESS_DIVISOR
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cluster::tests::{node, table};
+    use crate::store::SlotCopy;
+    use crate::types::{Phase, Term};
+
+    use super::*;
+
+    #[test]
+    fn the_eviction_watermark_survives_a_restart() {
+        let [before, after] = [0, 1].map(|_| node(table(&[(0, Phase::Active)])));
+        let slot = Slot::LAST;
+        before.context.store.lock(slot).header_mut(slot).copy =
+            SlotCopy::IN_SYNC.under(Term { counter: 1, node: 0 });
+        before.context.store.lock(slot).header_mut(slot).forget(77);
+        let mut piece = Vec::new();
+        before.recovery.snapshot_piece(slot, 0, &mut piece);
+        assert_eq!(after.recovery.load_piece(&piece), Ok(Loaded::default()));
+        assert_eq!(after.context.store.lock(slot).header(slot).forgotten, 77);
     }
 }
