@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use crate::cli::connection::{Connection, Endpoint, SILENCE_MAX, error_text};
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::SourceKey;
-use crate::cli::import::coverage::Coverage;
+use crate::cli::import::coverage::{Coverage, Notifications};
 use crate::cli::import::fetch::{Fetcher, Isolation};
 use crate::cli::import::job::{FETCH_KEYS, Job, LagDisplay};
 use crate::cli::import::lineage::{DETACHED, Lineage};
@@ -256,8 +256,7 @@ impl<'a, 'l> Scanner<'a, 'l> {
 struct Changes {
     connection: Connection,
     awaits_pong: bool,
-    /// The number of notifications so far, without those of expiries and evictions.
-    writes: u64,
+    writes: Notifications,
 }
 
 impl Changes {
@@ -265,7 +264,7 @@ impl Changes {
         let mut connection = Connection::open(endpoint).await?;
         match error_text(&connection.call(&[b"PSUBSCRIBE", b"__key*@*__:*"]).await?) {
             Some(error) => Err(io::Error::other(error)),
-            None => Ok(Self { connection, awaits_pong: false, writes: 0 }),
+            None => Ok(Self { connection, awaits_pong: false, writes: Notifications::default() }),
         }
     }
 
@@ -286,7 +285,7 @@ impl Changes {
                 if let [_, _, Reply::Bulk(channel), Reply::Bulk(message)] = parts.as_slice() {
                     let Some((key, event)) = changed_key(channel, message) else { continue };
                     keys.insert(key);
-                    self.writes += u64::from(!matches!(event, b"expired" | b"evicted"));
+                    self.writes.add(event);
                     report.add(Count::Writes, 1);
                 } else {
                     self.awaits_pong = false;

@@ -99,12 +99,13 @@ fn a_write_without_a_notification_fails_the_import() {
         ("EA", "+config", "FLUSHALL", "not copied: FLUSHALL"),
         ("EA", "+config", "CONFIG SET notify-keyspace-events Ex", "notify-keyspace-events"),
         ("Ex", "-config|get", "SET late 1", "a write caused no notification"),
+        ("Egx", "-config|get", "MULTI; DEL late; SET other 1; EXEC", "caused no notification"),
         ("Ex", "-info", "SET late 1", "no notification has arrived"),
     ] {
         run(&mut client, &format!("CONFIG SET notify-keyspace-events {events}"));
         run(&mut client, &format!("ACL SETUSER default -psync {rule}"));
         let import = follow(&cluster, &source);
-        assert_eq!(import.notes().contains("lag unknown"), events == "Ex");
+        assert_eq!(import.notes().contains("lag unknown"), events != "EA");
         run(&mut client, write);
         import.signal("INT");
         import.finish().assert_failed(1, note);
