@@ -229,7 +229,9 @@ impl SelectorRules {
         match name.split_once('|') {
             None => self.permissions.put_command(row, allowed),
             Some((_, subcommand)) if !row.subcommands.is_empty() => {
-                let row = table::lookup_subcommand(row, subcommand.as_bytes());
+                // A rule for Valkey's name of a subcommand must not change the rights to Redis's.
+                let row = table::lookup_subcommand(row, subcommand.as_bytes())
+                    .filter(|row| row.last_name().eq_ignore_ascii_case(subcommand));
                 let row = row.ok_or("names a subcommand that does not exist here")?;
                 self.permissions.put_command(row, allowed);
             }
