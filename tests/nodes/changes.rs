@@ -54,33 +54,32 @@ fn only_the_change_to_a_large_value_is_replicated() {
     }
 }
 
-/// A replica with less memory evicts some copies, and then has no base to apply a change to.
+/// A restarted replica gets the changes to large collections before its sync has reached them.
 #[test]
 fn a_replica_without_the_base_value_gets_the_full_value() {
-    let mut cluster = Cluster::new(&["memory.limit=256MiB"]);
-    cluster.add(&[]);
-    cluster.add(&["memory.limit=16MiB"]);
-    cluster.wait_settled(2);
+    let mut cluster = Cluster::started(2, &["peer.sync_rate=2MiB"]);
     let mut client = cluster.client(0);
     let keys: Vec<String> = (0..60).map(key).collect();
-    let mut value = vec![b'v'; 1_000_000];
-    let lacking = || cluster.nodes[0].metric("chickadee_replication_ops_total", "lacking");
-    for key in &keys {
-        assert_eq!(client.run(&[b"SET", key.as_bytes(), &value]), ok());
-    }
-    for key in &keys {
-        // The key may have been evicted if the smaller node is its primary.
-        let length = client.run(&["APPEND", key, "end"]);
-        assert!(matches!(length, Reply::Int(1_000_003 | 3)), "{length:?}");
-    }
-    assert!(lacking() > 0.0);
-    value.extend_from_slice(b"end");
+    let mut items = Vec::new();
+    let mut push = |item: &str| {
+        items.push(bulk(item));
+        for key in &keys {
+            assert!(matches!(client.run(&["RPUSH", key, item]), Reply::Int(_)));
+        }
+    };
+    push(&"v".repeat(100_000));
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start();
+    wait_for("the replica lacks a base", || {
+        push("end");
+        (cluster.nodes[0].metric("chickadee_replication_ops_total", "lacking") > 0.0).then_some(())
+    });
+    cluster.wait_settled(2);
+    cluster.nodes[0].kill();
+    let expected = Reply::Array(Some(items));
     let mut other = cluster.client(1);
     for key in &keys {
-        for client in [&mut client, &mut other] {
-            let Reply::Bulk(found) = client.run(&["GET", key]) else { panic!("no value") };
-            assert!(found.is_none_or(|it| it == b"end" || it == value), "{key}");
-        }
+        assert!(other.run(&["LRANGE", key, "0", "-1"]) == expected, "{key}");
     }
 }
 
