@@ -41,6 +41,8 @@ pub(super) enum Interruption {
     /// Nothing was written, and another attempt may succeed. The text is the client's error if no
     /// attempt succeeds.
     Retry(&'static str),
+    /// Nothing was written. A slot waits for another transaction, or for the repair of a replica.
+    Busy,
     /// Nothing was written. The text is the client's error.
     Refused(String),
     /// A program that is confined to one slot needs others. Nothing was written.
@@ -102,6 +104,7 @@ impl From<SlotResponse> for Interruption {
     fn from(response: SlotResponse) -> Self {
         match response {
             SlotResponse::Refused(error) => Self::Refused(error),
+            SlotResponse::Busy => Self::Busy,
             _ => Self::Retry(NO_PRIMARY),
         }
     }

@@ -214,7 +214,10 @@ impl<'c> Coordinator<'c> {
                 self.transactor.context.metrics.cluster.outcome_unknown.increment(1);
                 return Err(Failure::Error(errors::outcome_unknown(why)));
             }
-            Err(Interruption::Retry(_)) if self.has_lost_slot() => return Err(Failure::NotPrimary),
+            Err(Interruption::Retry(_) | Interruption::Busy) if self.has_lost_slot() => {
+                return Err(Failure::NotPrimary);
+            }
+            Err(Interruption::Busy) => errors::try_again("a slot of the transaction stayed busy"),
             Err(Interruption::Retry(why)) => errors::try_again(why),
             Err(Interruption::Refused(error)) => error,
             Err(Interruption::OutOfScope) => {
@@ -285,13 +288,15 @@ impl<'c> Coordinator<'c> {
                 never = leases.keep(transactor, id) => match never {},
             };
             self.waited += attempt.waited;
-            if matches!(
-                result,
-                Err(Interruption::Retry(_) | Interruption::Refused(_) | Interruption::OutOfScope)
-            ) {
+            if !matches!(result, Ok(_) | Err(Interruption::Unknown(_))) {
                 attempt.abort();
             }
-            let Err(Interruption::Retry(_)) = result else { return result };
+            match result {
+                // The slot has a primary, so this wait may last as long as one for a lock.
+                Err(Interruption::Busy) => retries_until = None,
+                Err(Interruption::Retry(_)) => {}
+                _ => return result,
+            }
             let now = self.transactor.context.clock.now();
             let retries_until =
                 *retries_until.get_or_insert(now + self.transactor.context.options.op_timeout);

@@ -573,3 +573,18 @@ async fn an_intent_replaces_a_later_write_of_a_deposed_primary() {
     }
     assert!(cluster.has_values(["1", "1"]).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_waits_for_a_repair_that_outlasts_the_operation_timeout() {
+    let cluster = Cluster::new();
+    let node = &cluster.nodes[PARTICIPANT].shared;
+    let slot = cluster.slot(PARTICIPANT);
+    let link = node.links.link(NodeId((PARTICIPANT + TO_REPLICA) as u128)).unwrap();
+    link.set_dirty(slot);
+    node.key_locks.unacknowledged.insert(slot);
+    let repair = async {
+        tokio::time::sleep(2 * node.context.options.op_timeout).await;
+        link.dirty_slots().clear(slot);
+    };
+    assert_eq!(tokio::join!(biased; cluster.increment(), repair).0, ":1\r\n");
+}
