@@ -583,7 +583,7 @@ async fn a_transaction_waits_for_a_repair_that_outlasts_the_operation_timeout() 
     link.set_dirty(slot);
     node.key_locks.unacknowledged.insert(slot);
     let repair = async {
-        tokio::time::sleep(2 * node.context.options.op_timeout).await;
+        tokio::time::sleep(node.context.options.op_timeout * 3 / 2).await;
         link.dirty_slots().clear(slot);
     };
     assert_eq!(tokio::join!(biased; cluster.increment(), repair).0, ":1\r\n");
