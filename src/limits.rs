@@ -476,7 +476,7 @@ pub(crate) const TRANSPORT_STREAMS: u32 = 64;
 /// Maximum bytes that a lane writes at a time. The rest waits for the next write.
 pub(crate) const LANE_FLUSH_MAX: usize = 256 * 1024;
 
-/// The buffer capacity in bytes that a lane reserves before it reads.
+/// Maximum bytes that a lane reads at a time.
 pub(crate) const LANE_READ_BUFFER: usize = 64 * 1024;
 
 /// Maximum handshakes in progress. Further connection attempts are ignored, and the peer retries.
@@ -485,9 +485,13 @@ pub(crate) const HANDSHAKES_MAX: usize = 256;
 /// The number of handshakes in progress above which a peer must first validate its address.
 pub(crate) const HANDSHAKES_BEFORE_RETRY: usize = 32;
 
-/// Maximum inbound peer connections: 1,000 members with four lanes each, plus bulk connections.
+/// The number of a shard thread's incoming lanes that get a socket of their own. The thread of the
+/// peer port reads for the others.
+pub(crate) const LANE_SOCKETS_MAX: usize = 256;
+
+/// Maximum inbound peer connections: 1,000 members with 17 lanes each, plus bulk connections.
 /// Each costs 38 KiB, as measured.
-pub(crate) const PEER_CONNECTIONS_MAX: usize = 8192;
+pub(crate) const PEER_CONNECTIONS_MAX: usize = 20 * 1024;
 
 /// Maximum total bytes buffered for inbound connections whose handshake has not been accepted yet.
 pub(crate) const INCOMING_BUFFER_TOTAL: u64 = 8 * 1024 * 1024;

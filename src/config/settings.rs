@@ -421,7 +421,7 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "peer.lanes",
-        kind: Kind::Count { min: 1, max: 256, or: Some((0, "4")) },
+        kind: Kind::Count { min: 1, max: 256, or: Some((0, "16")) },
         default: "0",
         doc: "How many shard threads keep their own connection to each peer.",
         more: "A connection costs 38 KiB at each end.",

@@ -83,6 +83,7 @@ impl Bootstrap {
         vitals: &Arc<Vitals>,
         metrics: &Metrics,
         tasks: &TaskGroup,
+        lane_sockets: usize,
     ) -> TransportOptions {
         let config = &self.config;
         let seams = &self.seams;
@@ -101,6 +102,7 @@ impl Bootstrap {
             metrics: metrics.transport.clone(),
             tasks: tasks.clone(),
             lanes: config.peer.lanes,
+            lane_sockets,
             max_mtu: config.peer.max_mtu,
             disable_gso: config.peer.disable_gso,
         }

@@ -7,7 +7,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{ClientConfig, Config, keys};
-use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR};
+use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR, LANE_SOCKETS_MAX};
 
 use super::shards::shards_of;
 
@@ -56,6 +56,15 @@ impl Descriptors {
         let clients = left.saturating_sub(2 * admin + 1) * part / (part + 1);
         let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         Self { clients: count(clients.max(1)), admin: count(admin) }
+    }
+
+    /// Sets aside up to half of the descriptors that no client needs, for the sockets of incoming
+    /// lanes. Returns the number for each shard thread. A single one reads the peer port itself.
+    pub(super) fn take_lane_sockets(&mut self, config: &ClientConfig, shards: usize) -> usize {
+        let spare = self.clients.saturating_sub(config.max_clients) / 2;
+        let each = if shards > 1 { (spare / shards).min(LANE_SOCKETS_MAX) } else { 0 };
+        self.clients -= each * shards;
+        each
     }
 
     /// Returns the client settings with `max_clients` capped to the budget.

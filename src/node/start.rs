@@ -78,7 +78,7 @@ async fn start(
     config: Config,
     seams: Seams,
     Executors { control, gossip, admin, files, scripts, spare_scripts, shards, port }: Executors,
-    descriptors: Descriptors,
+    mut descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
     let mut bootstrap = Bootstrap::load(config, seams)?;
     let (metrics, recorder) = Metrics::new();
@@ -88,7 +88,8 @@ async fn start(
     let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net, &gossip).await?;
     let directory = Arc::new(LateDirectory::default());
     let vitals = Vitals::new(Arc::clone(&bootstrap.seams.clock), &shards);
-    let options = bootstrap.transport(&directory, &vitals, &metrics, &tasks);
+    let lane_sockets = descriptors.take_lane_sockets(&bootstrap.config.client, shards.len());
+    let options = bootstrap.transport(&directory, &vitals, &metrics, &tasks, lane_sockets);
     let transport = bind_peers(&port, options).await?;
     let addresses = bootstrap.addresses(&ports, transport.local_addr()).await?;
     let options = bootstrap.members(&addresses, node_file.clone(), files);

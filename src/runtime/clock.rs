@@ -5,10 +5,13 @@
 //! is the operating system's, or a simulated one with an offset. A node wraps either kind of wall
 //! clock in a [`SteadyClock`].
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::runtime::wake::WakeFilter;
 use crate::types::{Instant, WallMillis};
 
 /// A source of time. Each node has one, shared by all of its parts.
@@ -35,7 +38,7 @@ pub type SharedClock = Arc<dyn Clock>;
 
 /// Returns the current time on the clock that the runtime's timers use.
 #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
-pub(super) fn timer_now() -> tokio::time::Instant {
+pub(crate) fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }
 
@@ -221,6 +224,36 @@ impl Clock for SteadyClock {
 /// Runs `future` with a timeout of `span` on the runtime's clock. Returns `None` on timeout.
 pub async fn within<F: Future>(span: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(span, future).await.ok()
+}
+
+/// A timer for a deadline that is postponed much more often than it is reached. The runtime's timer
+/// moves later only when it fires.
+#[derive(Debug, Default)]
+pub(crate) struct Alarm {
+    sleep: Option<Pin<Box<tokio::time::Sleep>>>,
+    filter: WakeFilter,
+}
+
+impl Alarm {
+    /// Is ready once `deadline` has passed.
+    pub(crate) fn poll_until(
+        &mut self,
+        context: &Context<'_>,
+        deadline: tokio::time::Instant,
+    ) -> Poll<()> {
+        let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+        if deadline < sleep.deadline() {
+            sleep.as_mut().reset(deadline);
+            self.filter.reset();
+        }
+        loop {
+            ready!(self.filter.poll(context, |context| sleep.as_mut().poll(context)));
+            if deadline <= sleep.deadline() {
+                return Poll::Ready(());
+            }
+            sleep.as_mut().reset(deadline);
+        }
+    }
 }
 
 #[cfg(test)]

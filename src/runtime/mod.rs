@@ -3,13 +3,16 @@
 //! - `clock`: monotonic and wall-clock time.
 //! - `beat`: the waits between the runs of periodic tasks.
 //! - `rng`: seedable randomness.
-//! - `net`: TCP and UDP sockets.
+//! - `net`, `quic_socket`: TCP and UDP sockets.
 //! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
+//! - `wake`: cheap polling of futures that rarely progress.
 
 pub(crate) mod beat;
 pub mod clock;
 pub(crate) mod input_file;
 pub mod net;
+pub(crate) mod quic_socket;
 pub mod rng;
 pub mod tasks;
+pub(crate) mod wake;

@@ -15,8 +15,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quinn::Runtime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::quic_socket::{OsQuicSocket, udp_socket};
 
 /// The network that a node uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,7 +107,9 @@ impl Net {
                 let socket = os_udp(address, buffer)?;
                 let reported = socket2::SockRef::from(&socket).recv_buffer_size()?;
                 let receive_buffer = reported / REPORTED_PER_GRANTED;
-                let socket = quinn::TokioRuntime.wrap_udp_socket(socket)?;
+                // Set after the bind, so that a second node on this port still fails to start.
+                socket2::SockRef::from(&socket).set_reuse_port(true)?;
+                let socket = OsQuicSocket::new(socket)?;
                 Ok(QuicSocket { socket, receive_buffer })
             }
             #[cfg(feature = "simulation")]
@@ -162,14 +165,7 @@ pub(crate) fn os_tcp_listener(
 const REPORTED_PER_GRANTED: usize = if cfg!(target_os = "linux") { 2 } else { 1 };
 
 fn os_udp(address: SocketAddr, buffer: usize) -> io::Result<std::net::UdpSocket> {
-    let domain = socket2::Domain::for_address(address);
-    let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, Some(socket2::Protocol::UDP))?;
-    if address.is_ipv6() && address.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
-    }
-    socket.set_recv_buffer_size(buffer)?;
-    socket.set_send_buffer_size(buffer)?;
-    socket.set_nonblocking(true)?;
+    let socket = udp_socket(address, buffer)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
@@ -452,6 +448,8 @@ pub mod simulated {
     use quinn::{AsyncUdpSocket, UdpPoller};
     use turmoil::net::UdpSocket;
 
+    use crate::runtime::quic_socket::AlwaysWritable;
+
     /// A hook's decision about a datagram.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Fate {
@@ -583,15 +581,6 @@ pub mod simulated {
 
         fn may_fragment(&self) -> bool {
             false
-        }
-    }
-
-    #[derive(Debug)]
-    struct AlwaysWritable;
-
-    impl UdpPoller for AlwaysWritable {
-        fn poll_writable(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Poll::Ready(Ok(()))
         }
     }
 }

@@ -166,6 +166,16 @@ async fn named(name: &'static str, future: BoxFuture<'static, ()>) {
     future.await;
 }
 
+/// A task that is aborted when this is dropped.
+#[derive(Debug)]
+pub(crate) struct AbortOnDrop(pub(crate) JoinHandle<()>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 /// The runtime on which a task is spawned.
 #[derive(Clone, Debug)]
 pub enum Executor {

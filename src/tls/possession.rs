@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use quinn::Connection;
+use quinn::crypto::Session;
 use ring::hmac::{HMAC_SHA256, Key};
 
 use crate::types::ClusterName;
@@ -47,26 +47,26 @@ impl Possession {
     }
 
     /// Returns the code for one side of a connection whose handshake is complete.
-    pub(crate) fn prove(&self, connection: &Connection, side: Side) -> Code {
+    pub(crate) fn prove(&self, session: &dyn Session, side: Side) -> Code {
         let mut code = Code::default();
-        let tag = ring::hmac::sign(&self.0, &session_material(connection, side));
+        let tag = ring::hmac::sign(&self.0, &session_material(session, side));
         code.iter_mut().zip(tag.as_ref()).for_each(|(to, from)| *to = *from);
         code
     }
 
     /// Returns whether `code` proves that the remote side, which is `side`, has the secret.
-    pub(crate) fn verify(&self, connection: &Connection, side: Side, code: &Code) -> bool {
-        ring::hmac::verify(&self.0, &session_material(connection, side), code).is_ok()
+    pub(crate) fn verify(&self, session: &dyn Session, side: Side, code: &Code) -> bool {
+        ring::hmac::verify(&self.0, &session_material(session, side), code).is_ok()
     }
 }
 
-fn session_material(connection: &Connection, side: Side) -> [u8; 32] {
+fn session_material(session: &dyn Session, side: Side) -> [u8; 32] {
     let context: &[u8] = match side {
         Side::Dialler => b"dialler",
         Side::Listener => b"listener",
     };
     let mut material = [0; 32];
-    connection
+    session
         .export_keying_material(&mut material, LABEL, context)
         .expect("a session gives 32 bytes once its handshake is done");
     material

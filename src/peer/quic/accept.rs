@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quinn::{Connection, Incoming, RecvStream, SendStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -25,10 +24,12 @@ use crate::types::Instant;
 use crate::types::text::escape_and_truncate;
 
 use super::connections::{Direction, RegisteredConnection};
+use super::driver::{Connection, Driver, Incoming, RecvStream, SendStream};
 use super::endpoint::{close, refusal};
 use super::freshness::Freshness;
 use super::liveness::PeerTimer;
 use super::relay::RelayRequest;
+use super::steering::{LaneSockets, SharedPort};
 use super::stream::{self, ReadError};
 use super::{Context, answer, bulk};
 
@@ -61,10 +62,15 @@ struct Threads {
 
 impl AcceptQueues {
     /// Registers a thread and returns its acceptor.
-    pub(super) fn acceptor(self: &Arc<Self>, context: Arc<Context>) -> Acceptor {
+    pub(super) fn acceptor(self: &Arc<Self>, context: Arc<Context>, port: SharedPort) -> Acceptor {
         let (sender, queue) = mpsc::channel(ACCEPT_QUEUE_MAX);
         self.lock().queues.push(sender);
-        Acceptor { queue, intake: Arc::clone(self), context }
+        Acceptor {
+            queue,
+            intake: Arc::clone(self),
+            context,
+            sockets: LaneSockets::new(port).into(),
+        }
     }
 
     /// Unregisters all threads, which ends their acceptors.
@@ -82,11 +88,11 @@ impl AcceptQueues {
     pub(super) fn hand_over(&self, incoming: Incoming, open: usize) {
         let handshakes = self.handshakes.load(Ordering::Relaxed);
         if open >= PEER_CONNECTIONS_MAX {
-            incoming.refuse();
+            drop(incoming);
         } else if handshakes >= HANDSHAKES_MAX {
             incoming.ignore();
         } else if handshakes >= HANDSHAKES_BEFORE_RETRY && incoming.may_retry() {
-            let _sent_or_dropped = incoming.retry();
+            incoming.retry();
         } else if let Some(thread) = self.next_thread()
             && let Err(error) = thread.try_send(incoming)
         {
@@ -132,13 +138,17 @@ pub(crate) struct Acceptor {
     queue: mpsc::Receiver<Incoming>,
     intake: Arc<AcceptQueues>,
     context: Arc<Context>,
+    sockets: Arc<LaneSockets>,
 }
 
 impl Acceptor {
     /// Serves connections on the current runtime until the transport closes. `serve` answers their
     /// requests on this thread.
     pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
+        let driver = self.context.drivers.current();
         while let Some(incoming) = self.queue.recv().await {
+            let driver = Arc::clone(&driver);
+            let sockets = Arc::clone(&self.sockets);
             let guard = HandshakeGuard::new(&self.intake);
             let context = Arc::clone(&self.context);
             let serve = Arc::clone(&serve);
@@ -147,13 +157,13 @@ impl Acceptor {
                 let address = incoming.remote_address();
                 let began = context.clock.now();
                 let limit = context.stretch(HANDSHAKE_TIMEOUT);
-                let accepted = timeout(limit, handshake(&context, incoming)).await;
+                let accepted = timeout(limit, handshake(&context, &driver, incoming)).await;
                 drop(guard);
                 match accepted {
                     Ok(Ok(accepted)) => {
                         context.metrics.handshakes_ok.increment(1);
                         context.handshake_times.record(began, context.clock.now());
-                        serve_connection(context, accepted, serve).await;
+                        serve_connection(context, accepted, serve, &sockets).await;
                     }
                     Ok(Err(reason)) => {
                         context.metrics.handshakes_refused.increment(1);
@@ -197,12 +207,16 @@ struct AcceptedPeer {
 
 /// Performs the TLS handshake and answers the hello. The error is the cause of the failure, as text
 /// for the log.
-async fn handshake(context: &Arc<Context>, incoming: Incoming) -> Result<AcceptedPeer, String> {
-    let connecting = incoming.accept().map_err(|error| escape_and_truncate(&error))?;
+async fn handshake(
+    context: &Arc<Context>,
+    driver: &Driver,
+    incoming: Incoming,
+) -> Result<AcceptedPeer, String> {
+    let connecting = incoming.accept(driver).map_err(|error| escape_and_truncate(&error))?;
     let reason = |error: quinn::ConnectionError| {
         refusal(&error).unwrap_or_else(|| escape_and_truncate(&error))
     };
-    let connection = connecting.await.map_err(reason)?;
+    let connection = connecting.established().await.map_err(reason)?;
     let (mut send, mut recv) = connection.accept_bi().await.map_err(reason)?;
     let checked = match stream::read_hello(&mut recv).await {
         Ok(bytes) => check_hello(context, &connection, &bytes),
@@ -219,7 +233,8 @@ async fn handshake(context: &Arc<Context>, incoming: Incoming) -> Result<Accepte
     };
     let from = Caller { node: hello.node, generation: hello.generation };
     let registered = context.connections.register(from, Direction::In, connection);
-    let code = context.possession.prove(registered.connection(), Side::Listener);
+    let code =
+        registered.connection().with_session(|it| context.possession.prove(it, Side::Listener));
     let Caller { node, generation } = context.own;
     let ack = HelloAck { protocol, node, generation, code };
     stream::write(&mut send, hello::encode(&ack).into())
@@ -242,13 +257,18 @@ fn check_hello(
     let proved = context.proved_node(connection, hello.node).ok_or(HelloRefusal::Malformed)?;
     let protocol =
         hello.negotiate(context.protocols_for(hello.purpose), &context.cluster, proved)?;
-    if !context.possession.verify(connection, Side::Dialler, &hello.code) {
+    if !connection.with_session(|it| context.possession.verify(it, Side::Dialler, &hello.code)) {
         return Err(HelloRefusal::Secret);
     }
     Ok((hello, protocol))
 }
 
-async fn serve_connection(context: Arc<Context>, accepted: AcceptedPeer, serve: Arc<dyn Serve>) {
+async fn serve_connection(
+    context: Arc<Context>,
+    accepted: AcceptedPeer,
+    serve: Arc<dyn Serve>,
+    sockets: &LaneSockets,
+) {
     let AcceptedPeer { registered, send, recv, from, purpose, protocol } = accepted;
     match purpose {
         Purpose::Relay { to, is_bulk } => {
@@ -257,6 +277,7 @@ async fn serve_connection(context: Arc<Context>, accepted: AcceptedPeer, serve: 
         }
         Purpose::Lane | Purpose::Relayed { is_bulk: false, .. } => {
             let connection = registered.connection();
+            let _socket = sockets.steer(connection.remote_address());
             answer::LaneServer::new(&context, connection, from, serve, protocol)
                 .run(send, recv)
                 .await;

@@ -13,8 +13,6 @@ use std::task::{Context as Polling, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quinn::{Connection, RecvStream, SendStream};
-use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::limits::{
@@ -25,18 +23,17 @@ use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame}
 use crate::peer::{Caller, Serve, ServerAnswer};
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture};
+use crate::runtime::wake::when_woken;
 use crate::types::Instant;
 use crate::types::level::Feature;
 
 use super::Context;
+use super::driver::{Connection, RecvStream, SendStream};
 use super::endpoint::close;
 use super::freshness::{Freshness, Timeliness};
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::roll_call::RollCall;
 use super::stream::{self, ReadError};
-
-/// The minimum free space in the read buffer, so that few reads split a frame.
-const READ_SPACE_MIN: usize = 16 * 1024;
 
 /// The number of requests between two clock reads within one batch.
 const CLOCK_EVERY: usize = 4;
@@ -150,7 +147,7 @@ impl LaneServer {
             biased;
             error = self.read_requests(recv) => error,
             error = self.write_answers(send) => error,
-            error = self.accept_large_requests() => error,
+            error = when_woken(self.accept_large_requests()) => error,
         };
         if let ReadError::Frame(broken) = &error {
             let reason = broken.to_string();
@@ -186,16 +183,12 @@ impl LaneServer {
     }
 
     async fn read_requests(&self, mut recv: RecvStream) -> ReadError {
-        let mut buffer = BytesMut::with_capacity(LANE_READ_BUFFER);
+        let mut buffer = BytesMut::new();
         let mut answers = BytesMut::new();
         let mut roll = None;
         loop {
-            if buffer.capacity() - buffer.len() < READ_SPACE_MIN {
-                buffer.reserve(LANE_READ_BUFFER);
-            }
-            match recv.read_buf(&mut buffer).await {
-                Ok(0) | Err(_) => return ReadError::CutOff,
-                Ok(_) => {}
+            if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
+                return error.into();
             }
             loop {
                 let mut later = Vec::new();
@@ -317,11 +310,10 @@ impl LaneServer {
             self.outbox.take(&mut out);
             if out.is_empty() {
                 self.outbox.filled.notified().await;
-                // Lets deferred answers that are ready now join the batch.
-                tokio::task::yield_now().await;
+
                 continue;
             }
-            if let Err(error) = send.write_all(&out).await {
+            if let Err(error) = send.write(Bytes::copy_from_slice(&out)).await {
                 return error.into();
             }
             out.clear();

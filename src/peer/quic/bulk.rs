@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quinn::{Connection, RecvStream, SendStream, VarInt};
+use quinn::VarInt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -24,6 +24,7 @@ use crate::types::NodeId;
 use super::Context;
 use super::accept::LINGER;
 use super::connections::{Direction, RegisteredConnection};
+use super::driver::{RecvStream, SendStream, StreamError};
 use super::endpoint::{Dialer, Target, close};
 use super::freshness::{Freshness, stamp};
 use super::liveness::PeerTimer;
@@ -66,7 +67,7 @@ pub(super) fn pump(
     let timer = PeerTimer::without_lane(context, peer);
     let pump = async move {
         let connection = registered.connection();
-        tokio::join!(send_all(connection, send, source), receive_all(&timer, recv, sink));
+        tokio::join!(send_all(send, source), receive_all(&timer, recv, sink));
         // Both directions are done. The side that opened the connection closes it first, so the
         // accepting side waits for that, for at most `LINGER`.
         if direction == Direction::In {
@@ -79,18 +80,11 @@ pub(super) fn pump(
 
 /// Sends the messages from `source` until the sending end of that channel is dropped, then finishes
 /// the half and waits until the peer has received everything.
-async fn send_all(
-    connection: &Connection,
-    mut send: SendStream,
-    mut source: mpsc::Receiver<BulkMessage>,
-) {
-    let stopped = send.stopped();
-    tokio::pin!(stopped);
+async fn send_all(mut send: SendStream, mut source: mpsc::Receiver<BulkMessage>) {
     loop {
         let message = tokio::select! {
             biased;
-            _ = connection.closed() => return,
-            _ = &mut stopped => return,
+            _ = send.stopped() => return,
             message = source.recv() => message,
         };
         let Some(message) = message else { break };
@@ -102,13 +96,12 @@ async fn send_all(
         }
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes();
         let head = [length, stamp(read_at).to_le_bytes()].concat();
-        if send.write_all_chunks(&mut [head.into(), bytes]).await.is_err() {
+        if send.write(head.into()).await.is_err() || send.write(bytes).await.is_err() {
             return;
         }
     }
-    if send.finish().is_ok() {
-        let _arrived_or_cut_off = stopped.await;
-    }
+    send.finish();
+    let _arrived_or_cut_off = send.stopped().await;
 }
 
 /// Forwards received messages until the peer finishes or aborts its half. Aborts the stream on a
@@ -120,7 +113,7 @@ async fn receive_all(timer: &PeerTimer, mut recv: RecvStream, sink: mpsc::Sender
         let message = tokio::select! {
             biased;
             () = sink.closed() => {
-                let _already_closed = recv.stop(ABORTED);
+                recv.stop(ABORTED);
                 return;
             }
             message = read_message(timer, &mut recv) => message,
@@ -128,7 +121,7 @@ async fn receive_all(timer: &PeerTimer, mut recv: RecvStream, sink: mpsc::Sender
         let message = match message {
             Ok(Some((sent, _))) if !freshness.is_fresh(context.clock.now(), sent) => {
                 context.metrics.stale.increment(1);
-                let _already_closed = recv.stop(ABORTED);
+                recv.stop(ABORTED);
                 Err(CallError::Lost)
             }
             Ok(Some((_, message))) => Ok(message),
@@ -151,7 +144,7 @@ async fn read_message(
     let mut head = [0; HEAD_LEN];
     match recv.read_exact(&mut head).await {
         Ok(()) => {}
-        Err(quinn::ReadExactError::FinishedEarly(0)) => return Ok(None),
+        Err(StreamError::Ended) => return Ok(None),
         Err(error) => return Err(error.into()),
     }
     let [a, b, c, d, sent @ ..] = head;

@@ -6,12 +6,13 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quinn::{Connection, ConnectionStats, VarInt};
+use quinn::{ConnectionStats, VarInt};
 use tokio::sync::Notify;
 
 use crate::peer::Caller;
 use crate::types::{Generation, Instant, NodeId};
 
+use super::driver::Connection;
 use super::endpoint::close;
 use super::silence::SilenceDetector;
 

@@ -6,10 +6,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quinn::crypto::Session;
 use quinn::{
-    ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout,
-    MtuDiscoveryConfig, RecvStream, SendStream, ServerConfig, TimeSource, TokioRuntime,
-    TransportConfig, ValidationTokenConfig, VarInt,
+    ClientConfig, ConnectionError, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
+    TimeSource, TransportConfig, ValidationTokenConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use tokio::sync::Semaphore;
@@ -29,9 +29,10 @@ use crate::types::NodeId;
 use crate::types::text::escape_and_truncate;
 
 use super::connections::{Direction, RegisteredConnection};
+use super::driver::{Connection, Driver, Endpoint, RecvStream, SendStream};
 use super::handshake_times::TIMEOUT_MAX;
 use super::stream::{self, ReadError};
-use super::{Context, TransportError, TransportOptions};
+use super::{Context, TransportError, TransportOptions, congestion};
 
 /// The largest path MTU in use. With segmentation offload, one system call sends up to ten packets.
 /// If their total exceeds 65,507 bytes, the kernel rejects the call and all its packets are
@@ -124,6 +125,7 @@ pub(super) fn transport_config(
         .send_window(u64::from(CONNECTION_WINDOW))
         .datagram_receive_buffer_size(None)
         .enable_segmentation_offload(!options.disable_gso);
+    congestion::configure(&mut config);
     let mut discovery = MtuDiscoveryConfig::default();
     let ceiling = payload_ceiling(options.max_mtu)?;
     discovery.upper_bound(ceiling);
@@ -223,9 +225,7 @@ pub(super) fn bind_server(
     );
     let socket = options.net.bind_quic(options.listen, UDP_BUFFER).map_err(failed)?;
     let receive_buffer = socket.receive_buffer;
-    let runtime = Arc::new(TokioRuntime);
-    let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket.socket, runtime)
-        .map_err(failed)?;
+    let endpoint = Endpoint::new(config, Some(server), socket.socket);
     Ok(BoundEndpoint { endpoint, receive_buffer })
 }
 
@@ -257,6 +257,7 @@ impl OutgoingConnection {
 /// A client endpoint, which runs on the thread that created it.
 pub(super) struct Dialer {
     endpoint: Endpoint,
+    driver: Arc<Driver>,
     pub(super) context: Arc<Context>,
     /// The thread of the endpoint, which also runs its lanes.
     pub(super) executor: Executor,
@@ -274,10 +275,9 @@ impl Dialer {
         );
         let address = outgoing_address(context.listen);
         let socket = context.net.bind_quic(address, UDP_BUFFER)?.socket;
-        let runtime = Arc::new(TokioRuntime);
-        let endpoint = Endpoint::new_with_abstract_socket(config, None, socket, runtime)?;
         Ok(Self {
-            endpoint,
+            endpoint: Endpoint::new(config, None, socket),
+            driver: context.drivers.current(),
             context,
             executor: Executor::current(),
             lane_dials: Semaphore::new(LANE_DIALS_MAX),
@@ -363,9 +363,9 @@ impl Dialer {
         }
         let connecting = self
             .endpoint
-            .connect_with(config, address, &name)
+            .connect(&self.driver, config, address, &name)
             .map_err(|error| CallError::Unreachable(error.to_string()))?;
-        let connection = connecting.await.map_err(|error| unconnected(&error))?;
+        let connection = connecting.established().await.map_err(|error| unconnected(&error))?;
         let (mut send, mut recv) =
             connection.open_bi().await.map_err(|error| unconnected(&error))?;
         let protocols = self.context.protocols_for(purpose);
@@ -375,7 +375,7 @@ impl Dialer {
             node: own.node,
             generation: own.generation,
             purpose,
-            code: self.context.possession.prove(&connection, Side::Dialler),
+            code: connection.with_session(|it| self.context.possession.prove(it, Side::Dialler)),
         };
         let lost = |error| match error {
             ReadError::Connection(error) => unconnected(&error),
@@ -388,7 +388,9 @@ impl Dialer {
             let error = format!("peer answers in protocol {} that was not offered", ack.protocol);
             return Err(CallError::Incompatible(error));
         }
-        if !self.context.possession.verify(&connection, Side::Listener, &ack.code) {
+        if !connection
+            .with_session(|it| self.context.possession.verify(it, Side::Listener, &ack.code))
+        {
             return Err(CallError::Refused(hello::HelloRefusal::Secret.to_string()));
         }
         if self.context.proved_node(&connection, ack.node) != Some(ack.node) {
@@ -429,7 +431,7 @@ impl Context {
     /// Returns the node id that the peer's certificate proves, or `claimed` if certificates name no
     /// nodes. Returns `None` if the peer does not belong to this cluster.
     pub(super) fn proved_node(&self, connection: &Connection, claimed: NodeId) -> Option<NodeId> {
-        let identity = connection.peer_identity()?;
+        let identity = connection.with_session(Session::peer_identity)?;
         let chain = identity.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().ok()?;
         self.proof.node(chain.first()?, &self.cluster, claimed)
     }

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quinn::{Connection, RecvStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -25,6 +24,7 @@ pub(super) use crate::peer::vitals::SIGN_HOLDS;
 use crate::types::{Instant, NodeId};
 
 use super::Context;
+use super::driver::{Connection, RecvStream};
 
 /// How long before a timeout its check begins.
 pub(super) const CHECK_LEAD: Duration = Duration::from_millis(150);
@@ -96,7 +96,7 @@ impl LivenessCheck {
         if is_due {
             self.next_probe = now + PROBE_INTERVAL;
             // QUIC itself retransmits an echo that is unanswered.
-            let has_ended = |echo: &mut RecvStream| echo.read(&mut [0]).now_or_never().is_some();
+            let has_ended = |echo: &mut RecvStream| echo.read_to_end(0).now_or_never().is_some();
             if self.echo.as_mut().is_none_or(has_ended) {
                 self.echo = connection.and_then(|it| open_echo(it).now_or_never()?);
             }
@@ -113,7 +113,7 @@ impl LivenessCheck {
 pub(super) async fn open_echo(connection: &Connection) -> Option<RecvStream> {
     let (mut send, recv) = connection.open_bi().await.ok()?;
     send.set_priority(URGENT).ok()?;
-    send.finish().ok()?;
+    send.finish();
     Some(recv)
 }
 

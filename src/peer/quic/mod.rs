@@ -20,6 +20,7 @@
 //!
 //! The files, in reading order:
 //!
+//! - `driver`, `congestion`, `steering`: QUIC connections, and the sockets that carry them.
 //! - `endpoint`, `connections`: configuration and dialling, and the table of open connections.
 //! - `silence`: the detection of connections whose peer acknowledges nothing.
 //! - `handshake_times`: the timeouts of handshakes under overload.
@@ -56,7 +57,9 @@ use crate::types::{ClusterName, NodeId, WallMillis};
 mod accept;
 mod answer;
 mod bulk;
+mod congestion;
 mod connections;
+mod driver;
 mod endpoint;
 mod freshness;
 mod handshake_times;
@@ -67,6 +70,7 @@ mod pool;
 mod relay;
 mod roll_call;
 mod silence;
+mod steering;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -74,12 +78,14 @@ mod tests;
 use accept::AcceptQueues;
 pub(crate) use accept::Acceptor;
 use connections::Connections;
+use driver::Drivers;
 use endpoint::close;
 use handshake_times::HandshakeTimes;
 use pool::Pool;
+use steering::SharedPort;
 
-/// The default number of threads that dial each peer.
-const LANES_DEFAULT: usize = 4;
+/// The default limit of the shard threads that dial each peer.
+const LANES_DEFAULT: usize = 16;
 
 /// The interval at which connection metrics are collected.
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
@@ -116,9 +122,11 @@ pub(crate) struct TransportOptions {
     pub metrics: TransportMetrics,
     /// The group in which the transport's tasks run.
     pub tasks: TaskGroup,
-    /// The number of threads that dial each peer (`peer.lanes`); 0 means 4. Any further threads use
-    /// the lanes of those threads.
+    /// The number of threads that dial each peer (`peer.lanes`); 0 means 16. Any further threads
+    /// use the lanes of those threads.
     pub lanes: usize,
+    /// The number of each thread's incoming lanes that may have a socket of their own.
+    pub lane_sockets: usize,
     /// `peer.max_mtu`: the ceiling of MTU discovery, from 1200 to 6500; 0 if no ceiling is
     /// configured.
     pub max_mtu: u16,
@@ -192,6 +200,7 @@ struct Context {
     /// Creates and verifies the proofs that a node knows the cluster secret.
     possession: Possession,
     connections: Connections,
+    drivers: Drivers,
     handshake_times: HandshakeTimes,
     vitals: Arc<Vitals>,
     relay_dials: Semaphore,
@@ -209,7 +218,7 @@ impl Context {
 /// A node's QUIC transport: its peer port, and the lanes of its threads.
 pub(crate) struct Transport {
     context: Arc<Context>,
-    server: quinn::Endpoint,
+    port: SharedPort,
     /// The configuration for incoming connections.
     server_config: quinn::ServerConfig,
     certificate_end: Mutex<Option<WallMillis>>,
@@ -218,7 +227,7 @@ pub(crate) struct Transport {
     lanes: usize,
     /// Notified each time [`Transport::run`] has collected metrics.
     observed: Notify,
-    /// The pools, by thread index modulo the number of lanes.
+    /// The pools, by the index of the thread that owns each.
     pools: Mutex<Vec<(usize, Arc<Pool>)>>,
 }
 
@@ -259,6 +268,7 @@ impl Transport {
             proof: credentials.proof(),
             possession,
             connections: Connections::default(),
+            drivers: Drivers::default(),
             handshake_times: HandshakeTimes::default(),
             vitals: options.vitals,
             relay_dials: Semaphore::new(relay::RELAY_DIALS_MAX),
@@ -267,7 +277,7 @@ impl Transport {
         let lanes = if options.lanes == 0 { LANES_DEFAULT } else { options.lanes };
         Ok(Self {
             context,
-            server: bound.endpoint,
+            port: SharedPort { endpoint: bound.endpoint, lane_sockets: options.lane_sockets },
             server_config,
             certificate_end: Mutex::new(credentials.end()),
             local_address,
@@ -286,7 +296,7 @@ impl Transport {
         let client = endpoint::client_config(credentials, clock, &server_config.transport)?;
         server_config.crypto = Arc::new(tls::quic_server(credentials, clock)?);
         self.context.client.store(Arc::new(client));
-        self.server.set_server_config(Some(server_config));
+        self.port.endpoint.set_server_config(server_config);
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner) = credentials.end();
         Ok(())
     }
@@ -307,10 +317,11 @@ impl Transport {
         self.local_address
     }
 
-    /// Returns the pool through which a shard thread calls its peers. Must be called on that
-    /// thread's runtime. Threads beyond the number of lanes share the pool of an earlier thread.
+    /// Returns the pool through which a thread calls its peers. Must be called on that thread's
+    /// runtime. Thread 0 is the control thread. Shard threads beyond the number of lanes share the
+    /// pool of an earlier shard thread.
     pub(crate) fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
-        let index = thread % self.lanes;
+        let index = thread.checked_sub(1).map_or(0, |shard| shard % self.lanes + 1);
         let mut pools = self.lock();
         if let Some((_, pool)) = pools.iter().find(|(known, _)| *known == index) {
             return Ok(Arc::clone(pool) as Arc<dyn Peers>);
@@ -325,7 +336,7 @@ impl Transport {
     /// Returns an acceptor for one thread's share of the incoming connections. Run it on that
     /// thread.
     pub(crate) fn acceptor(&self) -> Acceptor {
-        self.intake.acceptor(Arc::clone(&self.context))
+        self.intake.acceptor(Arc::clone(&self.context), self.port.clone())
     }
 
     /// Accepts connections and distributes them round-robin to the acceptors, until the transport
@@ -341,8 +352,8 @@ impl Transport {
                     self.observe();
                     observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
                 }
-                incoming = self.server.accept() => match incoming {
-                    Some(incoming) => self.intake.hand_over(incoming, self.server.open_connections()),
+                incoming = self.port.endpoint.accept() => match incoming {
+                    Some(incoming) => self.intake.hand_over(incoming, self.port.endpoint.open_connections()),
                     None => return,
                 },
             }
@@ -407,8 +418,9 @@ impl Transport {
         for (_, pool) in pools {
             pool.close();
         }
-        self.server.close(close::STOPPING, b"node stops");
-        let _notified_or_late = tokio::time::timeout(CLOSE_GRACE, self.server.wait_idle()).await;
+        self.port.endpoint.close(close::STOPPING, b"node stops");
+        let _notified_or_late =
+            tokio::time::timeout(CLOSE_GRACE, self.port.endpoint.wait_idle()).await;
     }
 
     /// Updates the metrics, and closes the connections on which the peer has stopped acknowledging

@@ -8,15 +8,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{Connection, RecvStream, SendStream};
+use bytes::BytesMut;
 use tokio::time::timeout;
 
+use crate::limits::LANE_READ_BUFFER;
 use crate::peer::wire::hello::Purpose;
 use crate::peer::{CallError, Caller};
 use crate::runtime::tasks;
 use crate::types::NodeId;
 
 use super::Context;
+use super::driver::{Connection, RecvStream, SendStream, StreamError};
 use super::endpoint::{DIAL_TIMEOUT, Dialer, OutgoingConnection, Target, close};
 use super::liveness::{PeerTimer, URGENT};
 
@@ -104,7 +106,7 @@ impl RelayRequest<'_> {
         };
         let purpose = Purpose::Relayed { node, generation, is_bulk };
         if let Some(target) = dialer.dial_member(to, purpose).await
-            && send.write_all(&[REACHED]).await.is_ok()
+            && send.write(vec![REACHED].into()).await.is_ok()
         {
             let onward = target.connection().clone();
             copy(recv, target.send, URGENT);
@@ -140,7 +142,16 @@ async fn copy_streams(from: &Connection, to: &Connection) -> Result<(), quinn::C
 fn copy(mut recv: RecvStream, mut send: SendStream, priority: i32) {
     tasks::spawn("relay", async move {
         let _may_have_ended = send.set_priority(priority);
-        if tokio::io::copy(&mut recv, &mut send).await.is_err() {
+        let mut buffer = BytesMut::new();
+        let error = loop {
+            if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
+                break error;
+            }
+            if let Err(error) = send.write(buffer.split().freeze()).await {
+                break error;
+            }
+        };
+        if !matches!(error, StreamError::Ended) {
             let _may_have_ended = send.reset(close::DONE);
         }
     });

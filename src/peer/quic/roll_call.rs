@@ -12,13 +12,12 @@
 
 use std::time::Duration;
 
-use quinn::Connection;
-
 use crate::limits::LANE_IN_FLIGHT_MAX;
 use crate::peer::wire::frame::FrameHeader;
 use crate::runtime::clock::Clock;
 use crate::types::Instant;
 
+use super::driver::Connection;
 use super::liveness::{SIGN_HOLDS, open_echo};
 
 /// How long an answer holds that was itself delayed by load.

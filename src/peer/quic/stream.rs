@@ -9,9 +9,10 @@
 
 use std::time::Duration;
 
+use super::driver::{RecvStream, SendStream, StreamError};
 use super::liveness::PeerTimer;
 use bytes::{Bytes, BytesMut};
-use quinn::{ConnectionError, ReadExactError, RecvStream, SendStream, WriteError};
+use quinn::ConnectionError;
 use thiserror::Error;
 
 use crate::limits::{CALL_PAYLOAD_MAX, TRANSFER_STALL};
@@ -21,7 +22,7 @@ use crate::peer::wire::hello::{self, HelloRefusal};
 use crate::runtime::tasks::requeue;
 use crate::types::text::escape_and_truncate;
 
-/// The maximum size of one read from a stream.
+/// The maximum size of one write to a stream.
 const CHUNK: usize = 64 * 1024;
 
 /// An error in reading or writing a whole message.
@@ -47,36 +48,18 @@ pub(super) enum ReadError {
     Hello(#[from] HelloRefusal),
 }
 
-impl From<quinn::ReadError> for ReadError {
-    fn from(error: quinn::ReadError) -> Self {
+impl From<StreamError> for ReadError {
+    fn from(error: StreamError) -> Self {
         match error {
-            quinn::ReadError::ConnectionLost(error) => Self::Connection(error),
-            _ => Self::CutOff,
-        }
-    }
-}
-
-impl From<ReadExactError> for ReadError {
-    fn from(error: ReadExactError) -> Self {
-        match error {
-            ReadExactError::ReadError(error) => error.into(),
-            ReadExactError::FinishedEarly(_) => Self::CutOff,
-        }
-    }
-}
-
-impl From<WriteError> for ReadError {
-    fn from(error: WriteError) -> Self {
-        match error {
-            WriteError::ConnectionLost(error) => Self::Connection(error),
-            _ => Self::CutOff,
+            StreamError::Connection(error) => Self::Connection(error),
+            StreamError::CutOff | StreamError::Ended => Self::CutOff,
         }
     }
 }
 
 /// Writes all of `bytes`.
 pub(super) async fn write(send: &mut SendStream, bytes: Bytes) -> Result<(), ReadError> {
-    Ok(send.write_chunk(bytes).await?)
+    Ok(send.write(bytes).await?)
 }
 
 /// Reads one handshake message: a hello or its acknowledgement. Returns it without its length
@@ -101,12 +84,8 @@ pub(super) async fn read_payload(
         if missing == 0 {
             return Ok(payload.freeze());
         }
-        let chunk = timer.within(TRANSFER_STALL, recv.read_chunk(missing.min(CHUNK), true));
-        let chunk = chunk.await.ok_or(ReadError::Stalled)??.ok_or(ReadError::CutOff)?;
-        if chunk.bytes.len() == length {
-            return Ok(chunk.bytes);
-        }
-        payload.extend_from_slice(&chunk.bytes);
+        let read = timer.within(TRANSFER_STALL, recv.read(&mut payload, missing));
+        read.await.ok_or(ReadError::Stalled)??;
     }
 }
 
@@ -134,9 +113,9 @@ pub(super) async fn write_frame(
         let _turn = timer.write_turn.acquire().await;
         requeue().await;
 
-        timer.within(TRANSFER_STALL, send.write_chunk(piece)).await.ok_or(ReadError::Stalled)??;
+        timer.within(TRANSFER_STALL, send.write(piece)).await.ok_or(ReadError::Stalled)??;
     }
-    let _already_ended = send.finish();
+    send.finish();
     Ok(())
 }
 

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use quinn::{Connection, RecvStream};
-
 use crate::peer::CallError;
+use crate::peer::quic::driver::{Connection, RecvStream};
 use crate::peer::quic::freshness::stamp;
 use crate::peer::quic::liveness::PeerTimer;
 use crate::peer::quic::stream::{self, ReadError};

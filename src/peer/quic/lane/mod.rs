@@ -24,8 +24,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quinn::{Connection, RecvStream, SendStream};
-use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::limits::{
@@ -36,9 +34,11 @@ use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame}
 use crate::peer::wire::hello::Purpose;
 use crate::peer::{Call, CallError};
 use crate::runtime::clock::sleep_until;
+use crate::runtime::wake::when_woken;
 use crate::types::{Instant, NodeId};
 
 use super::Context;
+use super::driver::{Connection, RecvStream, SendStream};
 use super::endpoint::{Dialer, OutgoingConnection, close};
 use super::freshness::stamp;
 use super::in_flight::{InFlight, Waiter};
@@ -60,9 +60,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The extra budget that a call gets for each call pending before it. A busy peer answers late, but
 /// must not be treated as unresponsive.
 pub(super) const BUDGET_PER_PENDING_CALL: Duration = Duration::from_micros(50);
-
-/// The minimum free space in the read buffer, so that few reads split a frame.
-const READ_SPACE_MIN: usize = 16 * 1024;
 
 /// The maximum number of yields while collecting calls for one packet.
 const GATHER_TURNS: usize = 8;
@@ -263,8 +260,8 @@ impl Lane {
         let mut ended = AbortGuard { lane: &self, armed: true };
         tokio::select! {
             biased;
-            () = self.context.closed.opened() => {}
-            () = self.sweep() => {}
+            () = when_woken(self.context.closed.opened()) => {}
+            () = when_woken(self.sweep()) => {}
             () = self.connect() => ended.armed = false,
         }
     }
@@ -378,8 +375,8 @@ impl Lane {
             biased;
             error = &mut receiving => Err(error),
             flushed = self.write_calls(&connection, &mut send) => flushed,
-            error = Box::pin(self.watch_route(&connection, relay)) => Err(error),
-            () = self.idle_timeout() => Err(ReadError::CutOff),
+            error = when_woken(Box::pin(self.watch_route(&connection, relay))) => Err(error),
+            () = when_woken(self.idle_timeout()) => Err(ReadError::CutOff),
         };
         if let Err(error) = ended {
             tracing::debug!(node = %self.node, %error, "lane ended");
@@ -404,21 +401,17 @@ impl Lane {
         tokio::select! {
             biased;
             error = self.read_answers(recv) => error,
-            error = self.accept_large_answers(&connection) => error,
-            error = self.answer_roll_calls(&connection) => error,
+            error = when_woken(self.accept_large_answers(&connection)) => error,
+            error = when_woken(self.answer_roll_calls(&connection)) => error,
         }
     }
 
     async fn read_answers(&self, mut recv: RecvStream) -> ReadError {
-        let mut buffer = BytesMut::with_capacity(LANE_READ_BUFFER);
+        let mut buffer = BytesMut::new();
         let mut answers: Vec<(u64, Bytes)> = Vec::new();
         loop {
-            if buffer.capacity() - buffer.len() < READ_SPACE_MIN {
-                buffer.reserve(LANE_READ_BUFFER);
-            }
-            match recv.read_buf(&mut buffer).await {
-                Ok(0) | Err(_) => return ReadError::CutOff,
-                Ok(_) => {}
+            if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
+                return error.into();
             }
             loop {
                 match FrameHeader::decode(&buffer, LANE_PAYLOAD_MAX) {
@@ -471,7 +464,7 @@ impl Lane {
                 // looks for unacknowledged packets, cannot tell whether the peer is still there.
                 // The write therefore needs its own timeout.
                 timer
-                    .within(REQUEST_STALE, send.write_all(&out))
+                    .within(REQUEST_STALE, send.write(Bytes::copy_from_slice(&out)))
                     .await
                     .ok_or(ReadError::Stalled)??;
                 out.clear();
@@ -480,8 +473,11 @@ impl Lane {
     }
 
     /// Yields while other tasks keep adding calls to the next packet. Sending a packet costs as
-    /// much CPU time as several commands. If no other task adds a call, this yields only once.
+    /// much CPU time as several commands. The only call of a lane does not wait.
     async fn gather(&self) {
+        if self.lock().pending() <= 1 {
+            return;
+        }
         let mut calls = 1;
         for _ in 0..GATHER_TURNS {
             tokio::task::yield_now().await;

@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quinn::{Connection, SendStream};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::peer::quic::driver::{Connection, SendStream};
 use crate::peer::quic::endpoint::OutgoingConnection;
 use crate::peer::quic::freshness::stamp;
 use crate::peer::quic::liveness::{SIGN_HOLDS, answers_echoes};
@@ -94,7 +94,7 @@ impl Lane {
         self.earlier_deadline.notify_one();
         let mut frame = BytesMut::new();
         FrameHeader::request(id, SIGN_HOLDS, stamp(now), 0).encode(&mut frame);
-        matches!(timeout(SIGN_HOLDS, send.write_all(&frame)).await, Ok(Ok(())))
+        matches!(timeout(SIGN_HOLDS, send.write(frame.freeze())).await, Ok(Ok(())))
             && matches!(answer.await, Ok(Ok(_)))
     }
 }

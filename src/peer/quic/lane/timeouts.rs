@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use quinn::Connection;
-
 use crate::peer::CallError;
+use crate::peer::quic::driver::Connection;
 use crate::peer::quic::freshness::stamp;
 use crate::peer::quic::liveness::{CHECK_LEAD, LivenessCheck, SIGN_HOLDS, URGENT};
 use crate::peer::quic::roll_call::encode_answer;
@@ -90,7 +89,7 @@ impl Lane {
                 encode_answer(stamp(now), state.in_flight.ids().filter(|_| waits))
             };
             if send.set_priority(URGENT).is_ok() {
-                let _peer_may_not_need_it = send.write_all(&answer).await;
+                let _peer_may_not_need_it = send.write(answer.into()).await;
             }
         }
     }

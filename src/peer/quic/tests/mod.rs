@@ -163,6 +163,7 @@ fn options(node: NodeId, generation: u64, directory: &Arc<Addresses>) -> Transpo
         metrics: TransportMetrics::unregistered(),
         tasks: TaskGroup::new(),
         lanes: 0,
+        lane_sockets: 0,
         max_mtu: 0,
         disable_gso: false,
     }
@@ -614,7 +615,8 @@ async fn garbage_on_the_port_is_harmless() {
 #[tokio::test]
 async fn connections_are_handed_to_the_threads_in_turn() {
     let directory = Arc::new(Addresses::default());
-    let peer = Arc::new(Transport::bind(options(PEER, 1, &directory)).unwrap());
+    let steered = TransportOptions { lane_sockets: 1, ..options(PEER, 1, &directory) };
+    let peer = Arc::new(Transport::bind(steered).unwrap());
     directory.set(PEER, peer.local_addr());
     let running = Arc::clone(&peer);
     tasks::spawn("accept loop", async move { running.run().await });
@@ -626,7 +628,7 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     let mut options = options(CALLER, 1, &directory);
     options.lanes = 2;
     let caller = Transport::bind(options).unwrap();
-    for thread in [0, 1, 0, 2, 3] {
+    for thread in [1, 2, 1, 3, 4] {
         let call = caller.peers(thread).unwrap().call(PEER, Bytes::from_static(b"e"), LONG_BUDGET);
         call.await.unwrap();
     }
@@ -634,6 +636,9 @@ async fn connections_are_handed_to_the_threads_in_turn() {
     for (thread, count) in threads.iter().zip([3, 2]) {
         assert_eq!(thread.seen.lock().unwrap().len(), count);
     }
+    let twin =
+        TransportOptions { listen: peer.local_addr(), ..self::options(STRANGER, 1, &directory) };
+    assert!(matches!(Transport::bind(twin), Err(TransportError::Bind { .. })), "the port is taken");
     peer.close().await;
 }
 

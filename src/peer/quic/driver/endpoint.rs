@@ -1,0 +1,204 @@
+//! The handle of a port: dialling, accepting and closing.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use quinn::AsyncUdpSocket;
+use quinn_proto::{
+    ClientConfig, ConnectError, ConnectionError, ConnectionHandle, EndpointConfig, EndpointEvent,
+    ServerConfig, VarInt,
+};
+use tokio::sync::Notify;
+
+use crate::runtime::clock::timer_now;
+use crate::runtime::tasks::{AbortOnDrop, lock};
+
+use super::connection::Connection;
+use super::reader;
+use super::router::{Router, Routes};
+use super::task::Driver;
+
+/// A UDP port with its QUIC connections.
+#[derive(Clone)]
+pub(crate) struct Endpoint(Arc<Router>);
+
+impl Endpoint {
+    /// Creates an endpoint whose socket the current thread reads.
+    pub(crate) fn new(
+        config: EndpointConfig,
+        server: Option<ServerConfig>,
+        socket: Arc<dyn AsyncUdpSocket>,
+    ) -> Self {
+        let probes_mtu = !socket.may_fragment();
+        let routes = Mutex::new(Routes {
+            protocol: quinn_proto::Endpoint::new(
+                config.into(),
+                server.map(Arc::new),
+                probes_mtu,
+                None,
+            ),
+            connections: BTreeMap::new(),
+            incoming: VecDeque::new(),
+            is_closed: false,
+            reader: None,
+        });
+        let endpoint =
+            Self(Arc::new(Router { socket: Arc::clone(&socket), routes, changed: Notify::new() }));
+        lock(&endpoint.0.routes).reader = Some(endpoint.read_from(socket));
+        endpoint
+    }
+
+    /// Reads a socket of this port on the current thread, until the result is dropped.
+    pub(crate) fn read_from(&self, socket: Arc<dyn AsyncUdpSocket>) -> AbortOnDrop {
+        reader::start(socket, &self.0)
+    }
+
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.socket.local_addr()
+    }
+
+    pub(crate) fn set_server_config(&self, config: ServerConfig) {
+        lock(&self.0.routes).protocol.set_server_config(Some(config.into()));
+    }
+
+    pub(crate) fn open_connections(&self) -> usize {
+        lock(&self.0.routes).connections.len()
+    }
+
+    /// Starts the handshake with the server `name`.
+    pub(crate) fn connect(
+        &self,
+        driver: &Driver,
+        config: ClientConfig,
+        address: SocketAddr,
+        name: &str,
+    ) -> Result<Connection, ConnectError> {
+        let address = match (address, self.local_addr()) {
+            (SocketAddr::V4(to), Ok(SocketAddr::V6(_))) => {
+                (to.ip().to_ipv6_mapped(), to.port()).into()
+            }
+            (SocketAddr::V6(_), Ok(SocketAddr::V4(_))) => {
+                return Err(ConnectError::InvalidRemoteAddress(address));
+            }
+            _ => address,
+        };
+        let mut routes = lock(&self.0.routes);
+        let started = routes.protocol.connect(timer_now().into_std(), config, address, name)?;
+        self.add(&mut routes, driver, started).ok_or(ConnectError::EndpointStopping)
+    }
+
+    fn add(
+        &self,
+        routes: &mut Routes,
+        driver: &Driver,
+        (handle, protocol): (ConnectionHandle, quinn_proto::Connection),
+    ) -> Option<Connection> {
+        if !routes.is_closed
+            && let Some(state) = driver.adopt(&self.0, handle, protocol)
+        {
+            routes.connections.insert(handle, Arc::clone(&state));
+            return Some(Connection::new(state));
+        }
+        routes.protocol.handle_event(handle, EndpointEvent::drained());
+        None
+    }
+
+    async fn until(&self, condition: impl Fn(&Routes) -> bool) {
+        loop {
+            let changed = self.0.changed.notified();
+            if condition(&lock(&self.0.routes)) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns the next attempt to connect; `None` once the endpoint is closed. Only one task may
+    /// call this.
+    pub(crate) async fn accept(&self) -> Option<Incoming> {
+        self.until(|routes| routes.is_closed || !routes.incoming.is_empty()).await;
+        let attempt = lock(&self.0.routes).incoming.pop_front()?;
+        let address = attempt.remote_address();
+        Some(Incoming { attempt: Some(Box::new(attempt)), address, endpoint: self.clone() })
+    }
+
+    /// Closes all connections, and refuses new ones.
+    pub(crate) fn close(&self, code: VarInt, reason: &[u8]) {
+        let mut routes = lock(&self.0.routes);
+        routes.is_closed = true;
+        let connections: Vec<_> = routes.connections.values().cloned().collect();
+        drop(routes);
+        self.0.changed.notify_waiters();
+        for connection in connections {
+            lock(&connection).close(code, reason);
+        }
+    }
+
+    /// Waits until all connections have ended.
+    pub(crate) async fn wait_idle(&self) {
+        self.until(|routes| routes.connections.is_empty()).await;
+    }
+}
+
+/// An attempt to connect. Dropping it refuses the connection.
+pub(crate) struct Incoming {
+    attempt: Option<Box<quinn_proto::Incoming>>,
+    address: SocketAddr,
+    endpoint: Endpoint,
+}
+
+impl Incoming {
+    pub(crate) const fn remote_address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Starts the handshake.
+    pub(crate) fn accept(mut self, driver: &Driver) -> Result<Connection, ConnectionError> {
+        let attempt = self.attempt.take().ok_or(ConnectionError::LocallyClosed)?;
+        let router = &self.endpoint.0;
+        let mut routes = lock(&router.routes);
+        let mut response = Vec::new();
+        let accepted =
+            routes.protocol.accept(*attempt, timer_now().into_std(), &mut response, None);
+        let started = accepted.map_err(|error| {
+            error.response.inspect(|refusal| router.respond(refusal, &response));
+            error.cause
+        })?;
+        self.endpoint.add(&mut routes, driver, started).ok_or(ConnectionError::LocallyClosed)
+    }
+
+    /// Returns whether the dialler has not yet been asked to prove its address.
+    pub(crate) fn may_retry(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.may_retry())
+    }
+
+    /// Asks the dialler to prove its address.
+    pub(crate) fn retry(mut self) {
+        let Some(attempt) = self.attempt.take() else { return };
+        let mut response = Vec::new();
+        let retry = lock(&self.endpoint.0.routes).protocol.retry(*attempt, &mut response);
+        match retry {
+            Ok(retry) => self.endpoint.0.respond(&retry, &response),
+            Err(error) => self.attempt = Some(Box::new(error.into_incoming())),
+        }
+    }
+
+    /// Sends no answer, so that the dialler tries again.
+    pub(crate) fn ignore(mut self) {
+        if let Some(attempt) = self.attempt.take() {
+            lock(&self.endpoint.0.routes).protocol.ignore(*attempt);
+        }
+    }
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        if let Some(attempt) = self.attempt.take() {
+            let mut response = Vec::new();
+            let refusal = lock(&self.endpoint.0.routes).protocol.refuse(*attempt, &mut response);
+            self.endpoint.0.respond(&refusal, &response);
+        }
+    }
+}

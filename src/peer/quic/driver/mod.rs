@@ -1,0 +1,28 @@
+//! Runs QUIC connections on `quinn-proto`, the state machine below quinn's async API.
+//!
+//! ```text
+//!  socket ─► reader ─► Endpoint ─► Connection ─► wakes the tasks that read its streams
+//!                                      │                        │ write
+//!                                      ▼                        ▼
+//!  socket ◄──────── the thread's Driver: timers, and one flush for each turn
+//! ```
+//!
+//! A reader passes each datagram straight to its connection. The driver is woken after the tasks
+//! that use the data, so their answers and QUIC's acknowledgements leave in one packet.
+//!
+//! A connection's lock and its endpoint's lock are never held together. Any thread may use a
+//! connection, but the usual path stays on the thread of its driver.
+
+mod connection;
+mod endpoint;
+mod reader;
+mod router;
+mod schedule;
+mod state;
+mod streams;
+mod task;
+
+pub(super) use connection::Connection;
+pub(super) use endpoint::{Endpoint, Incoming};
+pub(super) use streams::{RecvStream, SendStream, StreamError};
+pub(super) use task::{Driver, Drivers};

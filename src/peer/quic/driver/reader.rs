@@ -1,0 +1,62 @@
+//! Reads the datagrams of one socket.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io::IoSliceMut;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+
+use quinn::AsyncUdpSocket;
+use quinn::udp::RecvMeta;
+
+use crate::runtime::clock::timer_now;
+use crate::runtime::tasks::{self, AbortOnDrop};
+
+use super::router::Router;
+
+/// The number of messages that one system call reads.
+const MESSAGES: usize = 8;
+/// The size limit of a message. The kernel may join several datagrams into one.
+const MESSAGE_MAX: usize = 64 * 1024;
+/// The number of reads after which the other tasks of the thread get a turn.
+const READS_PER_TURN: usize = 8;
+
+thread_local! {
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; MESSAGES * MESSAGE_MAX]);
+}
+
+/// Starts to read `socket` on the current thread.
+pub(super) fn start(socket: Arc<dyn AsyncUdpSocket>, router: &Arc<Router>) -> AbortOnDrop {
+    let router = Arc::downgrade(router);
+    let read = poll_fn(move |context| {
+        BUFFER.with_borrow_mut(|buffer| poll_socket(context, &*socket, &router, buffer))
+    });
+    AbortOnDrop(tasks::spawn("peer socket", read))
+}
+
+fn poll_socket(
+    context: &mut Context<'_>,
+    socket: &dyn AsyncUdpSocket,
+    router: &Weak<Router>,
+    buffer: &mut [u8],
+) -> Poll<()> {
+    let Some(router) = router.upgrade() else { return Poll::Ready(()) };
+    let mut parts = buffer.chunks_exact_mut(MESSAGE_MAX);
+    let mut messages: [_; MESSAGES] =
+        std::array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
+    let mut metas = [RecvMeta::default(); MESSAGES];
+    for _ in 0..READS_PER_TURN {
+        // A connected socket reports ICMP errors, which anyone can forge.
+        let count = ready!(socket.poll_recv(context, &mut messages, &mut metas))
+            .inspect_err(|error| tracing::debug!(%error, "peer socket reported an error"))
+            .unwrap_or(0);
+        let now = timer_now().into_std();
+        for (meta, message) in metas.iter().zip(&messages).take(count) {
+            for datagram in message[..meta.len].chunks(meta.stride.max(1)) {
+                router.handle_datagram(now, meta, datagram.into());
+            }
+        }
+    }
+    context.waker().wake_by_ref();
+    Poll::Pending
+}

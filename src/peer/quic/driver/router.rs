@@ -1,0 +1,102 @@
+//! Routes the datagrams of a port to their connections.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use bytes::BytesMut;
+use quinn::AsyncUdpSocket;
+use quinn::udp::{self, RecvMeta};
+use quinn_proto::{ConnectionHandle, DatagramEvent, EcnCodepoint, EndpointEvent, Transmit};
+use tokio::sync::Notify;
+
+use crate::runtime::tasks::{AbortOnDrop, lock};
+
+use super::state::SharedConnection;
+
+/// A port. It stays open while it has a handle or a connection.
+pub(super) struct Router {
+    pub(super) socket: Arc<dyn AsyncUdpSocket>,
+    pub(super) routes: Mutex<Routes>,
+    /// Notified when a connection arrives or is removed, and when the port closes.
+    pub(super) changed: Notify,
+}
+
+pub(super) struct Routes {
+    pub(super) protocol: quinn_proto::Endpoint,
+    pub(super) connections: BTreeMap<ConnectionHandle, SharedConnection>,
+    /// The attempts to connect. The server's configuration limits their number.
+    pub(super) incoming: VecDeque<quinn_proto::Incoming>,
+    pub(super) is_closed: bool,
+    pub(super) reader: Option<AbortOnDrop>,
+}
+
+impl Router {
+    pub(super) fn handle_datagram(&self, now: Instant, meta: &RecvMeta, datagram: BytesMut) {
+        let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
+        let mut response = Vec::new();
+        let mut routes = lock(&self.routes);
+        match routes.protocol.handle(now, meta.addr, meta.dst_ip, ecn, datagram, &mut response) {
+            Some(DatagramEvent::ConnectionEvent(handle, event)) => {
+                let Some(connection) = routes.connections.get(&handle).cloned() else { return };
+                drop(routes);
+                lock(&connection).handle_event(event);
+            }
+            Some(DatagramEvent::NewConnection(incoming)) if routes.is_closed => {
+                let refusal = routes.protocol.refuse(incoming, &mut response);
+                self.respond(&refusal, &response);
+            }
+            Some(DatagramEvent::NewConnection(incoming)) => {
+                routes.incoming.push_back(incoming);
+                self.changed.notify_waiters();
+            }
+            Some(DatagramEvent::Response(transmit)) => self.respond(&transmit, &response),
+            None => {}
+        }
+    }
+
+    /// Handles a connection's event for its endpoint. The connection must not be locked.
+    pub(super) fn handle_event(&self, handle: ConnectionHandle, event: EndpointEvent) {
+        let mut routes = lock(&self.routes);
+        let Some(connection) = routes.connections.get(&handle).cloned() else { return };
+        if event.is_drained() {
+            routes.connections.remove(&handle);
+            self.changed.notify_waiters();
+        }
+        let answer = routes.protocol.handle_event(handle, event);
+        drop(routes);
+        if let Some(answer) = answer {
+            lock(&connection).handle_event(answer);
+        }
+    }
+
+    /// Sends the datagrams at the start of `buffer`. Returns `false` if the socket's buffer is full.
+    pub(super) fn send(&self, transmit: &Transmit, buffer: &[u8]) -> bool {
+        let result = self.socket.try_send(&udp::Transmit {
+            destination: transmit.destination,
+            ecn: transmit.ecn.and_then(|ecn| udp::EcnCodepoint::from_bits(ecn as u8)),
+            contents: &buffer[..transmit.size],
+            segment_size: transmit.segment_size,
+            src_ip: transmit.src_ip,
+        });
+        match result {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
+            // QUIC detects and counts the loss.
+            Err(error) => tracing::debug!(%error, "datagram was not sent"),
+            Ok(()) => {}
+        }
+        true
+    }
+
+    /// Answers a datagram that has no connection.
+    pub(super) fn respond(&self, transmit: &Transmit, buffer: &[u8]) {
+        let _the_sender_retries = self.send(transmit, buffer);
+    }
+}
+
+impl Drop for Routes {
+    fn drop(&mut self) {
+        self.incoming.drain(..).for_each(|incoming| self.protocol.ignore(incoming));
+    }
+}
