@@ -218,7 +218,7 @@ async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
 fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let link = Link::new(NodeId(1), 1);
     let slot = Slot::new(7).unwrap();
-    let arrives = |placements| [link.has_arrived(0, placements), link.has_arrived(0, placements)];
+    let arrives = |placements| [link.has_arrived(placements), link.has_arrived(placements)];
     assert_eq!(arrives(1), [false, true], "nothing was queued");
     assert_eq!(arrives(2), [false, true], "the placement changed");
     assert_eq!(arrives(1), [false, true], "a change back restarts the check too");
@@ -231,11 +231,14 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     let op = crate::peer::wire::replication::ReplicationOp::Primary;
     let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op };
     let group = group::Group::of(&item);
-    assert!(link.push(0, link::OutgoingGroup::unawaited(slot, &group)), "sending must start");
-    assert!(link.has_arrived(0, 1), "the group was queued after the checkpoint");
+    assert!(
+        link.push(link::OutgoingGroup::unawaited(slot, &group)).is_some(),
+        "sending must start"
+    );
+    assert!(link.has_arrived(1), "the group was queued after the checkpoint");
     assert_eq!(arrives(2), [false, false], "it has not arrived");
     link.set_liveness(Liveness::Gone);
-    assert!(!link.has_arrived(0, 2), "it was dropped");
+    assert!(!link.has_arrived(2), "it was dropped");
     assert!(link.dirty_slots().contains(slot));
 }
 
@@ -411,17 +414,17 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     shared.publish(table(&members));
     let slot = Slot::all().next().unwrap();
     let term = Term { counter: 3, node: 9 };
-    let queues = [shared.context.store.shard_index(slot)];
+
     let op = crate::peer::wire::replication::ReplicationOp::Primary;
     let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, op });
     let link = |node| shared.links.link(node).expect("it is known");
-    assert!(link(late).push(queues[0], link::OutgoingGroup::unawaited(slot, &group)));
+    assert!(link(late).push(link::OutgoingGroup::unawaited(slot, &group)).is_some());
 
     for is_repaired in [false, true] {
         let followers = vec![(ME, false), (repaired, false), (late, false)];
         let mut handed_over =
             [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers }];
-        let drain = shared.ownership.drain_followers(&mut handed_over, &queues);
+        let drain = shared.ownership.drain_followers(&mut handed_over);
         let repair = async {
             if is_repaired {
                 assert!(link(repaired).dirty_slots().begin_slot_repair(slot));
@@ -557,7 +560,7 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     let awaited = PendingWrite::new(Arc::clone(&acks), Duration::ZERO);
     let outgoing = link::OutgoingGroup { slot, group: &group, acks: Some(&acks) };
     let link = shared.links.link(NodeId(1)).expect("it is known");
-    assert!(link.push(shared.context.store.shard_index(slot), outgoing));
+    assert!(link.push(outgoing).is_some());
     assert_eq!(awaited.verdict(), None, "the write waits for the replica");
     shared.roles.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));

@@ -6,6 +6,7 @@
 //! - `net`, `quic_socket`: TCP and UDP sockets.
 //! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
+//! - `stripe`: values with one copy for each thread.
 //! - `wake`: cheap polling of futures that rarely progress.
 
 pub(crate) mod beat;
@@ -14,5 +15,6 @@ pub(crate) mod input_file;
 pub mod net;
 pub(crate) mod quic_socket;
 pub mod rng;
+pub(crate) mod stripe;
 pub mod tasks;
 pub(crate) mod wake;

@@ -241,8 +241,7 @@ mod tests {
         shared.roles.reports().changed();
         let item = Item { slot, term: Term::default(), op: ReplicationOp::Record(record) };
         let link = shared.links.link(NodeId(1)).unwrap();
-        let queue = shared.context.store.shard_index(slot);
-        link.push(queue, OutgoingGroup::unawaited(slot, &Group::of(&item)));
+        let queue = link.push(OutgoingGroup::unawaited(slot, &Group::of(&item))).unwrap();
         fate(&link, queue);
         cache_beside(Arc::clone(&shared), &MemoryNetwork::new()).services.maintenance.sweep().await;
         let shard = shared.context.store.lock(slot);
@@ -276,7 +275,7 @@ mod tests {
     async fn an_expired_value_leaves_a_tombstone_unless_it_was_replicated() {
         let ends = |outcomes| {
             move |link: &Link, queue| {
-                link.end(&link.take(&mut vec![queue], &mut Vec::new()).unwrap(), outcomes);
+                link.end(&link.take(queue).unwrap(), outcomes);
             }
         };
         assert_eq!(left_after(ends(Some(&[]))).await, (0, 0), "it has arrived");

@@ -75,17 +75,11 @@ impl Reconciler {
         let mut attempt = reconciler.ownership.attempt();
         let mut handed_over =
             reconciler.ownership.hand_over(&reconciler.context.view(), requester, slots);
-        let mut queues: Vec<usize> = handed_over
-            .iter()
-            .map(|handover| reconciler.context.store.shard_index(handover.slot))
-            .collect();
-        queues.sort_unstable();
-        queues.dedup();
-        let ends = link.ends(&queues);
+        let ends = link.ends_of(handed_over.iter().map(|handover| handover.slot));
         ServerAnswer::Later(Box::pin(async move {
             let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
             if drained {
-                reconciler.ownership.drain_followers(&mut handed_over, &queues).await;
+                reconciler.ownership.drain_followers(&mut handed_over).await;
             }
             // A slot is handed over only if the requester has all its writes. Even after the queues
             // have drained, it may lack some if the slot has become dirty in the meantime, or is
@@ -232,11 +226,7 @@ impl Ownership {
     /// followers of handed-over slots, and records in `handed_over` which nodes have them all. The
     /// wait is needed because these writes carry the old term, so those nodes refuse them once they
     /// know the next term.
-    pub(in crate::cluster) async fn drain_followers(
-        &self,
-        handed_over: &mut [SlotHandover],
-        queues: &[usize],
-    ) {
+    pub(in crate::cluster) async fn drain_followers(&self, handed_over: &mut [SlotHandover]) {
         let me = self.context.options.me;
         let nodes: BTreeSet<NodeId> = handed_over
             .iter()
@@ -248,7 +238,8 @@ impl Ownership {
             let Some(link) = self.links.link(node) else { continue };
             let left = deadline.saturating_since(self.context.clock.now());
             let drops = link.drops();
-            if within(left, link.drain(&link.ends(queues), drops)).await == Some(true) {
+            let ends = link.ends_of(handed_over.iter().map(|handover| handover.slot));
+            if within(left, link.drain(&ends, drops)).await == Some(true) {
                 arrived.push(node);
             }
         }

@@ -15,7 +15,7 @@ use crate::limits::REPLICATION_TIMEOUT;
 use crate::peer::CallError;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Item, ReplicationOp};
-use crate::runtime::tasks::{self, BoxFuture, lock};
+use crate::runtime::tasks::{self, BoxFuture};
 use crate::store::{EntryRef, Shard};
 use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
 
@@ -35,7 +35,7 @@ impl Replicator {
         outgoing: OutgoingGroup<'_>,
     ) {
         let mut to_drive = ToDrive::new();
-        queue_for(&self.context.store, link, outgoing, &mut to_drive);
+        queue_for(link, outgoing, &mut to_drive);
         self.drive(to_drive);
     }
 
@@ -51,51 +51,19 @@ impl Replicator {
         self.drive(to_drive);
     }
 
-    /// Starts a task that sends these queues. The task also sends the queues of all commands that
-    /// this thread executes before the task runs.
+    /// Starts a task for each of these queues. Its first message includes the writes that this
+    /// thread executes before the task runs.
     pub(in crate::cluster) fn drive(self: &Arc<Self>, queues: ToDrive) {
-        if queues.is_empty() {
-            return;
-        }
-        let is_first = {
-            let mut gathered = lock(&self.pending_queues);
-            let is_first = gathered.is_empty();
-            gathered.extend(queues);
-            is_first
-        };
-        if is_first {
-            let replicator = Arc::clone(self);
-            tasks::spawn("replicate", async move { replicator.send_pending().await });
+        for (link, queue) in queues {
+            tasks::spawn("replicate", self.send(link, queue));
         }
     }
 
-    async fn send_pending(self: &Arc<Self>) {
-        let mut gathered = std::mem::take(&mut *lock(&self.pending_queues));
-        while let Some((link, index)) = gathered.pop() {
-            let same = gathered.iter().filter(|(other, _)| Arc::ptr_eq(other, &link));
-            let queues = std::iter::once(index).chain(same.map(|(_, index)| *index)).collect();
-            gathered.retain(|(other, _)| !Arc::ptr_eq(other, &link));
-            if gathered.is_empty() {
-                self.send(link, queues).await;
-            } else {
-                self.spawn_send(link, queues);
-            }
-        }
-    }
-
-    fn spawn_send(self: &Arc<Self>, link: Arc<Link>, queues: Vec<usize>) {
-        tasks::spawn("replicate", self.send(link, queues));
-    }
-
-    /// Sends the contents of these queues of a link until they are empty.
-    fn send(self: &Arc<Self>, link: Arc<Link>, mut queues: Vec<usize>) -> BoxFuture<'static, ()> {
+    /// Sends the contents of a queue until it is empty.
+    fn send(self: &Arc<Self>, link: Arc<Link>, queue: usize) -> BoxFuture<'static, ()> {
         let replicator = Arc::clone(self);
         Box::pin(async move {
-            let mut rest = Vec::new();
-            while let Some(message) = link.take(&mut queues, &mut rest) {
-                if !rest.is_empty() {
-                    replicator.spawn_send(Arc::clone(&link), std::mem::take(&mut rest));
-                }
+            while let Some(message) = link.take(queue) {
                 replicator.deliver(&link, &message).await;
             }
         })

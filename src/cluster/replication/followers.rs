@@ -87,7 +87,7 @@ impl Replication {
         let shard = self.context.store.lock(slot);
         if shard.header(slot).copy.is_primary() {
             let group = Group::of_primary(slot, shard.header(slot), ReplicationOp::Dismissed);
-            queue_for(&self.context.store, &link, OutgoingGroup::unawaited(slot, &group), to_drive);
+            queue_for(&link, OutgoingGroup::unawaited(slot, &group), to_drive);
         }
     }
 
@@ -106,22 +106,21 @@ impl Replication {
         let indexes = 0..self.context.store.shards();
         // Take each shard lock once, to wait for writes that started under the previous placement:
         // such a write is in the queues by the time that it releases its lock.
-        indexes.clone().for_each(|index| drop(self.context.store.lock_shard(index)));
+        indexes.for_each(|index| drop(self.context.store.lock_shard(index)));
         let links = self.links.by_node.load();
-        let mut known: BTreeMap<NodeId, (Vec<bool>, SlotSet)> = BTreeMap::new();
+        let mut known: BTreeMap<NodeId, (bool, SlotSet)> = BTreeMap::new();
         let mut has_all = |node: NodeId, slot: Slot| {
             let Some(link) = links.get(&node) else { return false };
-            let (arrived, missed) = known.entry(node).or_insert_with(|| {
-                let arrived = indexes.clone().map(|index| link.has_arrived(index, view.changes));
-                (arrived.collect(), link.dirty_slots().all())
-            });
-            arrived[self.context.store.shard_index(slot)] && !missed.contains(slot)
+            let (arrived, missed) = known
+                .entry(node)
+                .or_insert_with(|| (link.has_arrived(view.changes), link.dirty_slots().all()));
+            *arrived && !missed.contains(slot)
         };
         let mut lacks_nothing = |slot: &Slot| {
             let set = view.replica_set(*slot).map(|it| it.node).filter(|node| *node != view.me);
             // Do not short-circuit: every node needs its checkpoints. The first call of
-            // `has_arrived` for a queue records its current end as the checkpoint, and later calls
-            // return whether the queue was delivered up to there.
+            // `has_arrived` records the ends of the queues as the checkpoint, and later calls
+            // return whether the queues were delivered up to there.
             set.chain([former]).map(|node| has_all(node, *slot)).filter(|has| !has).count() == 0
         };
         slots.iter().filter(|slot| lacks_nothing(slot)).collect()

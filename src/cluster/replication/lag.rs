@@ -66,7 +66,6 @@ impl Replication {
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica
     /// has missed a write, or does not answer.
     pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
-        let queues: Vec<usize> = (0..self.context.store.shards()).collect();
         for link in self.links.by_node.load_full().values() {
             let losses = link.losses();
             let drops = link.drops();
@@ -75,7 +74,7 @@ impl Replication {
             let is_empty = link.queued_bytes() == 0;
             if link.health.is_unresponsive() && !link.health.is_gone()
                 || self.is_behind(&self.context.view(), link)
-                || !(is_empty || link.drain(&link.ends(&queues), drops).await)
+                || !(is_empty || link.drain(&link.ends(), drops).await)
                 || link.losses() != losses
             {
                 return false;

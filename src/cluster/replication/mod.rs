@@ -26,11 +26,11 @@ mod lag;
 mod queue;
 pub(super) mod receipts;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use crate::cluster::context::NodeContext;
-use crate::cluster::link::ToDrive;
+
 use crate::cluster::links::Links;
 use crate::cluster::observers::Observers;
 use crate::cluster::peer_calls::PeerCalls;
@@ -97,9 +97,6 @@ pub(super) struct Replicator {
     roles: Arc<Roles>,
     calls: Arc<PeerCalls>,
     replication: Arc<Replication>,
-
-    /// The replication queues that this thread has yet to start sending.
-    pending_queues: Mutex<ToDrive>,
 }
 
 impl Replicator {
@@ -114,7 +111,6 @@ impl Replicator {
             roles: Arc::clone(roles),
             calls: Arc::clone(calls),
             replication: Arc::clone(replication),
-            pending_queues: Mutex::default(),
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::config::AcksShortfall;
 use crate::limits::BUSY_WAIT_MAX;
 use crate::peer::wire::replication;
 use crate::resp::errors;
-use crate::store::{Shard, Store};
+use crate::store::Shard;
 use crate::types::Slot;
 use crate::types::level::Feature;
 
@@ -69,11 +69,11 @@ impl Replication {
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
         let acks = AckCounter::new(needed, count(waiting));
         let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
-        view.links(slot).for_each(|link| queue_for(&self.context.store, link, outgoing, to_drive));
+        view.links(slot).for_each(|link| queue_for(link, outgoing, to_drive));
         if !followers.is_empty() {
             let acks = Some(&acks.for_followers(count(followers.len())));
             for link in &followers {
-                queue_for(&self.context.store, link, OutgoingGroup { acks, ..outgoing }, to_drive);
+                queue_for(link, OutgoingGroup { acks, ..outgoing }, to_drive);
             }
         }
         let mut timeout = self.context.op_timeout_for(items.max_bytes());
@@ -96,23 +96,17 @@ impl Replication {
     ) {
         let outgoing = OutgoingGroup::unawaited(slot, group);
         for link in view.links(slot) {
-            queue_for(&self.context.store, link, outgoing, to_drive);
+            queue_for(link, outgoing, to_drive);
         }
         for link in self.followers(view, shard, slot) {
-            queue_for(&self.context.store, &link, outgoing, to_drive);
+            queue_for(&link, outgoing, to_drive);
         }
     }
 }
 
 /// Queues a group for one peer.
-pub(super) fn queue_for(
-    store: &Store,
-    link: &Arc<Link>,
-    outgoing: OutgoingGroup<'_>,
-    to_drive: &mut ToDrive,
-) {
-    let index = store.shard_index(outgoing.slot);
-    if link.push(index, outgoing) {
+pub(super) fn queue_for(link: &Arc<Link>, outgoing: OutgoingGroup<'_>, to_drive: &mut ToDrive) {
+    if let Some(index) = link.push(outgoing) {
         to_drive.push((Arc::clone(link), index));
     }
 }

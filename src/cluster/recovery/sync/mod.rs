@@ -305,7 +305,7 @@ impl CopyTransfer {
         let writes = header.copy.writes();
         let op = ReplicationOp::Synced { as_of, forgotten, writes };
         let synced = Group::of(&Item { slot, term, op });
-        let ends = link.ends(&[self.context.store.shard_index(slot)]);
+        let ends = link.ends_of([slot]);
         let transfer = Arc::clone(self);
         Some(Box::pin(async move {
             let is_synced = link.drain(&ends, drops).await

@@ -60,15 +60,14 @@ async fn a_slot_is_synced_only_when_the_writes_meanwhile_have_arrived() {
         let (source, target) = source_and_target();
         let link = source.links.link(TARGET).unwrap();
         let group = Group::of(&Item { slot: SLOT, term: TERM, op: ReplicationOp::Primary });
-        let queue = source.context.store.shard_index(SLOT);
-        link.push(queue, OutgoingGroup::unawaited(SLOT, &group));
+        let queue = link.push(OutgoingGroup::unawaited(SLOT, &group)).unwrap();
         let mut sync =
             Box::pin(target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()));
         assert!(within(Duration::from_mins(1), &mut sync).await.is_none());
         assert!(target.shared.context.store.lock(SLOT).find(SLOT, b"\0key").is_some());
         assert!(!copy(&target.shared).is_in_sync());
 
-        let message = link.take(&mut vec![queue], &mut Vec::new()).unwrap();
+        let message = link.take(queue).unwrap();
         if is_fenced {
             source.context.store.lock(SLOT).header_mut(SLOT).copy.fence();
         }

@@ -1,0 +1,179 @@
+//! Assigns each group to one of a link's queues.
+//!
+//! A slot's groups must arrive in order, so a group follows the slot's previous one into its queue
+//! while that one is unanswered. Any other group joins the message that its thread is about to
+//! send, or begins a message in an idle queue. So a thread usually fills one queue, which no other
+//! thread uses, and no order is needed between the messages in flight.
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Mutex, MutexGuard, OnceLock};
+
+use crate::limits::STORE_SHARDS_MAX;
+use crate::runtime::stripe::{Striped, thread_number};
+use crate::runtime::tasks::lock;
+use crate::types::Slot;
+
+use super::OutgoingGroup;
+use super::group::Batch;
+use super::queue::Queue;
+
+/// The size of the table of last groups. Slots that share an entry also share a store shard, whose
+/// lock protects the entry.
+const ENTRIES: usize = 64 * STORE_SHARDS_MAX;
+const INDEX_BITS: u32 = u64::BITS.ilog2();
+const _: () = assert!(STORE_SHARDS_MAX <= 1 << INDEX_BITS);
+
+/// The error that the queue with this index is full.
+pub(super) struct QueueFull(pub(super) usize);
+
+#[derive(Debug)]
+pub(super) struct Queues {
+    queues: Box<[QueueCell]>,
+    /// The [`mark`] of each slot's last group.
+    last_groups: OnceLock<Box<[AtomicU32]>>,
+    /// One bit for each queue that is not idle.
+    busy: AtomicU64,
+    /// The queue that each thread has opened last.
+    opened: Striped<AtomicUsize>,
+}
+
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct QueueCell {
+    queue: Mutex<Queue>,
+    /// The [`mark`] up to which no group is waiting or in flight.
+    settled: AtomicU32,
+}
+
+/// Packs a queue's index and a position in it. The position wraps around, so a very old group may
+/// seem unanswered. That only selects its queue once more.
+#[expect(clippy::cast_possible_truncation, reason = "the position wraps around")]
+const fn mark(index: usize, position: u64) -> u32 {
+    (position << INDEX_BITS) as u32 | index as u32
+}
+
+impl Queues {
+    pub(super) fn new(count: usize) -> Self {
+        Self {
+            queues: (0..count).map(|_| QueueCell::default()).collect(),
+            last_groups: OnceLock::new(),
+            busy: AtomicU64::new(0),
+            opened: Striped::default(),
+        }
+    }
+
+    pub(super) const fn indexes(&self) -> std::ops::Range<usize> {
+        0..self.queues.len()
+    }
+
+    pub(super) fn lock(&self, index: usize) -> MutexGuard<'_, Queue> {
+        lock(&self.queues[index].queue)
+    }
+
+    /// Returns the queue in which the slot may have unanswered groups.
+    pub(super) fn holding(&self, slot: Slot) -> Option<usize> {
+        let last = self.last_groups.get()?[slot.index() % ENTRIES].load(Relaxed);
+        let index = last as usize % (1 << INDEX_BITS);
+        let settled = self.queues[index].settled.load(Acquire);
+        (last.wrapping_sub(settled).cast_signed() > 0).then_some(index)
+    }
+
+    fn choose(&self, thread: usize, slot: Slot, bytes: usize) -> (usize, MutexGuard<'_, Queue>) {
+        if let Some(index) = self.holding(slot) {
+            return (index, self.lock(index));
+        }
+        let opened = self.opened.own().load(Relaxed);
+        let own = self.queues.get(opened).map(|cell| lock(&cell.queue));
+        if let Some(queue) = own.filter(|queue| queue.is_open(thread, bytes)) {
+            return (opened, queue);
+        }
+        let idle = self.busy.load(Relaxed).trailing_ones() as usize;
+        let index = if idle < self.queues.len() { idle } else { slot.index() % self.queues.len() };
+        (index, self.lock(index))
+    }
+
+    /// Queues a group. Called under the slot's shard lock. Returns the queue if it was idle.
+    pub(super) fn push(&self, outgoing: OutgoingGroup<'_>) -> Result<Option<usize>, QueueFull> {
+        let OutgoingGroup { slot, group, acks } = outgoing;
+        let thread = thread_number();
+        let (index, mut queue) = self.choose(thread, slot, group.bytes());
+        if queue.is_full() {
+            return Err(QueueFull(index));
+        }
+        let was_idle = queue.push(thread, group, acks);
+        if was_idle {
+            self.busy.fetch_or(1 << index, Relaxed);
+            self.opened.own().store(index, Relaxed);
+        }
+        let table = self.last_groups.get_or_init(|| (0..ENTRIES).map(|_| 0.into()).collect());
+        table[slot.index() % ENTRIES].store(mark(index, queue.queued()), Relaxed);
+        Ok(was_idle.then_some(index))
+    }
+
+    /// Returns the next message of a queue, whose previous one has ended.
+    pub(super) fn take(&self, index: usize) -> Option<Batch> {
+        let mut queue = self.lock(index);
+        self.queues[index].settled.store(mark(index, queue.taken()), Release);
+        let batch = queue.take_batch();
+        if batch.is_none() {
+            self.busy.fetch_and(!(1 << index), Relaxed);
+        }
+        batch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use crate::cluster::link::group::Group;
+    use crate::peer::wire::replication::{Item, ReplicationOp, items};
+    use crate::runtime::rng::Randomness;
+    use crate::types::Term;
+
+    use super::*;
+
+    /// Queues a group that `counter` identifies.
+    fn push(queues: &Queues, slot: u16, counter: u16) -> Option<usize> {
+        let slot = Slot::new(slot).unwrap();
+        let group =
+            Group::of(&Item { slot, term: Term { counter, node: 0 }, op: ReplicationOp::Primary });
+        queues.push(OutgoingGroup::unawaited(slot, &group)).ok().unwrap()
+    }
+
+    #[test]
+    fn only_the_slots_of_a_message_wait_for_its_answer() {
+        let queues = Queues::new(4);
+        assert_eq!([1, 2, 3].map(|slot| push(&queues, slot, 1)), [Some(0), None, None]);
+        assert_eq!(items(&queues.take(0).unwrap().items).count(), 3);
+        assert_eq!([1, 5].map(|slot| push(&queues, slot, 2)), [None, Some(1)]);
+        assert_eq!(items(&queues.take(1).unwrap().items).count(), 1);
+    }
+
+    #[test]
+    fn the_groups_of_a_slot_stay_in_order_when_messages_overtake_each_other() {
+        let rng = Randomness::from_seed(1);
+        let draw = |bound| u16::try_from(rng.below(bound)).unwrap();
+        let queues = Queues::new(4);
+        let mut in_flight: BTreeMap<usize, Option<Batch>> = BTreeMap::new();
+        let mut applied = BTreeMap::new();
+        let mut unapplied = 20_000;
+        let mut counters = 1..=unapplied;
+        while unapplied > 0 {
+            if draw(2) == 0
+                && let Some(counter) = counters.next()
+            {
+                in_flight
+                    .extend(push(&queues, draw(12) * 1025, counter).map(|index| (index, None)));
+            } else if let Some((index, batch)) = in_flight.remove_entry(&draw(4).into()) {
+                for item in batch.iter().flat_map(|batch| items(&batch.items)).flatten() {
+                    assert!(applied.insert(item.slot, item.term) < Some(item.term));
+                    unapplied -= 1;
+                }
+                queues.lock(index).end_batch();
+                in_flight.extend(queues.take(index).map(|batch| (index, Some(batch))));
+            }
+        }
+    }
+}

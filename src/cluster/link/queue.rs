@@ -1,0 +1,188 @@
+//! One replication queue: a message in flight, and the groups that wait behind it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::fault_injection::Rule;
+use crate::limits::{REPLICATION_BATCH_MAX, REPLICATION_QUEUE_MAX};
+use crate::peer::wire::message::{HEAD_MAX, Request};
+
+use super::group::{Batch, Group};
+use super::quorum::AckCounter;
+
+/// The capacity in bytes that an empty queue retains.
+const RETAINED_BYTES: usize = 4 * 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    waiting: Vec<u8>,
+    /// The groups in `waiting`, in order.
+    groups: VecDeque<QueuedGroup>,
+    /// The groups of the message in flight.
+    sent: Vec<QueuedGroup>,
+    phase: Phase,
+    /// The number of groups ever queued. `ended` counts those that were answered or dropped.
+    queued: u64,
+    ended: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Idle,
+    /// This thread is about to send the first message, and adds the groups of any slot until then.
+    Open {
+        thread: usize,
+    },
+    Sending,
+}
+
+/// A group in a replication queue.
+#[derive(Debug)]
+pub(super) struct QueuedGroup {
+    /// The number of its bytes in `waiting`.
+    bytes: usize,
+    /// The group itself, if it is sent as a message of its own instead of through `waiting`.
+    pub(super) alone: Option<Box<Batch>>,
+    /// The number of its items.
+    pub(super) count: usize,
+    /// The counter of acknowledgements for the group's write, if a reply waits for them.
+    pub(super) acks: Option<Arc<AckCounter>>,
+}
+
+impl Queue {
+    pub(super) const fn queued(&self) -> u64 {
+        self.queued
+    }
+
+    pub(super) const fn ended(&self) -> u64 {
+        self.ended
+    }
+
+    /// Returns the position before the first waiting group.
+    pub(super) fn taken(&self) -> u64 {
+        self.queued - self.groups.len() as u64
+    }
+
+    pub(super) const fn is_full(&self) -> bool {
+        self.waiting.len() >= REPLICATION_QUEUE_MAX
+    }
+
+    /// Returns whether the message that `thread` is about to send has space for `bytes` more.
+    pub(super) fn is_open(&self, thread: usize, bytes: usize) -> bool {
+        self.phase == Phase::Open { thread } && self.waiting.len() + bytes <= REPLICATION_BATCH_MAX
+    }
+
+    /// Adds a group. Returns whether the queue was idle.
+    pub(super) fn push(
+        &mut self,
+        thread: usize,
+        group: &Group,
+        acks: Option<&Arc<AckCounter>>,
+    ) -> bool {
+        let was_idle = self.phase == Phase::Idle;
+        if group.alone.is_some() {
+            self.phase = Phase::Sending;
+        } else if was_idle {
+            self.phase = Phase::Open { thread };
+        }
+        self.append(group.items());
+        self.queued += 1;
+        self.groups.push_back(QueuedGroup {
+            bytes: group.items().len(),
+            alone: group.alone.clone(),
+            count: group.count,
+            acks: acks.cloned(),
+        });
+        was_idle
+    }
+
+    /// Appends encoded items. The buffer's capacity doubles up to `REPLICATION_QUEUE_MAX`. Beyond
+    /// that, it grows only as far as the items need.
+    fn append(&mut self, items: &[u8]) {
+        let length = self.waiting.len() + items.len();
+        let capacity = self.waiting.capacity();
+        if length > capacity {
+            let wanted = (capacity * 2).min(REPLICATION_QUEUE_MAX).max(length);
+            self.waiting.reserve_exact(wanted - self.waiting.len());
+        }
+        self.waiting.extend_from_slice(items);
+    }
+
+    /// Returns the next message. If no group waits, the queue becomes idle.
+    pub(super) fn take_batch(&mut self) -> Option<Batch> {
+        self.phase = if self.groups.is_empty() { Phase::Idle } else { Phase::Sending };
+        if let Some(alone) = self.groups.front_mut()?.alone.take() {
+            self.sent.extend(self.groups.pop_front());
+            return Some(*alone);
+        }
+        let mut cut = 0;
+        let mut count = 0;
+        for group in &self.groups {
+            let fits = group.alone.is_none()
+                && cut + group.bytes <= REPLICATION_BATCH_MAX
+                && (group.acks.is_none() || !Rule::Groups.is_broken());
+            if count > 0 && !fits {
+                break;
+            }
+            cut += group.bytes;
+            count += 1;
+        }
+        self.sent.extend(self.groups.drain(..count));
+        let mut bytes = [&[0; HEAD_MAX], &self.waiting[..cut]].concat();
+        self.waiting.drain(..cut);
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(RETAINED_BYTES);
+        }
+        let start = Request::replicate_in_place(&mut bytes);
+        let bytes = Bytes::from(bytes);
+        Some(Batch { items: bytes.slice(HEAD_MAX..), request: bytes.slice(start..) })
+    }
+
+    /// Removes and returns the groups of the message in flight.
+    pub(super) fn end_batch(&mut self) -> Vec<QueuedGroup> {
+        self.ended += self.sent.len() as u64;
+        std::mem::take(&mut self.sent)
+    }
+
+    pub(super) fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<QueuedGroup>) {
+        self.ended += self.groups.len() as u64;
+        (std::mem::take(&mut self.waiting), std::mem::take(&mut self.groups))
+    }
+
+    /// Removes and returns the acknowledgement counters of all groups. The caller must give them an
+    /// outcome.
+    pub(super) fn take_counters(&mut self) -> impl Iterator<Item = Arc<AckCounter>> {
+        let groups = self.groups.iter_mut().chain(&mut self.sent);
+        groups.filter_map(|group| group.acks.take())
+    }
+
+    pub(super) fn give_up_waiting(&mut self) {
+        self.take_counters().for_each(|acks| acks.give_up_one());
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        self.give_up_waiting();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_takes_no_more_memory_than_it_may_hold() {
+        let mut queue = Queue::default();
+        let items = [0; 1000];
+        while queue.waiting.len() + items.len() <= REPLICATION_QUEUE_MAX {
+            queue.append(&items);
+            assert!(queue.waiting.capacity() <= REPLICATION_QUEUE_MAX);
+        }
+        queue.append(&items);
+        assert_eq!(queue.waiting.capacity(), queue.waiting.len());
+    }
+}
