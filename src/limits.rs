@@ -82,6 +82,13 @@ pub(crate) const CHUNK_WAITERS_MAX: usize = 4_096;
 /// How long a node keeps an incomplete collection while it waits for the next chunk.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long the confirmation of a shipment waits for a call whose packet it can share.
+pub(crate) const CONFIRMATION_DELAY: Duration = Duration::from_millis(10);
+
+/// How long a primary waits for that confirmation, beyond a round trip, before it resends the
+/// records. Only that call can detect a dead replica.
+pub(crate) const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(50);
+
 /// How long a batch is retried to a peer that is not known to be gone: longer than a lost packet or
 /// a reconnect, shorter than a client's timeout.
 pub(crate) const REPLICATION_TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -7,12 +7,14 @@ use bytes::Bytes;
 
 use crate::cluster::call::operation::ExecutionResult;
 use crate::cluster::context::MemberPort;
+use crate::cluster::executor::shipment::BundleTurn;
 use crate::cluster::keyspace::explain::explain_local;
 use crate::cluster::publisher::commands::serve_channels;
 use crate::cluster::recovery::repair::{answer_list, digests, fetch_records};
 use crate::cluster::replication::compression::decompress_from;
 use crate::cluster::state::ClusterHandle;
 use crate::cluster::state::ClusterState;
+use crate::peer::shipment::{LaneSession, Shipment};
 use crate::peer::wire::bundle;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
@@ -242,11 +244,50 @@ impl Serve for PeerService {
         store.warm(spots, Access::Write);
     }
 
+    fn open_session(self: Arc<Self>, from: Caller) -> Option<Box<dyn LaneSession>> {
+        let turn = BundleTurn::new(&self.cache.services.executor, from.node);
+        Some(Box::new(PeerSession { service: self, from, turn }))
+    }
+
+    fn apply_records(&self, primary: NodeId, records: &[u8]) -> bool {
+        let apply = |batch: &[u8]| self.cache.shared.replication.apply_shipment(primary, batch);
+        let is_applied = match Request::decode(records) {
+            Some(Request::Replicate(Raw(batch))) => apply(batch),
+            Some(Request::ReplicateCompressed(Raw(batch))) => {
+                decompress_from(primary, batch).is_ok_and(|batch| apply(&batch))
+            }
+            _ => false,
+        };
+        // A replica that is short of memory slows its primary, which takes a call.
+        self.cache.services.evictor.evict_after_replication().is_none() && is_applied
+    }
+
     fn wake(&self, now: Instant) {
         let _stops_are_for_clients = self.cache.shared.wake(now);
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
         self.cache.services.transfer.serve_sync(from, stream);
+    }
+}
+
+/// Serves one lane of a peer that understands shipments.
+struct PeerSession {
+    service: Arc<PeerService>,
+    from: Caller,
+    turn: BundleTurn,
+}
+
+impl LaneSession for PeerSession {
+    fn serve(&mut self, id: u64, request: &[u8], budget: Duration) -> Option<ServerAnswer> {
+        // From level 3, and only then, every bundle with a write has this form.
+        match Request::decode_run_all_once(request) {
+            Some((bundle, receipts)) => self.turn.execute(id, bundle, &receipts),
+            None => Some(self.service.serve(self.from, request, budget)),
+        }
+    }
+
+    fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Shipment>> {
+        self.turn.end(answers)
     }
 }

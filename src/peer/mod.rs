@@ -19,12 +19,14 @@
 
 pub mod memory;
 pub mod quic;
+pub mod shipment;
 pub(crate) mod vitals;
 pub mod wire;
 
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -218,6 +220,16 @@ pub trait Serve: Send + Sync + 'static {
 
     /// Prefetches the memory that the next requests will read, in one batch.
     fn prepare(&self, _requests: &mut dyn Iterator<Item = &[u8]>) {}
+
+    /// Returns a session that serves a lane instead of [`Self::serve`], and may send shipments.
+    fn open_session(self: Arc<Self>, _from: Caller) -> Option<Box<dyn shipment::LaneSession>> {
+        None
+    }
+
+    /// Applies the records of a shipment. Returns whether this node now counts as a copy of all.
+    fn apply_records(&self, _primary: NodeId, _records: &[u8]) -> bool {
+        false
+    }
 
     /// Serves a bulk stream that a peer opened.
     fn serve_bulk(&self, from: Caller, stream: BulkStream);

@@ -164,6 +164,13 @@ impl SlotCopy {
         self.is_in_sync() && self.is_counted && self.writes.wrapping_sub(writes) <= u32::MAX / 2
     }
 
+    /// Returns whether this in-sync replica has not seen a write yet, and lacks none before it.
+    pub(crate) fn expects(&self, term: Term, number: u32) -> bool {
+        self.is_in_sync()
+            && term == self.term
+            && (!self.is_counted || number == self.writes.wrapping_add(1))
+    }
+
     /// Counts a write at the primary, and returns its number.
     pub const fn count_write(&mut self) -> u32 {
         self.writes = self.writes.wrapping_add(1);

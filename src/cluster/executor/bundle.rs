@@ -14,7 +14,7 @@ use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::primary::execute::Disposition;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::command::table::parse;
-use crate::limits::READ_AHEAD_MAX;
+use crate::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::{parts, put};
 use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE};
@@ -29,7 +29,7 @@ use super::SlotExecutor;
 
 /// The answer to a bundle, under construction.
 #[derive(Default)]
-struct BundleAnswer {
+pub(super) struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
     out: Vec<u8>,
     /// The transient memory of long replies. Each reply has its own permit. One permit for all
@@ -53,6 +53,14 @@ impl SlotExecutor {
         bundle: &[u8],
         receipts: Option<&BundleReceipts>,
     ) -> ServerAnswer {
+        self.run_bundle(bundle, receipts).into_answer(self, receipts.is_some())
+    }
+
+    pub(super) fn run_bundle(
+        self: &Arc<Self>,
+        bundle: &[u8],
+        receipts: Option<&BundleReceipts>,
+    ) -> BundleAnswer {
         let store = &self.context.store;
         let mut out = Vec::with_capacity(INITIAL_CAPACITY.max(2 * bundle.len()));
         out.resize(HEAD_MAX, 0);
@@ -90,7 +98,7 @@ impl SlotExecutor {
             }
         }
         self.primary.peer_operations.add(number);
-        answering.into_answer(self, receipts.is_some())
+        answering
     }
 
     fn execute_part(
@@ -161,7 +169,25 @@ fn receipt_request(receipts: &BundleReceipts, position: usize) -> Option<Receipt
 }
 
 impl BundleAnswer {
-    fn into_answer(self, executor: &Arc<SlotExecutor>, has_receipts: bool) -> ServerAnswer {
+    pub(super) fn written(&self) -> &[PendingWrite] {
+        &self.written
+    }
+
+    pub(super) const fn fits_lane(&self) -> bool {
+        self.out.len() <= LANE_PAYLOAD_MAX
+    }
+
+    /// Returns the answer as it will be if all writes are acknowledged.
+    pub(super) fn provisional(&mut self) -> &[u8] {
+        let start = Response::all_in_place(&mut self.out);
+        &self.out[start..]
+    }
+
+    pub(super) fn into_answer(
+        self,
+        executor: &Arc<SlotExecutor>,
+        has_receipts: bool,
+    ) -> ServerAnswer {
         if self.written.is_empty() {
             return ServerAnswer::Now(self.finish(executor));
         }

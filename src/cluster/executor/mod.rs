@@ -15,6 +15,7 @@ pub(super) mod participant;
 mod proxied;
 pub(super) mod queue;
 mod script;
+pub(super) mod shipment;
 
 use std::sync::Arc;
 

@@ -111,6 +111,11 @@ impl Queues {
         Ok(was_idle.then_some(index))
     }
 
+    /// Makes this thread begin a new message.
+    pub(super) fn close_own(&self) {
+        self.opened.own().store(usize::MAX, Relaxed);
+    }
+
     /// Returns the next message of a queue, whose previous one has ended.
     pub(super) fn take(&self, index: usize) -> Option<Batch> {
         let mut queue = self.lock(index);

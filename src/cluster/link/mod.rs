@@ -16,6 +16,7 @@ pub(super) mod quorum;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
@@ -238,7 +239,7 @@ impl Link {
     }
 
     fn ends_at(&self, indexes: impl Iterator<Item = usize>) -> QueueEnds {
-        QueueEnds(indexes.map(|index| (index, self.queues.lock(index).queued())).collect())
+        QueueEnds(indexes.map(|index| (index, self.queues.lock(index).await_end())).collect())
     }
 
     fn has_ended(&self, ends: &QueueEnds) -> bool {
@@ -266,6 +267,26 @@ impl Link {
     pub(super) fn take(&self, queue: usize) -> Option<Message> {
         let Batch { items, request } = self.queues.take(queue)?;
         Some(Message { queue, items, request })
+    }
+
+    /// Keeps this thread's next groups out of the message that it has begun.
+    pub(super) fn begin_message(&self) {
+        self.queues.close_own();
+    }
+
+    /// Visits the counters of the writes that wait for a message in flight.
+    pub(super) fn each_counter(&self, message: &Message, visit: impl FnMut(&Arc<AckCounter>)) {
+        self.queues
+            .lock(message.queue)
+            .sent()
+            .iter()
+            .filter_map(|it| it.acks.as_ref())
+            .for_each(visit);
+    }
+
+    /// Wakes `waker` once a later group or a task waits for the end of a message in flight.
+    pub(super) fn wake_when_awaited(&self, message: &Message, waker: &Waker) {
+        self.queues.lock(message.queue).set_reminder(waker);
     }
 
     /// Drops all waiting groups of a queue, and marks their slots as dirty.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::task::Waker;
 
 use bytes::Bytes;
 
@@ -23,9 +24,13 @@ pub(super) struct Queue {
     /// The groups of the message in flight.
     sent: Vec<QueuedGroup>,
     phase: Phase,
+    /// Asks for the answer to the message in flight, if the peer may delay it.
+    reminder: Option<Waker>,
     /// The number of groups ever queued. `ended` counts those that were answered or dropped.
     queued: u64,
     ended: u64,
+    /// The highest value of `queued` for which a task waits.
+    awaited: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +93,7 @@ impl Queue {
         } else if was_idle {
             self.phase = Phase::Open { thread };
         }
+        self.remind();
         self.append(group.items());
         self.queued += 1;
         self.groups.push_back(QueuedGroup {
@@ -141,8 +147,32 @@ impl Queue {
         Some(Batch { items: bytes.slice(HEAD_MAX..), request: bytes.slice(start..) })
     }
 
+    /// Sets the reminder of the message in flight.
+    pub(super) fn set_reminder(&mut self, reminder: &Waker) {
+        self.reminder = Some(reminder.clone());
+        if !self.groups.is_empty() || self.awaited > self.ended {
+            self.remind();
+        }
+    }
+
+    /// Returns the number of groups so far, for which the caller is going to wait.
+    pub(super) fn await_end(&mut self) -> u64 {
+        self.remind();
+        self.awaited = self.queued;
+        self.queued
+    }
+
+    fn remind(&mut self) {
+        self.reminder.take().map(Waker::wake);
+    }
+
+    pub(super) fn sent(&self) -> &[QueuedGroup] {
+        &self.sent
+    }
+
     /// Removes and returns the groups of the message in flight.
     pub(super) fn end_batch(&mut self) -> Vec<QueuedGroup> {
+        self.reminder = None;
         self.ended += self.sent.len() as u64;
         std::mem::take(&mut self.sent)
     }

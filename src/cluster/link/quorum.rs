@@ -64,6 +64,14 @@ impl PendingWrite {
         lock(&self.acks.0).verdict
     }
 
+    /// Returns the identity of the write's counter, if one copy is left to answer, and its
+    /// acknowledgement completes the write.
+    pub(in crate::cluster) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
+        let state = lock(&self.acks.0);
+        matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, .. })
+            .then(|| Arc::as_ptr(&self.acks))
+    }
+
     /// Returns the time to wait for acknowledgements.
     pub(in crate::cluster) const fn timeout(&self) -> Duration {
         self.timeout

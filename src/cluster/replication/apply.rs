@@ -11,18 +11,54 @@ use crate::limits::READ_AHEAD_MAX;
 use crate::metrics::Metrics;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
-use crate::store::{Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, Store};
+use crate::store::{
+    Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, SlotCopy, Store,
+};
 use crate::types::level::Feature;
 use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis, ledger_slot};
 
 use super::Replication;
 use super::receipts::note_discontinuity;
 
+/// The way by which a group has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cluster) enum Delivery {
+    /// In a request, whose response tells the primary each outcome.
+    Request,
+    /// In a shipment. The primary may have resent it meanwhile, and learns no outcomes. So only the
+    /// slot's next write, or an eviction, is applied.
+    Shipment,
+}
+
+impl Delivery {
+    fn admits(self, copy: &SlotCopy, first: &Item<'_>, number: Option<u32>) -> bool {
+        self == Self::Request
+            || match first.op {
+                ReplicationOp::Evicted { .. } if number.is_none() => first.term == copy.term(),
+                ReplicationOp::Record(_)
+                | ReplicationOp::Changed(_)
+                | ReplicationOp::Receipt(_) => {
+                    number.is_some_and(|number| copy.expects(first.term, number))
+                }
+                _ => false,
+            }
+    }
+}
+
 impl Replication {
     /// Applies a batch from the primary `from`, group by group. An empty list of outcomes in the
     /// response means that all items were applied to in-sync copies. No part of a corrupt batch is
     /// acknowledged.
     pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
+        self.apply_groups(from, batch, Delivery::Request)
+    }
+
+    /// Applies the batch of a shipment. Returns whether in-sync copies have applied all of it.
+    pub(in crate::cluster) fn apply_shipment(&self, from: NodeId, batch: &[u8]) -> bool {
+        matches!(self.apply_groups(from, batch, Delivery::Shipment), Response::Replicated(outcomes) if outcomes.is_empty())
+    }
+
+    fn apply_groups(&self, from: NodeId, batch: &[u8], delivery: Delivery) -> Response<'static> {
         let mut outcomes = Vec::new();
         let mut count = 0;
         let mut records = 0;
@@ -45,7 +81,7 @@ impl Replication {
                     }
                 };
                 let mut items = group.items.iter();
-                self.apply(from, wall, group, &mut |outcome| {
+                self.apply(from, wall, group, delivery, &mut |outcome| {
                     let merged = matches!(
                         outcome,
                         ApplyOutcome::InSync | ApplyOutcome::Gap | ApplyOutcome::OutOfSync
@@ -74,6 +110,7 @@ impl Replication {
         from: NodeId,
         wall: WallMillis,
         group: &Group<'_>,
+        delivery: Delivery,
         outcomes: &mut dyn FnMut(ApplyOutcome),
     ) {
         let Group { items, number } = group;
@@ -91,7 +128,9 @@ impl Replication {
             let primary = if primary { Some(self.context.own_hint(term)) } else { others() };
             return all(ApplyOutcome::Deposed { term, primary });
         }
-        if !header.copy.is_in_sync() && !self.is_wanted(slot) {
+        if !header.copy.is_in_sync() && !self.is_wanted(slot)
+            || !delivery.admits(&header.copy, item, *number)
+        {
             return all(ApplyOutcome::Unwanted);
         }
         // In a tie, two nodes took the primary role under the same term counter. The node tag in

@@ -62,7 +62,7 @@ impl Replication {
     }
 
     /// Returns a compressed request for a batch of replication items, if one should be sent.
-    pub(super) fn compressed_batch(&self, peer: NodeId, items: &[u8]) -> Option<Bytes> {
+    pub(in crate::cluster) fn compressed_batch(&self, peer: NodeId, items: &[u8]) -> Option<Bytes> {
         let compressed = self.compress_for(peer, items)?;
         Some(Request::ReplicateCompressed(Raw(&compressed)).encode())
     }

@@ -15,9 +15,9 @@ use crate::limits::REPLICATION_TIMEOUT;
 use crate::peer::CallError;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Item, ReplicationOp};
-use crate::runtime::tasks::{self, BoxFuture};
+use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::store::{EntryRef, Shard};
-use crate::types::{ChangeRef, PartRef, Phase, RecordRef, Slot};
+use crate::types::{ChangeRef, NodeId, PartRef, Phase, RecordRef, Slot};
 
 use super::followers::forget_follower;
 use super::queue::queue_for;
@@ -55,15 +55,53 @@ impl Replicator {
     /// thread executes before the task runs.
     pub(in crate::cluster) fn drive(self: &Arc<Self>, queues: ToDrive) {
         for (link, queue) in queues {
-            tasks::spawn("replicate", self.send(link, queue));
+            if let Some((_, held)) = lock(&self.held).as_mut().filter(|it| it.0 == link.node) {
+                held.push((link, queue));
+                continue;
+            }
+            tasks::spawn("replicate", self.send(link, queue, None));
+        }
+    }
+
+    /// Collects the queues to `peer` instead of sending them. [`Self::release_queues`] must follow
+    /// before the thread runs another task.
+    pub(in crate::cluster) fn hold_queues(self: &Arc<Self>, peer: NodeId) {
+        self.replication.links.links().get(&peer).inspect(|link| link.begin_message());
+        let previous = lock(&self.held).replace((peer, ToDrive::new()));
+        // Turns overlap only on a runtime with several threads.
+        self.drive(previous.map(|(_, queues)| queues).unwrap_or_default());
+    }
+
+    /// Returns the held queues, which the caller must send.
+    pub(in crate::cluster) fn release_queues(&self, peer: NodeId) -> ToDrive {
+        lock(&self.held).take_if(|it| it.0 == peer).map(|(_, queues)| queues).unwrap_or_default()
+    }
+
+    /// Sends a message that was taken from its queue, and then the rest of that queue.
+    pub(in crate::cluster) fn resume(self: &Arc<Self>, link: Arc<Link>, message: Message) {
+        tasks::spawn("replicate", self.send(link, message.queue, Some(message)));
+    }
+
+    /// Ends a message that an in-sync replica has applied from a shipment.
+    pub(in crate::cluster) fn confirm(self: &Arc<Self>, link: Arc<Link>, message: &Message) {
+        link.health.record_answer();
+        let (items, _) = link.end(message, Some(&[]));
+        self.context.metrics.cluster.replicated_applied.increment(items as u64);
+        if let Some(next) = link.take(message.queue) {
+            self.resume(link, next);
         }
     }
 
     /// Sends the contents of a queue until it is empty.
-    fn send(self: &Arc<Self>, link: Arc<Link>, queue: usize) -> BoxFuture<'static, ()> {
+    fn send(
+        self: &Arc<Self>,
+        link: Arc<Link>,
+        queue: usize,
+        mut first: Option<Message>,
+    ) -> BoxFuture<'static, ()> {
         let replicator = Arc::clone(self);
         Box::pin(async move {
-            while let Some(message) = link.take(queue) {
+            while let Some(message) = first.take().or_else(|| link.take(queue)) {
                 replicator.deliver(&link, &message).await;
             }
         })

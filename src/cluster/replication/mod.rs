@@ -26,10 +26,12 @@ mod lag;
 mod queue;
 pub(super) mod receipts;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use crate::cluster::context::NodeContext;
+use crate::cluster::link::ToDrive;
+use crate::types::NodeId;
 
 use crate::cluster::links::Links;
 use crate::cluster::observers::Observers;
@@ -97,6 +99,8 @@ pub(super) struct Replicator {
     roles: Arc<Roles>,
     calls: Arc<PeerCalls>,
     replication: Arc<Replication>,
+    /// The peer whose queues are held for a shipment, and those queues.
+    held: Mutex<Option<(NodeId, ToDrive)>>,
 }
 
 impl Replicator {
@@ -111,6 +115,7 @@ impl Replicator {
             roles: Arc::clone(roles),
             calls: Arc::clone(calls),
             replication: Arc::clone(replication),
+            held: Mutex::default(),
         })
     }
 }

@@ -145,6 +145,7 @@ impl Acceptor {
     /// Serves connections on the current runtime until the transport closes. `serve` answers their
     /// requests on this thread.
     pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
+        self.context.record_receiver.get_or_init(|| Arc::downgrade(&serve));
         let driver = self.context.drivers.current();
         while let Some(incoming) = self.queue.recv().await {
             let driver = Arc::clone(&driver);

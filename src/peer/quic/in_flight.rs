@@ -56,6 +56,13 @@ impl InFlight {
         Some(waiter)
     }
 
+    /// Returns the deadline of a call; `None` if it was already answered or abandoned.
+    pub(super) fn deadline(&self, id: u64) -> Option<Instant> {
+        let entry = self.entries.get(usize::try_from(id & u64::from(u32::MAX)).ok()?)?;
+        let (deadline, _) = entry.call.as_ref()?;
+        (u64::from(entry.uses) == id >> 32).then_some(*deadline)
+    }
+
     /// Moves the calls that are due at `now` to `expired`. Returns the earliest remaining deadline.
     pub(super) fn expire(&mut self, now: Instant, expired: &mut Vec<Waiter>) -> Option<Instant> {
         let mut earliest: Option<Instant> = None;

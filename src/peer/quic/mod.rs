@@ -34,7 +34,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -44,7 +44,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::metrics::TransportMetrics;
 use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
-use crate::peer::{CallError, Caller, Directory, Peers};
+use crate::peer::{CallError, Caller, Directory, Peers, Serve};
 use crate::runtime::beat;
 use crate::runtime::clock::SharedClock;
 use crate::runtime::net::Net;
@@ -201,6 +201,8 @@ struct Context {
     possession: Possession,
     connections: Connections,
     drivers: Drivers,
+    /// The service that applies shipments. It owns the pools, hence the weak reference.
+    record_receiver: OnceLock<Weak<dyn Serve>>,
     handshake_times: HandshakeTimes,
     vitals: Arc<Vitals>,
     relay_dials: Semaphore,
@@ -269,6 +271,7 @@ impl Transport {
             possession,
             connections: Connections::default(),
             drivers: Drivers::default(),
+            record_receiver: OnceLock::new(),
             handshake_times: HandshakeTimes::default(),
             vitals: options.vitals,
             relay_dials: Semaphore::new(relay::RELAY_DIALS_MAX),

@@ -9,8 +9,8 @@
 //! `len` counts the bytes that follow it. The caller chooses `id`, and the answer repeats it;
 //! answers may come in any order. `budget` is the time left until the caller's timeout when the
 //! frame was written, and `sent` is the caller's monotonic clock at that time, which wraps around.
-//! Both are 0 in an answer. A payload that is too large for the lane is sent on a QUIC stream of
-//! its own, with the same header.
+//! Both are 0 in other frames. A payload that is too large for the lane is sent on a QUIC stream
+//! of its own, with the same header.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -35,6 +35,17 @@ pub enum FrameKind {
     Request,
     /// The answer to the request with the same id.
     Answer,
+    /// Records of a shipment, under the id of its first provisional answer. This kind and the
+    /// following ones exist since level 3.
+    Records,
+    /// An answer that is valid only if the caller has applied the records before it.
+    Provisional,
+    /// The server's request for the confirmations that the caller is delaying.
+    Reminder,
+    /// The caller's confirmation of a shipment.
+    Applied,
+    /// The caller's refusal of a shipment.
+    Declined,
 }
 
 /// The header of a frame.
@@ -42,7 +53,7 @@ pub enum FrameKind {
 pub struct FrameHeader {
     /// The request id, chosen by the caller.
     pub id: u64,
-    /// Request or answer.
+    /// The meaning of the payload.
     pub kind: FrameKind,
     /// The time left until the caller's timeout, in whole milliseconds.
     pub budget: Duration,
@@ -82,20 +93,35 @@ impl FrameHeader {
 
     /// Creates the header of an answer.
     pub const fn answer(id: u64, payload_len: usize) -> Self {
-        Self { id, kind: FrameKind::Answer, budget: Duration::ZERO, sent: 0, payload_len }
+        Self::untimed(FrameKind::Answer, id, payload_len)
+    }
+
+    /// Creates the header of any frame but a request.
+    pub const fn untimed(kind: FrameKind, id: u64, payload_len: usize) -> Self {
+        Self { id, kind, budget: Duration::ZERO, sent: 0, payload_len }
     }
 
     /// Appends the header. The whole frame must be below 4 GiB, which every payload limit ensures.
     pub fn encode(&self, out: &mut BytesMut) {
         let length = u32::try_from(self.payload_len.saturating_add(COUNTED_LEN));
-        out.put_u32_le(length.unwrap_or(u32::MAX));
-        out.put_u64_le(self.id);
-        out.put_u8(match self.kind {
+        let kind = match self.kind {
             FrameKind::Request => 0,
             FrameKind::Answer => 1,
-        });
-        out.put_u32_le(u32::try_from(self.budget.as_millis()).unwrap_or(u32::MAX));
-        out.put_u32_le(self.sent);
+            FrameKind::Records => 2,
+            FrameKind::Provisional => 3,
+            FrameKind::Reminder => 4,
+            FrameKind::Applied => 5,
+            FrameKind::Declined => 6,
+        };
+        let budget = u32::try_from(self.budget.as_millis()).unwrap_or(u32::MAX);
+        let mut header = [0; HEADER_LEN];
+        let mut rest = header.as_mut_slice();
+        rest.put_u32_le(length.unwrap_or(u32::MAX));
+        rest.put_u64_le(self.id);
+        rest.put_u8(kind);
+        rest.put_u32_le(budget);
+        rest.put_u32_le(self.sent);
+        out.extend_from_slice(&header);
     }
 
     /// Decodes the header at the start of `bytes`; `None` if it is incomplete.
@@ -120,6 +146,11 @@ impl FrameHeader {
         let kind = match kind {
             0 => FrameKind::Request,
             1 => FrameKind::Answer,
+            2 => FrameKind::Records,
+            3 => FrameKind::Provisional,
+            4 => FrameKind::Reminder,
+            5 => FrameKind::Applied,
+            6 => FrameKind::Declined,
             other => return Err(FrameError::Kind(*other)),
         };
         let budget = Duration::from_millis(u64::from(u32::from_le_bytes(*budget)));

@@ -702,6 +702,12 @@ impl Request<'_> {
         put_head(bytes, &(RUN_ALL, length))
     }
 
+    /// Returns the fields of a `RunAllOnce`. Any other request is not decoded.
+    pub(crate) fn decode_run_all_once(bytes: &[u8]) -> Option<(&[u8], BundleReceipts)> {
+        let (RUN_ALL_ONCE, fields) = postcard::take_from_bytes(bytes).ok()? else { return None };
+        postcard::from_bytes(fields).ok().map(|(Raw(bundle), receipts)| (bundle, receipts))
+    }
+
     /// Like [`Self::run_all_in_place`], for a `RunAllOnce`.
     pub(crate) fn run_all_once_in_place(bytes: &mut Vec<u8>, receipts: &BundleReceipts) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);

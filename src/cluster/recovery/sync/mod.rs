@@ -43,6 +43,7 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::Link;
 use crate::cluster::link::group::{Group, is_large};
 use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::replication::apply::Delivery;
 use crate::cluster::replication::compression::sync_items;
 use crate::cluster::roles::watermarks;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -517,8 +518,13 @@ impl Recovery {
             }
             keys += u64::from(matches!(op, ReplicationOp::Record(_)));
             let mut outcome = ApplyOutcome::InSync;
-            self.replication
-                .apply(source, self.context.clock.wall(), &group, &mut |applied| outcome = applied);
+            self.replication.apply(
+                source,
+                self.context.clock.wall(),
+                &group,
+                Delivery::Request,
+                &mut |applied| outcome = applied,
+            );
             let is_synced = match (op, outcome) {
                 (ReplicationOp::Declined, _) => false,
                 (_, ApplyOutcome::Deposed { term, primary }) => {

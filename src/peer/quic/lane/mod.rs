@@ -14,13 +14,16 @@
 //! the frame carries its remaining *budget*: the time until the call's deadline. A call that times
 //! out before it is written is *certainly* not executed.
 
+mod answers;
 mod large;
 mod route;
 mod timeouts;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -30,10 +33,10 @@ use crate::limits::{
     BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
     LANE_QUEUED_MAX, LANE_READ_BUFFER, LARGE_CALLS_MAX, REQUEST_STALE,
 };
-use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
+use crate::peer::wire::frame::{FrameHeader, encode_frame};
 use crate::peer::wire::hello::Purpose;
 use crate::peer::{Call, CallError};
-use crate::runtime::clock::sleep_until;
+use crate::runtime::clock::{Alarm, sleep_until};
 use crate::runtime::wake::when_woken;
 use crate::types::{Instant, NodeId};
 
@@ -73,8 +76,7 @@ pub(super) struct Lane {
     context: Arc<Context>,
     dialer: Arc<Dialer>,
     state: Mutex<State>,
-    /// Notified when a call is queued.
-    work: Notify,
+
     /// Notified when a call's deadline is before the next sweep.
     earlier_deadline: Notify,
     /// Notified when calls have expired because the peer is silent.
@@ -98,6 +100,9 @@ struct State {
     /// The queued payload bytes, excluding large calls.
     waiting_bytes: usize,
     in_flight: InFlight,
+    confirmations: answers::Confirmations,
+    /// The waker of the lane's task, while the lane is up.
+    writer: Option<Waker>,
     /// The number of large calls that are queued or in flight.
     large: usize,
     /// The number of large answers being received.
@@ -149,6 +154,8 @@ impl Lane {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             in_flight: InFlight::default(),
+            confirmations: answers::Confirmations::default(),
+            writer: None,
             large: 0,
             arriving: 0,
             armed: None,
@@ -162,7 +169,7 @@ impl Lane {
             context,
             dialer,
             state,
-            work: Notify::new(),
+
             earlier_deadline: Notify::new(),
             silent: Notify::new(),
             is_moving: AtomicBool::new(false),
@@ -213,18 +220,15 @@ impl Lane {
             state.armed = Some(call.deadline);
         }
         state.last_call = now;
-        let first = state.waiting.is_empty();
+        if state.waiting.is_empty() {
+            state.wake_writer();
+        }
         state.push(call);
         drop(state);
         if start {
             self.context.tasks.spawn_on(&self.dialer.executor, "peer lane", Arc::clone(self).run());
-        } else {
-            if first {
-                self.work.notify_one();
-            }
-            if earlier_deadline {
-                self.earlier_deadline.notify_one();
-            }
+        } else if earlier_deadline {
+            self.earlier_deadline.notify_one();
         }
         Ok(())
     }
@@ -315,6 +319,7 @@ impl Lane {
         state.connection = Some(connection.clone());
         state.relay = relay;
         state.phase = Phase::Up;
+        state.writer = None;
         state.failures = 0;
         state.dial_error = None;
         if let Some(relay) = relay {
@@ -358,6 +363,7 @@ impl Lane {
         let idle = state.waiting.is_empty();
         state.phase = if idle { Phase::Idle } else { Phase::Dialling };
         state.connection = None;
+        state.writer = None;
         state.relay = None;
         idle
     }
@@ -406,42 +412,6 @@ impl Lane {
         }
     }
 
-    async fn read_answers(&self, mut recv: RecvStream) -> ReadError {
-        let mut buffer = BytesMut::new();
-        let mut answers: Vec<(u64, Bytes)> = Vec::new();
-        loop {
-            if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
-                return error.into();
-            }
-            loop {
-                match FrameHeader::decode(&buffer, LANE_PAYLOAD_MAX) {
-                    Err(error) => return error.into(),
-                    Ok(Some(header)) if header.frame_len() <= buffer.len() => {
-                        let mut frame = buffer.split_to(header.frame_len());
-                        if header.kind == FrameKind::Answer {
-                            answers.push((header.id, frame.split_off(HEADER_LEN).freeze()));
-                        }
-                    }
-                    Ok(_) => break,
-                }
-            }
-            self.complete(&mut answers);
-        }
-    }
-
-    fn complete(&self, answers: &mut Vec<(u64, Bytes)>) {
-        let mut found: Vec<(Waiter, Bytes)> = Vec::with_capacity(answers.len());
-        {
-            let mut state = self.lock();
-            for (id, answer) in answers.drain(..) {
-                found.extend(state.in_flight.remove(id).map(|waiter| (waiter, answer)));
-            }
-        }
-        for (waiter, answer) in found {
-            let _caller_may_have_gone = waiter.send(Ok(answer));
-        }
-    }
-
     /// Writes calls until the lane has a successor, and the peer has started all that were written.
     async fn write_calls(
         self: &Arc<Self>,
@@ -451,14 +421,16 @@ impl Lane {
         let timer = self.timer(connection);
         let _noticed_by_the_first_write = send.set_priority(URGENT);
         let mut out = BytesMut::new();
+        let mut alarm = Alarm::default();
         loop {
+            let goes_now = poll_fn(|context| self.poll_work(context, &mut alarm)).await;
             if self.is_moving.load(Ordering::Relaxed) {
                 return self.flush(send).await.then_some(()).ok_or(ReadError::Stalled);
             }
-            if !self.encode_waiting(connection, &mut out) {
-                self.work.notified().await;
+            if !goes_now {
                 self.gather().await;
             }
+            self.encode_waiting(connection, &mut out);
             if !out.is_empty() {
                 // A write that waits for flow control sends nothing, so the module `silence`, which
                 // looks for unacknowledged packets, cannot tell whether the peer is still there.
@@ -472,12 +444,24 @@ impl Lane {
         }
     }
 
-    /// Yields while other tasks keep adding calls to the next packet. Sending a packet costs as
-    /// much CPU time as several commands. The only call of a lane does not wait.
-    async fn gather(&self) {
-        if self.lock().pending() <= 1 {
-            return;
+    /// Is ready when there is something to write. Returns whether to write it without waiting for
+    /// more: the lane has a single call, or a full packet.
+    fn poll_work(&self, context: &std::task::Context<'_>, alarm: &mut Alarm) -> Poll<bool> {
+        let mut state = self.lock();
+        if state.waiting.is_empty() && !self.is_moving.load(Ordering::Relaxed) {
+            state.writer.get_or_insert_with(|| context.waker().clone());
+            match state.confirmations.due() {
+                None => return Poll::Pending,
+                Some(Instant::ORIGIN) => {}
+                Some(due) => ready!(alarm.poll_until(context, self.context.clock.timer(due))),
+            }
         }
+        Poll::Ready(state.pending() <= 1 || state.waiting_bytes >= GATHER_BYTES)
+    }
+
+    /// Yields while other tasks keep adding calls to the next packet. Sending a packet costs as
+    /// much CPU time as several commands.
+    async fn gather(&self) {
         let mut calls = 1;
         for _ in 0..GATHER_TURNS {
             tokio::task::yield_now().await;
@@ -489,14 +473,14 @@ impl Lane {
         }
     }
 
-    /// Encodes queued calls into `out`, up to the size of one write. Returns whether there were
-    /// any.
-    fn encode_waiting(self: &Arc<Self>, connection: &Connection, out: &mut BytesMut) -> bool {
+    /// Encodes queued calls into `out`, up to the size of one write.
+    fn encode_waiting(self: &Arc<Self>, connection: &Connection, out: &mut BytesMut) {
         let now = self.context.clock.now();
         let mut large = Vec::new();
         let mut late = Vec::new();
         {
             let mut state = self.lock();
+            state.confirmations.move_to(out);
             while out.len() < LANE_FLUSH_MAX
                 && let Some(mut call) = state.pop()
             {
@@ -520,14 +504,13 @@ impl Lane {
             }
             state.large -= late.iter().filter(|call| call.is_large()).count();
         }
-        let any = !(out.is_empty() && large.is_empty() && late.is_empty());
+
         for call in large {
             let lane = Arc::clone(self);
             let connection = connection.clone();
             self.context.tasks.spawn("large call", lane.large_call(connection, call));
         }
         self.expired(late.into_iter().map(|call| call.waiter), &unsent());
-        any
     }
 
     fn timer(&self, connection: &Connection) -> PeerTimer {
@@ -566,6 +549,10 @@ impl Lane {
 }
 
 impl State {
+    fn wake_writer(&self) {
+        self.writer.as_ref().map(Waker::wake_by_ref);
+    }
+
     /// Checks that the lane has capacity for a call.
     fn admit(&self, call: &QueuedCall) -> Result<(), CallError> {
         let has_capacity = if call.is_large() {

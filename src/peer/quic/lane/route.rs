@@ -40,7 +40,7 @@ impl Lane {
             return ReadError::Stalled;
         }
         self.is_moving.store(true, Ordering::Relaxed);
-        self.work.notify_one();
+        self.lock().wake_writer();
         std::future::pending().await
     }
 

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use crate::golden::{Golden, SampleNames};
 use crate::peer::wire::bundle;
 use crate::peer::wire::compressed::{compress, decompress};
-use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN, encode_frame};
+use crate::peer::wire::frame::{FrameError, FrameHeader, FrameKind, HEADER_LEN, encode_frame};
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
@@ -46,6 +46,11 @@ fn frames_and_bundles_keep_their_bytes() {
     let headers = [
         FrameHeader::request(0x0102_0304_0506_0708, budget, 0x2122_2324, 3),
         FrameHeader::answer(0x3132_3334_3536_3738, 3),
+        FrameHeader::untimed(FrameKind::Records, 1, 3),
+        FrameHeader::untimed(FrameKind::Provisional, 1, 3),
+        FrameHeader::untimed(FrameKind::Reminder, 1, 3),
+        FrameHeader::untimed(FrameKind::Applied, 1, 3),
+        FrameHeader::untimed(FrameKind::Declined, 1, 3),
     ];
     for header in headers {
         let mut bytes = BytesMut::new();

@@ -6,19 +6,21 @@
 //! lane uses a *dedicated stream*, a QUIC stream of its own. While answers cannot be written, the
 //! lane is not read, and QUIC's flow control slows the caller.
 
+mod outbox;
+mod shipments;
+
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context as Polling, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::limits::{
-    BATCH_TIME, DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX, LANE_PAYLOAD_MAX, LANE_READ_BUFFER,
-    READ_AHEAD_MAX, REQUEST_STALE,
+    BATCH_TIME, LANE_PAYLOAD_MAX, LANE_READ_BUFFER, READ_AHEAD_MAX, REQUEST_STALE,
 };
+use crate::peer::shipment::LaneSession;
 use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
 use crate::peer::{Caller, Serve, ServerAnswer};
 use crate::runtime::clock::within;
@@ -34,6 +36,8 @@ use super::freshness::{Freshness, Timeliness};
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::roll_call::RollCall;
 use super::stream::{self, ReadError};
+use outbox::{Outbox, PendingGuard};
+use shipments::Shipments;
 
 /// The number of requests between two clock reads within one batch.
 const CLOCK_EVERY: usize = 4;
@@ -81,7 +85,7 @@ pub(super) async fn serve_stream(
 /// The server side of one lane.
 pub(super) struct LaneServer {
     timer: Arc<PeerTimer>,
-    /// Whether the caller answers roll calls.
+    /// Whether the caller answers roll calls and understands shipments.
     has_roll_calls: bool,
     context: Arc<Context>,
     connection: Connection,
@@ -101,16 +105,15 @@ enum BufferRemainder {
     LateRequest,
 }
 
-/// The unsent answers. Outlives the lane while deferred answers are pending.
-#[derive(Default)]
-struct Outbox {
-    answers: Mutex<BytesMut>,
-    /// Notified when there are answers to write.
-    filled: Notify,
-    /// Notified when capacity is freed: answers were written, or a deferred one completed.
-    drained: Notify,
-    /// The number of pending deferred answers and of large answers being sent.
-    pending: AtomicUsize,
+/// The state of the reading half.
+struct Reader {
+    session: Option<Box<dyn LaneSession>>,
+    shipments: Shipments,
+    roll: Option<RollCall>,
+    /// The encoded answers of the current turn.
+    frames: BytesMut,
+    /// The deferred answers of the current turn.
+    later: Vec<DeferredAnswer>,
 }
 
 impl LaneServer {
@@ -143,12 +146,23 @@ impl LaneServer {
     pub(super) async fn run(self, send: SendStream, recv: RecvStream) {
         let Self { connection, from, .. } = &self;
         let _noticed_by_the_first_write = send.set_priority(URGENT);
+        let mut reader = Reader {
+            session: self
+                .has_roll_calls
+                .then(|| Arc::clone(&self.serve).open_session(*from))
+                .flatten(),
+            shipments: Shipments::new(connection.rtt(), Arc::clone(&self.outbox).into()),
+            roll: None,
+            frames: BytesMut::new(),
+            later: Vec::new(),
+        };
         let error = tokio::select! {
             biased;
-            error = self.read_requests(recv) => error,
-            error = self.write_answers(send) => error,
+            error = self.read_requests(recv, &mut reader) => error,
+            error = self.outbox.write_to(send) => error.into(),
             error = when_woken(self.accept_large_requests()) => error,
         };
+        self.fall_back(&mut reader);
         if let ReadError::Frame(broken) = &error {
             let reason = broken.to_string();
             tracing::warn!(node = %from.node, reason, "peer broke the protocol");
@@ -182,43 +196,85 @@ impl LaneServer {
         Ok(roll)
     }
 
-    async fn read_requests(&self, mut recv: RecvStream) -> ReadError {
+    async fn read_requests(&self, mut recv: RecvStream, reader: &mut Reader) -> ReadError {
+        let clock = &*self.context.clock;
         let mut buffer = BytesMut::new();
-        let mut answers = BytesMut::new();
-        let mut roll = None;
         loop {
-            if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
+            let read = tokio::select! {
+                biased;
+                read = recv.read(&mut buffer, LANE_READ_BUFFER) => read,
+                () = poll_fn(|context| reader.shipments.poll_overdue(context, clock)) => {
+                    self.fall_back(reader);
+                    continue;
+                }
+            };
+            if let Err(error) = read {
                 return error.into();
             }
             loop {
-                let mut later = Vec::new();
-                let served = self.serve_some(&mut buffer, &mut answers, &mut later, roll.as_ref());
-                self.answer_later(later);
-                self.outbox.put(&mut answers);
+                let now = clock.now();
+                let served = self.serve_some(now, &mut buffer, reader);
+                self.end_turn(now, reader);
                 match served {
                     Ok(BufferRemainder::Incomplete) => break,
                     // Let the other tasks of this thread run.
                     Ok(BufferRemainder::MoreRequests) => tokio::task::yield_now().await,
-                    Ok(BufferRemainder::LateRequest) => match self.call_roll().await {
-                        Ok(answer) => roll = Some(answer),
-                        Err(error) => return error,
-                    },
+                    Ok(BufferRemainder::LateRequest) => {
+                        self.fall_back(reader);
+                        match self.call_roll().await {
+                            Ok(answer) => reader.roll = Some(answer),
+                            Err(error) => return error,
+                        }
+                    }
                     Err(error) => return error,
                 }
             }
-            self.outbox.wait_for_capacity().await;
+            if self.outbox.is_full() {
+                self.fall_back(reader);
+                self.outbox.wait_for_capacity().await;
+            }
+        }
+    }
+
+    fn end_turn(&self, now: Instant, reader: &mut Reader) {
+        let mut answers = Vec::new();
+        if let Some(shipment) = reader.session.as_mut().and_then(|it| it.end_turn(&mut answers)) {
+            reader.shipments.send(now, shipment, &mut reader.frames, &self.outbox);
+        }
+        self.flush(answers, reader);
+    }
+
+    /// Stops waiting for confirmations. That must precede any pause in reading, because they arrive
+    /// among the requests.
+    fn fall_back(&self, reader: &mut Reader) {
+        self.flush(reader.shipments.fall_back().collect(), reader);
+    }
+
+    /// Sends the answers of the turn, and these.
+    fn flush(&self, answers: Vec<(u64, ServerAnswer)>, reader: &mut Reader) {
+        for (id, answer) in answers {
+            self.answer(id, answer, reader);
+        }
+        self.answer_later(std::mem::take(&mut reader.later));
+        self.outbox.put(&mut reader.frames);
+    }
+
+    /// Handles the caller's confirmation or refusal of a shipment.
+    fn end_shipment(&self, header: &FrameHeader, reader: &mut Reader) {
+        match reader.shipments.remove(header.id) {
+            Some(shipment) if header.kind == FrameKind::Applied => shipment.confirm(),
+            Some(shipment) => self.flush(shipment.fall_back(), reader),
+            None => {}
         }
     }
 
     /// Serves the complete requests in `buffer`, for at most [`BATCH_TIME`].
     fn serve_some(
         &self,
+        received: Instant,
         buffer: &mut BytesMut,
-        answers: &mut BytesMut,
-        later: &mut Vec<DeferredAnswer>,
-        roll: Option<&RollCall>,
+        reader: &mut Reader,
     ) -> Result<BufferRemainder, ReadError> {
-        let received = self.context.clock.now();
         let mut now = received;
         self.serve.wake(received);
         for count in 1usize.. {
@@ -232,7 +288,9 @@ impl LaneServer {
                     return Ok(BufferRemainder::MoreRequests);
                 }
             }
-            if count % READ_AHEAD_MAX == 1 && buffer.len() > header.frame_len() {
+            if count % READ_AHEAD_MAX == 1
+                && payloads(buffer).filter(|it| !it.is_empty()).nth(1).is_some()
+            {
                 self.serve.prepare(&mut payloads(buffer).take(READ_AHEAD_MAX));
             }
 
@@ -240,6 +298,7 @@ impl LaneServer {
             if let (Some(payload), FrameKind::Request) = (payload, header.kind) {
                 let mut timeliness = self.freshness.check(now, header.sent, header.budget);
                 if timeliness != Timeliness::InTime && self.has_roll_calls {
+                    let roll = reader.roll.as_ref();
                     timeliness = match roll.and_then(|roll| roll.is_awaited(&header, now)) {
                         Some(true) => Timeliness::InTime,
                         Some(false) => Timeliness::Late,
@@ -249,8 +308,13 @@ impl LaneServer {
                 let budget = header.budget.saturating_sub(now.saturating_since(received));
                 match timeliness {
                     Timeliness::InTime => {
-                        let answer = self.serve.serve(self.from, payload, budget);
-                        self.answer(header.id, answer, answers, later);
+                        let answer = match &mut reader.session {
+                            Some(session) => session.serve(header.id, payload, budget),
+                            None => Some(self.serve.serve(self.from, payload, budget)),
+                        };
+                        if let Some(answer) = answer {
+                            self.answer(header.id, answer, reader);
+                        }
                     }
                     Timeliness::Late => self.context.metrics.stale.increment(1),
                     Timeliness::Stale => {
@@ -258,22 +322,19 @@ impl LaneServer {
                         return Err(ReadError::Stale);
                     }
                 }
+            } else {
+                self.end_shipment(&header, reader);
             }
             buffer.advance(header.frame_len());
         }
         Ok(BufferRemainder::Incomplete)
     }
 
-    fn answer(
-        &self,
-        id: u64,
-        served: ServerAnswer,
-        answers: &mut BytesMut,
-        later: &mut Vec<DeferredAnswer>,
-    ) {
+    fn answer(&self, id: u64, served: ServerAnswer, reader: &mut Reader) {
+        let Reader { frames, later, .. } = reader;
         match served {
             ServerAnswer::Now(answer) if answer.len() <= LANE_PAYLOAD_MAX => {
-                encode_frame(FrameHeader::answer(id, answer.len()), &answer, answers);
+                encode_frame(FrameHeader::answer(id, answer.len()), &answer, frames);
             }
             ServerAnswer::Now(answer) => {
                 send_large(Arc::clone(&self.timer), id, answer, PendingGuard::new(&self.outbox));
@@ -301,23 +362,6 @@ impl LaneServer {
                     let _polled_again_on_timeout = within(DEFERRED_POLL_INTERVAL, all).await;
                 }
             });
-        }
-    }
-
-    async fn write_answers(&self, mut send: SendStream) -> ReadError {
-        let mut out = BytesMut::new();
-        loop {
-            self.outbox.take(&mut out);
-            if out.is_empty() {
-                self.outbox.filled.notified().await;
-
-                continue;
-            }
-            if let Err(error) = send.write(Bytes::copy_from_slice(&out)).await {
-                return error.into();
-            }
-            out.clear();
-            self.outbox.drained.notify_one();
         }
     }
 
@@ -388,65 +432,4 @@ fn send_large(timer: Arc<PeerTimer>, id: u64, answer: Bytes, guard: PendingGuard
         }
         drop(guard);
     });
-}
-
-impl Outbox {
-    fn lock(&self) -> MutexGuard<'_, BytesMut> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Moves `answers` into the outbox, leaving the buffer empty.
-    fn put(&self, answers: &mut BytesMut) {
-        if answers.is_empty() {
-            return;
-        }
-        {
-            let mut waiting = self.lock();
-            if waiting.is_empty() {
-                std::mem::swap(&mut *waiting, answers);
-            } else {
-                waiting.extend_from_slice(answers);
-            }
-        }
-        answers.clear();
-        self.filled.notify_one();
-    }
-
-    fn put_one(&self, header: FrameHeader, answer: &[u8]) {
-        encode_frame(header, answer, &mut self.lock());
-        self.filled.notify_one();
-    }
-
-    /// Moves the unsent answers to `out`, which must be empty.
-    fn take(&self, out: &mut BytesMut) {
-        std::mem::swap(&mut *self.lock(), out);
-    }
-
-    /// Waits until both the unsent and the pending answers are below their limits.
-    async fn wait_for_capacity(&self) {
-        while self.lock().len() > LANE_ANSWERS_MAX
-            || self.pending.load(Ordering::Relaxed) >= DEFERRED_REQUESTS_MAX
-        {
-            self.drained.notified().await;
-        }
-    }
-}
-
-/// A guard that counts one deferred answer, or one large answer being sent.
-struct PendingGuard(Arc<Outbox>);
-
-impl PendingGuard {
-    fn new(outbox: &Arc<Outbox>) -> Self {
-        outbox.pending.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(outbox))
-    }
-}
-
-impl Drop for PendingGuard {
-    fn drop(&mut self) {
-        let before = self.0.pending.fetch_sub(1, Ordering::Relaxed);
-        if before >= DEFERRED_REQUESTS_MAX {
-            self.0.drained.notify_one();
-        }
-    }
 }

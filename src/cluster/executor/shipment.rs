@@ -1,0 +1,151 @@
+//! Sends a coordinator the records of its own writes, together with the answers.
+//!
+//! The records pass through the replication queues as always, which keeps each slot's order. Only
+//! the first message of the queues that a turn has opened takes this way.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use bytes::Bytes;
+
+use crate::cluster::link::quorum::AckCounter;
+use crate::cluster::link::{Link, Message};
+use crate::limits::LANE_PAYLOAD_MAX;
+use crate::peer::ServerAnswer;
+use crate::peer::shipment::Shipment;
+use crate::peer::wire::message::BundleReceipts;
+use crate::types::NodeId;
+
+use super::SlotExecutor;
+use super::bundle::BundleAnswer;
+
+/// The bundles with writes that one coordinator has sent in the current turn.
+pub(in crate::cluster) struct BundleTurn {
+    executor: Arc<SlotExecutor>,
+    coordinator: NodeId,
+    has_begun: bool,
+    kept: Vec<(u64, BundleAnswer)>,
+}
+
+impl BundleTurn {
+    pub(in crate::cluster) fn new(executor: &Arc<SlotExecutor>, coordinator: NodeId) -> Self {
+        Self { executor: Arc::clone(executor), coordinator, has_begun: false, kept: Vec::new() }
+    }
+
+    /// Executes a bundle. Keeps its answer if that waits for replicas.
+    pub(in crate::cluster) fn execute(
+        &mut self,
+        id: u64,
+        bundle: &[u8],
+        receipts: &BundleReceipts,
+    ) -> Option<ServerAnswer> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.executor.replicator.hold_queues(self.coordinator);
+        }
+        let answer = self.executor.run_bundle(bundle, Some(receipts));
+        if answer.written().is_empty() {
+            return Some(answer.into_answer(&self.executor, true));
+        }
+        self.kept.push((id, answer));
+        None
+    }
+
+    /// See [`crate::peer::shipment::LaneSession::end_turn`].
+    pub(in crate::cluster) fn end(
+        &mut self,
+        answers: &mut Vec<(u64, ServerAnswer)>,
+    ) -> Option<Box<dyn Shipment>> {
+        if !std::mem::take(&mut self.has_begun) {
+            return None;
+        }
+        let executor = &self.executor;
+        let mut messages = Vec::new();
+        let mut carried: Vec<*const AckCounter> = Vec::with_capacity(self.kept.len());
+        for (link, queue) in executor.replicator.release_queues(self.coordinator) {
+            let Some(message) = link.take(queue) else { continue };
+            if message.request.len() <= LANE_PAYLOAD_MAX {
+                link.each_counter(&message, |acks| carried.push(Arc::as_ptr(acks)));
+                messages.push((link, message));
+            } else {
+                executor.replicator.resume(link, message);
+            }
+        }
+        carried.sort_unstable();
+        let is_carried = |acks| carried.binary_search(&acks).is_ok();
+        let others = self.kept.extract_if(.., |(_, answer)| {
+            !answer.fits_lane()
+                || !answer
+                    .written()
+                    .iter()
+                    .all(|it| it.awaiting_last_copy().is_some_and(is_carried))
+        });
+        answers.extend(others.map(|(id, answer)| (id, answer.into_answer(executor, true))));
+
+        let writes: usize = self.kept.iter().map(|(_, answer)| answer.written().len()).sum();
+        let Some(&(id, _)) = self.kept.first() else {
+            for (link, message) in messages {
+                executor.replicator.resume(link, message);
+            }
+            return None;
+        };
+        Some(Box::new(BundleShipment {
+            executor: Arc::clone(executor),
+            id,
+            messages,
+            answers: std::mem::take(&mut self.kept),
+            is_awaited: carried.len() > writes,
+        }))
+    }
+}
+
+struct BundleShipment {
+    executor: Arc<SlotExecutor>,
+    id: u64,
+    messages: Vec<(Arc<Link>, Message)>,
+    answers: Vec<(u64, BundleAnswer)>,
+    /// Whether the messages include writes whose replies are not among `answers`.
+    is_awaited: bool,
+}
+
+impl Shipment for BundleShipment {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn records(&self, put: &mut dyn FnMut(&[u8])) {
+        for (link, message) in &self.messages {
+            let compressed: Option<Bytes> =
+                self.executor.replication.compressed_batch(link.node, &message.items);
+            put(compressed.as_ref().unwrap_or(&message.request));
+        }
+    }
+
+    fn answers(&mut self, put: &mut dyn FnMut(u64, &[u8])) {
+        for (id, answer) in &mut self.answers {
+            put(*id, answer.provisional());
+        }
+    }
+
+    fn wake_when_awaited(&self, waker: &Waker) {
+        if self.is_awaited {
+            return waker.wake_by_ref();
+        }
+        for (link, message) in &self.messages {
+            link.wake_when_awaited(message, waker);
+        }
+    }
+
+    fn confirm(self: Box<Self>) {
+        for (link, message) in self.messages {
+            self.executor.replicator.confirm(link, &message);
+        }
+    }
+
+    fn fall_back(self: Box<Self>) -> Vec<(u64, ServerAnswer)> {
+        let Self { executor, messages, answers, .. } = *self;
+        for (link, message) in messages {
+            executor.replicator.resume(link, message);
+        }
+        answers.into_iter().map(|(id, answer)| (id, answer.into_answer(&executor, true))).collect()
+    }
+}

@@ -1,0 +1,70 @@
+//! The shipments of a lane that the caller has not confirmed yet.
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::limits::CONFIRMATION_TIMEOUT;
+use crate::peer::ServerAnswer;
+use crate::peer::shipment::Shipment;
+use crate::peer::wire::frame::{FrameHeader, FrameKind, encode_frame};
+use crate::runtime::clock::{Alarm, Clock};
+use crate::types::Instant;
+
+use super::outbox::Outbox;
+
+/// The unconfirmed shipments with their deadlines, oldest first. Each occupies a replication queue,
+/// which bounds their number.
+pub(super) struct Shipments {
+    unconfirmed: VecDeque<(Instant, Box<dyn Shipment>)>,
+    timeout: Duration,
+    alarm: Alarm,
+    /// Sends a reminder.
+    reminder: Waker,
+}
+
+impl Shipments {
+    pub(super) fn new(round_trip: Duration, reminder: Waker) -> Self {
+        let timeout = CONFIRMATION_TIMEOUT + round_trip;
+        Self { unconfirmed: VecDeque::new(), timeout, alarm: Alarm::default(), reminder }
+    }
+
+    /// Sends a shipment behind `frames`.
+    pub(super) fn send(
+        &mut self,
+        now: Instant,
+        mut shipment: Box<dyn Shipment>,
+        frames: &mut BytesMut,
+        outbox: &Outbox,
+    ) {
+        let mut put = |kind, id, bytes: &[u8]| {
+            encode_frame(FrameHeader::untimed(kind, id, bytes.len()), bytes, frames);
+        };
+        let id = shipment.id();
+        shipment.records(&mut |records| put(FrameKind::Records, id, records));
+        shipment.answers(&mut |id, answer| put(FrameKind::Provisional, id, answer));
+        // A reminder must not overtake its shipment.
+        outbox.put(frames);
+        shipment.wake_when_awaited(&self.reminder);
+        self.unconfirmed.push_back((now + self.timeout, shipment));
+    }
+
+    /// Removes a shipment; `None` if it has fallen back.
+    pub(super) fn remove(&mut self, id: u64) -> Option<Box<dyn Shipment>> {
+        let index = self.unconfirmed.iter().position(|(_, shipment)| shipment.id() == id)?;
+        self.unconfirmed.remove(index).map(|(_, shipment)| shipment)
+    }
+
+    /// Is ready once a confirmation is overdue.
+    pub(super) fn poll_overdue(&mut self, context: &Context<'_>, clock: &dyn Clock) -> Poll<()> {
+        let Some((deadline, _)) = self.unconfirmed.front() else { return Poll::Pending };
+        self.alarm.poll_until(context, clock.timer(*deadline))
+    }
+
+    /// Stops waiting for confirmations, and returns the final answers.
+    pub(super) fn fall_back(&mut self) -> impl Iterator<Item = (u64, ServerAnswer)> {
+        self.unconfirmed.drain(..).flat_map(|(_, shipment)| shipment.fall_back())
+    }
+}

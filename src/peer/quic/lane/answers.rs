@@ -1,0 +1,113 @@
+//! Reads the answers of a lane, and applies the shipments among them.
+
+use std::sync::Weak;
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use crate::limits::{CONFIRMATION_DELAY, LANE_PAYLOAD_MAX, LANE_READ_BUFFER};
+use crate::peer::Serve;
+use crate::peer::quic::driver::RecvStream;
+use crate::peer::quic::stream::ReadError;
+use crate::peer::wire::frame::{FrameError, FrameHeader, FrameKind, HEADER_LEN};
+use crate::types::Instant;
+
+use super::Lane;
+
+/// The confirmations and refusals of shipments, which wait for the lane's next packet.
+#[derive(Default)]
+pub(super) struct Confirmations {
+    frames: BytesMut,
+    /// The time at which they are sent alone.
+    due: Option<Instant>,
+}
+
+impl Confirmations {
+    fn add(&mut self, shipment: &ArrivingShipment) {
+        let kind = if shipment.is_applied { FrameKind::Applied } else { FrameKind::Declined };
+        FrameHeader::untimed(kind, shipment.id, 0).encode(&mut self.frames);
+        self.due.get_or_insert(shipment.arrival + CONFIRMATION_DELAY);
+        if !shipment.is_applied {
+            self.hurry();
+        }
+    }
+
+    fn hurry(&mut self) {
+        self.due = self.due.and(Some(Instant::ORIGIN));
+    }
+
+    pub(super) const fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    pub(super) fn move_to(&mut self, out: &mut BytesMut) {
+        if self.due.take().is_some() {
+            out.extend_from_slice(&self.frames);
+            self.frames.clear();
+        }
+    }
+}
+
+/// The latest shipment of a connection.
+#[derive(Default)]
+struct ArrivingShipment {
+    id: u64,
+    arrival: Instant,
+    is_applied: bool,
+}
+
+impl Lane {
+    /// Reads until the connection ends. The lane's task polls its writer afterwards, so nothing
+    /// needs to be woken for a confirmation.
+    pub(super) async fn read_answers(&self, mut recv: RecvStream) -> ReadError {
+        let serve = self.context.record_receiver.get().and_then(Weak::upgrade);
+        let mut buffer = BytesMut::new();
+        let mut shipment = ArrivingShipment::default();
+        loop {
+            if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
+                return error.into();
+            }
+            if let Err(error) = self.handle_frames(&mut buffer, &mut shipment, serve.as_deref()) {
+                return error.into();
+            }
+        }
+    }
+
+    fn handle_frames(
+        &self,
+        buffer: &mut BytesMut,
+        shipment: &mut ArrivingShipment,
+        serve: Option<&dyn Serve>,
+    ) -> Result<(), FrameError> {
+        let mut state = self.lock();
+        while let Some(header) = FrameHeader::decode(buffer, LANE_PAYLOAD_MAX)?
+            && let Some(payload) = buffer.get(HEADER_LEN..header.frame_len())
+        {
+            let FrameHeader { id, kind, .. } = header;
+            match kind {
+                FrameKind::Records => {
+                    let arrival = self.context.clock.now();
+                    // Records that have waited out a stall must not be applied.
+                    let is_wanted = state.in_flight.deadline(id).is_some_and(|it| arrival < it)
+                        && (shipment.id != id || shipment.is_applied);
+                    drop(state);
+                    let is_applied = serve.filter(|_| is_wanted).is_some_and(|serve| {
+                        serve.wake(arrival);
+                        serve.apply_records(self.node, payload)
+                    });
+                    *shipment = ArrivingShipment { id, arrival, is_applied };
+                    state = self.lock();
+                }
+                FrameKind::Provisional if id == shipment.id => state.confirmations.add(shipment),
+                FrameKind::Reminder => state.confirmations.hurry(),
+                _ => {}
+            }
+            let is_valid =
+                kind == FrameKind::Answer || kind == FrameKind::Provisional && shipment.is_applied;
+            if is_valid && let Some(waiter) = state.in_flight.remove(id) {
+                let _caller_may_have_gone = waiter.send(Ok(Bytes::copy_from_slice(payload)));
+            }
+            buffer.advance(header.frame_len());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,41 @@
+//! The interface for *shipments*: replicated writes that travel with the answers of a lane.
+//!
+//! If the caller is the replica of its own write, the server sends the records and a *provisional
+//! answer* together. The caller applies the records, and only then accepts the answer. It confirms
+//! them with its next call. If it declines them or does not confirm in time, the server replicates
+//! and answers in the usual way.
+
+use std::task::Waker;
+use std::time::Duration;
+
+use super::ServerAnswer;
+
+/// The server's state for one incoming lane. A *turn* serves the requests that arrived together.
+pub trait LaneSession: Send {
+    /// Like [`super::Serve::serve`]. Returns `None` if it keeps the answer until the turn ends.
+    fn serve(&mut self, id: u64, request: &[u8], budget: Duration) -> Option<ServerAnswer>;
+
+    /// Ends a turn. Each kept answer goes either to `answers` or into the shipment.
+    fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Shipment>>;
+}
+
+/// Records and provisional answers, each within [`crate::limits::LANE_PAYLOAD_MAX`].
+pub trait Shipment: Send {
+    /// Returns the id of the first provisional answer, which identifies the shipment.
+    fn id(&self) -> u64;
+
+    /// Passes each message of records to `put`.
+    fn records(&self, put: &mut dyn FnMut(&[u8]));
+
+    /// Passes each provisional answer to `put`, with the id of its call.
+    fn answers(&mut self, put: &mut dyn FnMut(u64, &[u8]));
+
+    /// Arranges for `waker` to be woken when something waits for the confirmation.
+    fn wake_when_awaited(&self, waker: &Waker);
+
+    /// Ends a shipment that the caller has applied.
+    fn confirm(self: Box<Self>);
+
+    /// Replicates the records in the usual way, and returns the final answers.
+    fn fall_back(self: Box<Self>) -> Vec<(u64, ServerAnswer)>;
+}
