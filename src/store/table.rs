@@ -15,6 +15,7 @@
 //! The parts hold only *handles*: four-byte references to entries, which are stored in the pages of
 //! the shard's `Log`. Keys are read from those pages, and their hashes are computed when needed.
 
+use allocator_api2::alloc::System;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
@@ -52,12 +53,14 @@ impl KeyReader<'_> {
 /// The handles of a range of key hashes.
 pub(super) struct Part {
     start: u64,
-    handles: HashTable<Handle>,
+    /// The C library holds the table, as the budget assumes. An allocator with size classes would add
+    /// a fifth, and could not reuse the memory of outgrown tables for larger ones.
+    handles: HashTable<Handle, System>,
 }
 
 impl Part {
     fn new(start: u64, capacity: usize) -> Self {
-        Self { start, handles: HashTable::with_capacity(capacity) }
+        Self { start, handles: HashTable::with_capacity_in(capacity, System) }
     }
 
     fn bytes(&self) -> usize {
@@ -93,7 +96,7 @@ impl Part {
 
     /// Clears the deletion marks by moving all handles to a new table of the same size.
     fn clear_marks(&mut self, keys: KeyReader<'_>) {
-        let fresh = HashTable::with_capacity(self.max_entries());
+        let fresh = HashTable::with_capacity_in(self.max_entries(), System);
         for handle in std::mem::replace(&mut self.handles, fresh) {
             self.handles.insert_unique(keys.table_hash(handle), handle, |it| keys.table_hash(*it));
         }

@@ -1,8 +1,14 @@
 //! Compares the CPU time of two nodes with that of a Redis or Valkey primary and its asynchronous
-//! replica: `cargo bench --bench copies [-- peers|proxy]`.
+//! replica: `cargo bench --bench copies [-- PART...]`.
 //!
-//! All clients connect to one node, so half of their commands are proxied. The argument `peers`
-//! selects the comparison with Redis and Valkey, and `proxy` measures what proxying costs.
+//! | part | comparison |
+//! |---|---|
+//! | `peers` | All clients use one node, so half of their writes are proxied. |
+//! | `wait` | The same, and the other servers wait for their replica after each pipeline. |
+//! | `large` | Values have 10 KB. |
+//! | `cluster` | Cluster clients use three nodes, or three primaries with a replica each. |
+//! | `threads` | Chickadee with two shard threads, against one. |
+//! | `proxy` | A proxied read, against a local one. |
 
 mod harness;
 #[path = "../support/mod.rs"]
@@ -14,8 +20,9 @@ use chickadee::ring::slot_of;
 
 use harness::comparison::{Comparison, ratio};
 use harness::deployment::Deployment;
-use harness::load::{GET, Load, SET, fill, require_generator};
+use harness::load::{GET, KEYS, Load, Request, SET, fill, require_generator};
 use harness::options::{self, Options};
+use harness::pipelines::{Pipelines, Routes};
 use harness::table::Table;
 use harness::{alternate, peers};
 use support::Node;
@@ -30,6 +37,71 @@ fn compare_with_peers(options: &Options) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn compare_with_waiting_peers(options: &Options) -> Result<(), String> {
+    let sides = Deployment::side_by_side(&options.program, &peers::find()?, 2);
+    fill(&sides, SET);
+    let comparison = Comparison::begin("others with `WAIT 1`", &sides, options);
+    for load in [Load::UNPIPELINED, Load::PIPELINED] {
+        comparison.measure_with(SET, load, |side, load| {
+            let routes = &Routes::single(&sides[side]);
+            let pipelines =
+                Pipelines { routes, request: &Request::new(SET), keys: KEYS, waits: side > 0 };
+            load.cost_of(&sides[side], || pipelines.send(load))
+        });
+    }
+    Ok(())
+}
+
+fn compare_large_values(options: &Options) -> Result<(), String> {
+    let sides = Deployment::side_by_side(&options.program, &peers::find()?, 2);
+    let comparison = Comparison::begin("values of 10 KB", &sides, options);
+    let set = format!("SET key:# {}", "v".repeat(10_000));
+    compare_pipelines(&comparison, &sides, Routes::single, &set, 10_000, 16_000);
+    Ok(())
+}
+
+fn compare_clusters(options: &Options) -> Result<(), String> {
+    let mut sides = vec![Deployment::chickadee(&options.program, 3, &[])];
+    sides.extend(peers::find()?.iter().map(Deployment::peer_cluster));
+    let comparison = Comparison::begin("cluster clients", &sides, options);
+    compare_pipelines(&comparison, &sides, Routes::by_slot, SET, KEYS, Load::PIPELINED.commands);
+    Ok(())
+}
+
+/// Writes all `keys`, and measures `set` and `GET`. `commands` is the size of a pipelined round.
+fn compare_pipelines(
+    comparison: &Comparison<'_>,
+    sides: &[Deployment],
+    route: fn(&Deployment) -> Routes,
+    set: &str,
+    keys: u32,
+    commands: u32,
+) {
+    let routes: Vec<Routes> = sides.iter().map(route).collect();
+    for template in [set, GET] {
+        let request = &Request::new(template);
+        let pipelines =
+            |side: usize| Pipelines { routes: &routes[side], request, keys, waits: false };
+        (0..sides.len()).for_each(|side| pipelines(side).fill());
+        for load in [Load::UNPIPELINED, Load { commands, ..Load::PIPELINED }] {
+            comparison.measure_with(template, load, |side, load| {
+                load.cost_of(&sides[side], || pipelines(side).send(load))
+            });
+        }
+    }
+}
+
+fn compare_threads(options: &Options) {
+    let mut sides = ["node.threads=2", "node.threads=1"]
+        .map(|it| Deployment::chickadee(&options.program, 2, &[it]));
+    "one thread".clone_into(&mut sides[1].name);
+    fill(&sides, SET);
+    let comparison = Comparison::begin("two shard threads", &sides, options);
+    for load in Load::ALL {
+        comparison.measure(SET, load);
+    }
 }
 
 /// Returns a hash tag whose slot has its primary at this node.
@@ -61,14 +133,17 @@ fn compare_proxied_with_local(options: &Options) {
 }
 
 fn main() -> ExitCode {
-    options::run("copies [-- peers|proxy]", |options| {
-        let parts = options.parts(&["peers", "proxy"])?;
+    options::run("copies [-- peers|wait|large|cluster|threads|proxy]", |options| {
+        let parts = options.parts(&["peers", "wait", "large", "cluster", "threads", "proxy"])?;
         require_generator()?;
         for part in parts {
-            if part == "peers" {
-                compare_with_peers(options)?;
-            } else {
-                compare_proxied_with_local(options);
+            match part {
+                "peers" => compare_with_peers(options)?,
+                "wait" => compare_with_waiting_peers(options)?,
+                "large" => compare_large_values(options)?,
+                "cluster" => compare_clusters(options)?,
+                "threads" => compare_threads(options),
+                _ => compare_proxied_with_local(options),
             }
         }
         Ok(())

@@ -28,8 +28,19 @@ impl<'a> Comparison<'a> {
 
     /// Measures a command on all sides, and prints its row.
     pub(crate) fn measure(&self, template: &str, load: Load) {
+        self.measure_with(template, load, |side, load| load.cost(&self.sides[side], template));
+    }
+
+    /// Like [`Self::measure`]. `cost` runs the load on the side with the given index.
+    pub(crate) fn measure_with(
+        &self,
+        template: &str,
+        load: Load,
+        cost: impl Fn(usize, Load) -> f64,
+    ) {
         let load = load.sized_for(self.options);
-        let costs = alternate(self.sides, self.options.rounds(), |side| load.cost(side, template));
+        let sides: Vec<usize> = (0..self.sides.len()).collect();
+        let costs = alternate(&sides, self.options.rounds(), |side| cost(*side, load));
         let own = &costs[0];
         let mut cells = vec![
             format!("`{}`", template.split(' ').next().unwrap_or_default()),

@@ -90,6 +90,44 @@ impl Deployment {
         Self { name: peer.name.clone(), address, processes: Processes::Peer(processes) }
     }
 
+    /// Starts a Redis Cluster of three primaries, each with a replica.
+    pub(crate) fn peer_cluster(peer: &Peer) -> Self {
+        let buses = [(); 6].map(|()| free_port().to_string());
+        let start = |bus: &String| {
+            PeerProcess::start(peer, &["--cluster-enabled", "yes", "--cluster-port", bus])
+        };
+        let processes: Vec<_> = buses.iter().map(start).collect();
+        let run = |node: usize, args: &[&str]| Client::connect(processes[node].address).run(args);
+        let shows =
+            |node, args: &[&str], text| run(node, args).text()?.contains(text).then_some(());
+        let address = processes[0].address;
+        for node in 1..6 {
+            assert_eq!(
+                run(
+                    node,
+                    &["CLUSTER", "MEET", "127.0.0.1", &address.port().to_string(), &buses[0]]
+                ),
+                ok()
+            );
+        }
+        for (node, [first, last]) in
+            [["0", "5460"], ["5461", "10922"], ["10923", "16383"]].into_iter().enumerate()
+        {
+            assert_eq!(run(node, &["CLUSTER", "ADDSLOTSRANGE", first, last]), ok());
+            let id = run(node, &["CLUSTER", "MYID"]).text().expect("a node has an id");
+            wait_for("a replica knows its primary", || {
+                (run(node + 3, &["CLUSTER", "REPLICATE", &id]) == ok()).then_some(())
+            });
+        }
+        for node in 0..3 {
+            wait_for("the cluster is up", || shows(node, &["CLUSTER", "INFO"], "cluster_state:ok"));
+            wait_for("a replica is in sync", || {
+                shows(node, &["INFO", "replication"], "state=online")
+            });
+        }
+        Self { name: peer.name.clone(), address, processes: Processes::Peer(processes) }
+    }
+
     /// Starts Chickadee and then each peer. `copies` is the number of copies of the data, one or
     /// two. Every side runs one process for each copy.
     pub(crate) fn side_by_side(program: &Path, peers: &[Peer], copies: usize) -> Vec<Self> {

@@ -17,7 +17,7 @@ pub(crate) const SET: &str = "SET key:# VALUE";
 pub(crate) const GET: &str = "GET key:#";
 
 const VALUE_BYTES: usize = 100;
-const CLIENTS: u32 = 50;
+pub(crate) const CLIENTS: u32 = 50;
 /// The program that generates the load.
 const GENERATOR: &str = "redis-benchmark";
 /// The time that servers get to finish the replication in flight.
@@ -50,8 +50,13 @@ impl Load {
     ///
     /// Panics if a command fails: the generator exits at the first error reply.
     pub(crate) fn cost(self, servers: &Deployment, template: &str) -> f64 {
+        self.cost_of(servers, || self.send(servers, CLIENTS, template))
+    }
+
+    /// Like [`Self::cost`], for another generator.
+    pub(crate) fn cost_of(self, servers: &Deployment, send: impl FnOnce()) -> f64 {
         let before = servers.cpu_time();
-        self.send(servers, CLIENTS, template);
+        send();
         sleep(DRAIN_TIME);
         servers.cpu_time().saturating_sub(before).as_secs_f64() * 1e6 / f64::from(self.commands)
     }

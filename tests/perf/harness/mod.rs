@@ -5,6 +5,7 @@
 //! - `peers`: finds the servers that Chickadee is compared with.
 //! - `deployment`: starts the processes of one side, and reads what they use.
 //! - `load`: sends commands, and measures their CPU time.
+//! - `pipelines`: sends commands with `WAIT`, or as a cluster client.
 //! - `comparison`: alternates between the sides, and computes ratios.
 //! - `table`: prints results as Markdown.
 
@@ -15,6 +16,7 @@ pub(crate) mod deployment;
 pub(crate) mod load;
 pub(crate) mod options;
 pub(crate) mod peers;
+pub(crate) mod pipelines;
 pub(crate) mod table;
 
 use std::time::Duration;

@@ -1,0 +1,123 @@
+//! Counts the instructions of `GET` and `SET` with callgrind, and compares them with the baseline
+//! in `instructions.txt`: `cargo bench --bench instructions [-- record]`.
+//!
+//! One client sends a pipeline and waits for its replies, so the batches are the same in each run.
+//! Only the busiest thread of each node counts. Periodic work can only add instructions, so each
+//! figure is the lowest of several rounds.
+
+mod harness;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use harness::deployment::Deployment;
+use harness::load::{GET, Request, SET, fill};
+use harness::options::{self, Options};
+use harness::table::Table;
+use support::resp::Client;
+
+const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/perf/instructions.txt");
+const ROUNDS: usize = 3;
+const PIPELINES_PER_ROUND: u32 = 1_000;
+/// The numbers of nodes, each with the growth that it tolerates. Two nodes vary more, because their
+/// shares of the slots and their timers do.
+const CLUSTERS: [(usize, f64); 2] = [(1, 1.03), (2, 1.08)];
+
+/// Writes a program that runs nodes under callgrind, with the profiles in `folder`.
+fn write_launcher(program: &Path, folder: &Path) -> std::io::Result<PathBuf> {
+    std::os::unix::fs::symlink(program.canonicalize()?, folder.join("chickadee"))?;
+    let launcher = folder.join("launcher");
+    let script = "#!/bin/sh\nexec valgrind --quiet --tool=callgrind --instr-atstart=no \
+        --fair-sched=yes --separate-threads=yes --callgrind-out-file=\"${0%/*}/%p\" \
+        \"${0%/*}/chickadee\" \"$@\"\n";
+    fs::write(&launcher, script)?;
+    fs::set_permissions(&launcher, fs::Permissions::from_mode(0o700))?;
+    Ok(launcher)
+}
+
+/// Sends a command to the callgrind of each node.
+fn control(side: &Deployment, command: &[&str]) {
+    for node in side.nodes() {
+        let mut vgdb = Command::new("vgdb");
+        vgdb.arg(format!("--pid={}", node.pid())).arg("--max-invoke-ms=0").args(command);
+        let output = vgdb.output().expect("vgdb comes with valgrind");
+        assert!(output.status.success(), "vgdb: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+/// Removes the profiles of a process, and returns the instructions of its busiest thread.
+fn take_profile(folder: &Path, pid: u32) -> u32 {
+    let files = fs::read_dir(folder).expect("the folder exists").flatten();
+    let own = files.filter(|it| it.file_name().to_string_lossy().starts_with(&format!("{pid}.")));
+    let totals = own.filter_map(|file| {
+        let profile = fs::read_to_string(file.path()).expect("a profile is text");
+        fs::remove_file(file.path()).expect("a profile can be removed");
+        profile.lines().find_map(|line| line.strip_prefix("totals: ")?.parse::<u64>().ok())
+    });
+    u32::try_from(totals.max().expect("a profile was written")).expect("the program is optimized")
+}
+
+/// Returns the instructions of all nodes for one command.
+fn count(side: &Deployment, folder: &Path, template: &str, pipeline: u32) -> u32 {
+    let request = Request::new(template);
+    let mut client = Client::connect(side.address);
+    let round = |_| {
+        control(side, &["zero"]);
+        for first in (0..PIPELINES_PER_ROUND).map(|number| number * pipeline) {
+            let requests: String =
+                (first..first + pipeline).map(|key| request.encode(key)).collect();
+            client.send_raw(requests.as_bytes()).expect("the node reads");
+            for _ in 0..pipeline {
+                let reply = client.receive().expect("the node answers");
+                assert!(!reply.is_error(), "{template}: {reply:?}");
+            }
+        }
+        control(side, &["dump"]);
+        side.nodes().iter().map(|node| take_profile(folder, node.pid())).sum::<u32>()
+    };
+    (0..ROUNDS).map(round).min().expect("there are rounds") / (PIPELINES_PER_ROUND * pipeline)
+}
+
+fn compare(options: &Options) -> Result<(), String> {
+    let records = !options.arguments.is_empty() && !options.parts(&["record"])?.is_empty();
+    Command::new("valgrind").arg("--version").output().map_err(|it| format!("valgrind: {it}"))?;
+    let baseline = fs::read_to_string(BASELINE).map_err(|it| format!("{BASELINE}: {it}"))?;
+    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let launcher = write_launcher(&options.program, folder.path()).map_err(|it| it.to_string())?;
+
+    let table = Table::begin(&["command", "instructions", "of the baseline"]);
+    let mut lines = Vec::new();
+    let mut grown = Vec::new();
+    for (nodes, tolerance) in CLUSTERS {
+        let sides =
+            [Deployment::chickadee(&launcher, nodes, &["node.threads=1", "memory.limit=1GiB"])];
+        fill(&sides, SET);
+        control(&sides[0], &["instrumentation", "on"]);
+        for (template, pipeline) in [(SET, 1), (SET, 16), (GET, 1), (GET, 16)] {
+            let name = format!("{}, nodes {nodes}, pipeline {pipeline}", &template[..3]);
+            let counted = count(&sides[0], folder.path(), template, pipeline);
+            let known = baseline
+                .lines()
+                .find_map(|line| line.strip_prefix(&name)?.strip_prefix(": ")?.parse::<f64>().ok());
+            let growth = f64::from(counted) / known.unwrap_or_default();
+            table.row(&[name.clone(), counted.to_string(), format!("{growth:.3}")]);
+            lines.push(format!("{name}: {counted}\n"));
+            grown.extend((growth > tolerance).then_some(name));
+        }
+    }
+    if records {
+        fs::write(BASELINE, lines.concat()).map_err(|error| format!("{BASELINE}: {error}"))
+    } else if grown.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("more instructions than the baseline allows: {}", grown.join("; ")))
+    }
+}
+
+fn main() -> ExitCode {
+    options::run("instructions [-- record]", compare)
+}
