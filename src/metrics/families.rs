@@ -443,6 +443,11 @@ family! {
             inquiries_not_executed [result = "not_executed"] "It had not run, and may be resent.";
             inquiries_unknown [result = "unknown"] "No primary could tell.";
         }
+        Counter "chickadee_shipments_total" {
+            "Batches of writes that were sent to their coordinator together with the answers."
+            shipments_confirmed [result = "confirmed"] "The coordinator applied them.";
+            shipments_resent [result = "resent"] "It declined or was late, so they were sent again.";
+        }
         Gauge "chickadee_receipts_bytes" {
             "Memory of the receipts that record which writes have run."
             receipt_bytes;

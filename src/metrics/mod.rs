@@ -7,6 +7,7 @@
 //! | file | metrics |
 //! |---|---|
 //! | `families` | those with a handle |
+//! | `striped` | those handles that each thread counts for itself |
 //! | `commands` | those of commands, which the server counts in its own arrays, without handles |
 //! | `rendered` | those that `admin` renders at each scrape, such as the series of each peer |
 //! | `process` | those of the whole process |
@@ -17,6 +18,7 @@ pub(crate) mod commands;
 mod families;
 mod process;
 pub mod rendered;
+pub(crate) mod striped;
 
 pub use families::GossipMetrics;
 pub use families::{

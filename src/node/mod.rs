@@ -72,6 +72,7 @@ use crate::config::Config;
 use crate::membership::service::Members;
 use crate::metrics::Metrics;
 use crate::metrics::commands::{Durations, render};
+use crate::metrics::striped::StripedMetrics;
 use crate::overview::{Observer, hot_spots};
 use crate::peer::quic::Transport;
 use crate::peer::vitals::Vitals;
@@ -161,6 +162,7 @@ pub(crate) struct NodeState {
     node_file: NodeFileWriter,
     metrics: Metrics,
     recorder: PrometheusHandle,
+    striped_metrics: StripedMetrics,
     addresses: Addresses,
     members: Members,
     transport: Arc<Transport>,
@@ -407,6 +409,7 @@ impl NodeState {
         gauges.minority.set(if self.minority.minority().is_some() { 1.0 } else { 0.0 });
         let is_hot = hot_spots(&self.shared.scene()).iter().any(|member| member.is_self);
         gauges.hot_spot.set(if is_hot { 1.0 } else { 0.0 });
+        self.striped_metrics.publish();
         self.recorder.run_upkeep();
         let mut text = self.recorder.render();
         text.push_str(&crate::metrics::aliases::render(&text));

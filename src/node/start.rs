@@ -13,6 +13,7 @@ use crate::cluster::{self, MemberPort, PeerService};
 use crate::config::Config;
 use crate::membership::service::{Datagrams, Members, MembersParts, Resolve};
 use crate::metrics::Metrics;
+use crate::metrics::striped::StripedMetrics;
 use crate::peer::quic::{Transport, TransportOptions};
 use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
@@ -81,7 +82,8 @@ async fn start(
     mut descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
     let mut bootstrap = Bootstrap::load(config, seams)?;
-    let (metrics, recorder) = Metrics::new();
+    let (mut metrics, recorder) = Metrics::new();
+    let striped_metrics = StripedMetrics::install(&mut metrics);
     let (files, node_file) = bootstrap.files(files, &metrics);
     let disk = Disk::open(files.clone(), &*bootstrap.seams.storage, &metrics)?;
     let tasks = TaskGroup::new();
@@ -115,6 +117,7 @@ async fn start(
         disk,
         node_file,
         recorder,
+        striped_metrics,
         addresses,
         members,
         transport,

@@ -1,6 +1,6 @@
 //! Values with one copy for each thread, so that threads do not write to the same cache line.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// The number of copies. Further threads share them.
 pub(crate) const STRIPES: usize = 32;
@@ -28,5 +28,30 @@ impl<T> Striped<T> {
     #[inline]
     pub(crate) fn own(&self) -> &T {
         &self.0[thread_number() % STRIPES].0
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().map(|line| &line.0)
+    }
+}
+
+/// A counter that many threads increment, and that is rarely read.
+#[derive(Debug, Default)]
+pub(crate) struct StripedCounter(Striped<AtomicU64>);
+
+impl StripedCounter {
+    #[inline]
+    pub(crate) fn add(&self, count: u64) {
+        if count > 0 {
+            self.0.own().fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn total(&self) -> u64 {
+        self.0.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    pub(crate) fn reset(&self) {
+        self.0.iter().for_each(|count| count.store(0, Ordering::Relaxed));
     }
 }

@@ -55,7 +55,7 @@ impl<'a> BufferCharge<'a> {
         self.bytes = bytes;
         self.client.set_buffered(bytes);
         self.server.metrics.buffers.set(level(all));
-        if grows && all as u64 > self.server.live().config.buffers_limit.0 {
+        if grows && all as u64 > self.server.limits.buffers() {
             self.server.close_largest();
         }
     }
@@ -99,7 +99,7 @@ impl Server {
     /// Returns whether the budget is exceeded and some connections are about to release memory. If
     /// it is exceeded, this also closes the connections with the largest buffers.
     fn are_buffers_full(&self) -> bool {
-        self.buffered() as u64 > self.live().config.buffers_limit.0 && self.close_largest()
+        self.buffered() as u64 > self.limits.buffers() && self.close_largest()
     }
 
     /// Closes the connections with the largest buffers until the rest fit the budget. Connections
@@ -107,7 +107,7 @@ impl Server {
     /// any connection is about to release memory.
     fn close_largest(&self) -> bool {
         let _one_at_a_time = lock(&self.buffers.closing);
-        let limit = self.live().config.buffers_limit.0;
+        let limit = self.limits.buffers();
         let mut clients: Vec<(usize, Arc<Client>)> = self
             .clients
             .all()

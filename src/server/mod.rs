@@ -40,6 +40,7 @@ mod handshake;
 mod handshake_queues;
 mod listener;
 mod listener_kind;
+mod live_limits;
 mod lookups;
 mod monitor;
 mod pause;
@@ -122,6 +123,7 @@ pub struct Admission {
 /// The state that is shared by the connections of all threads.
 pub struct Server {
     live: ArcSwap<LiveSettings>,
+    limits: live_limits::LiveLimits,
     /// The idle timeout in milliseconds. `CONFIG SET` may override the one in `live`.
     idle_millis: AtomicU64,
     clock: SharedClock,
@@ -165,7 +167,10 @@ impl Server {
     ) -> Arc<Self> {
         metrics.clients_limit.set(level(config.max_clients));
         metrics.buffers_limit.set(size(config.buffers_limit));
+        let limits = live_limits::LiveLimits::default();
+        limits.set(&config);
         Arc::new(Self {
+            limits,
             idle_millis: AtomicU64::new(millis(config.idle_timeout)),
             live: ArcSwap::from_pointee(LiveSettings {
                 config,
@@ -212,6 +217,7 @@ impl Server {
             users_version: live.users_version.wrapping_add(1),
             tls: tls.clone(),
         });
+        self.limits.set(config);
         self.clients.close_unauthorized(&users);
     }
 
@@ -233,6 +239,7 @@ impl Server {
             users_version: live.users_version.wrapping_add(1),
             tls: live.tls.clone(),
         });
+        self.limits.count_reload();
         self.clients.close_unauthorized(&users);
         Ok(())
     }
@@ -243,8 +250,7 @@ impl Server {
 
     /// Returns the size limit of the next reply, given `waiting` unsent bytes.
     fn reply_limit(&self, waiting: usize) -> usize {
-        let live = self.live();
-        let limit = live.config.output_buffer_limit.0.min(live.config.buffers_limit.0);
+        let limit = self.limits.output().min(self.limits.buffers());
         usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(waiting)
     }
 

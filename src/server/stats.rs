@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::cluster::{OperationOutcome, outcome_of};
 use crate::command::script_trace::{Lookups, ScriptTrace};
 use crate::command::{CommandSpec, Flags, table};
+use crate::runtime::stripe::{Striped, StripedCounter};
 use crate::runtime::tasks::lock;
 
 /// The upper bounds of the duration buckets, in microseconds. One more bucket has no bound.
@@ -108,19 +109,33 @@ pub struct CommandStats {
     errors: [AtomicU64; REASONS.len()],
     /// The errors of the reason `other`, by their first word.
     other_codes: Mutex<BTreeMap<String, u64>>,
-    /// The reads of this node's clients that found their key, and those that did not.
-    hits: AtomicU64,
-    misses: AtomicU64,
+    batches: Striped<Mutex<BatchTotals>>,
     /// The number of writes that were answered with "outcome unknown".
     unknown: AtomicU64,
     /// The bytes received from clients and sent to them.
-    received: AtomicU64,
-    sent: AtomicU64,
+    received: StripedCounter,
+    sent: StripedCounter,
     /// The number of clients refused at the connection limit.
     rejected: AtomicU64,
     /// The values that the counters of the store and of the client list had at the last reset.
     baseline: Mutex<StatsBaseline>,
-    durations: [Durations; KINDS.len()],
+}
+
+/// The sums of one thread's batches.
+#[derive(Debug, Default)]
+struct BatchTotals {
+    /// The durations by row of the command table; empty until the first batch.
+    commands: Vec<Durations>,
+    kinds: [Durations; KINDS.len()],
+    /// The reads of this node's clients that found their key, and those that did not.
+    lookups: Lookups,
+}
+
+impl BatchTotals {
+    const fn add_lookups(&mut self, Lookups { hits, misses }: Lookups) {
+        self.lookups.hits += hits;
+        self.lookups.misses += misses;
+    }
 }
 
 /// The values that counters of the store and of the client list had at the last reset. `INFO`
@@ -137,8 +152,6 @@ pub(super) struct StatsBaseline {
 /// The counters of one command.
 #[derive(Debug, Default)]
 struct CommandCounters {
-    buckets: [AtomicU64; BUCKETS.len() + 1],
-    micros: AtomicU64,
     in_scripts: AtomicU64,
     failed: AtomicU64,
     rejected: AtomicU64,
@@ -165,10 +178,17 @@ pub struct CommandCounts {
     pub rejected: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Durations {
-    buckets: [AtomicU64; BUCKETS.len() + 1],
-    micros: AtomicU64,
+    buckets: [u64; BUCKETS.len() + 1],
+    micros: u64,
+}
+
+impl Durations {
+    const fn add(&mut self, bucket: usize, count: u64, micros: u64) {
+        self.buckets[bucket] += count;
+        self.micros = self.micros.wrapping_add(micros);
+    }
 }
 
 impl Default for CommandStats {
@@ -178,17 +198,12 @@ impl Default for CommandStats {
             commands: (0..table::COUNT).map(|_| CommandCounters::default()).collect(),
             errors: std::array::from_fn(zero),
             other_codes: Mutex::default(),
-            hits: AtomicU64::new(0),
-            misses: AtomicU64::new(0),
+            batches: Striped::default(),
             unknown: AtomicU64::new(0),
-            received: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
+            received: StripedCounter::default(),
+            sent: StripedCounter::default(),
             rejected: AtomicU64::new(0),
             baseline: Mutex::default(),
-            durations: std::array::from_fn(|_| Durations {
-                buckets: std::array::from_fn(zero),
-                micros: AtomicU64::new(0),
-            }),
         }
     }
 }
@@ -215,12 +230,13 @@ impl CommandStats {
     /// Returns the counts of each command, including commands that were never called.
     pub fn commands(&self) -> impl Iterator<Item = CommandCounts> {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        table::ROWS.iter().zip(&self.commands).map(move |(row, of)| {
-            let buckets = of.buckets.each_ref().map(load);
+        let sums = self.sums(table::COUNT, |totals| &totals.commands);
+        table::ROWS.iter().zip(&self.commands).zip(sums).map(move |((row, of), sum)| {
+            let Durations { buckets, micros } = sum;
             CommandCounts {
                 name: row.name,
                 calls: buckets.iter().sum(),
-                total: Duration::from_micros(load(&of.micros)),
+                total: Duration::from_micros(micros),
                 buckets,
                 in_scripts: load(&of.in_scripts),
                 failed: load(&of.failed),
@@ -229,19 +245,28 @@ impl CommandStats {
         })
     }
 
+    /// Adds up the `count` histograms that `select` finds in the totals of each thread.
+    fn sums(&self, count: usize, select: fn(&BatchTotals) -> &[Durations]) -> Vec<Durations> {
+        let mut sums = vec![Durations::default(); count];
+        for totals in self.batches.iter() {
+            let totals = lock(totals);
+            for (sum, part) in sums.iter_mut().zip(select(&totals)) {
+                sum.buckets.iter_mut().zip(part.buckets).for_each(|(sum, count)| *sum += count);
+                sum.micros = sum.micros.wrapping_add(part.micros);
+            }
+        }
+        sums
+    }
+
     /// Counts bytes received from a client and sent to it.
     pub(super) fn count_bytes(&self, received: u64, sent: u64) {
-        if received > 0 {
-            self.received.fetch_add(received, Ordering::Relaxed);
-        }
-        if sent > 0 {
-            self.sent.fetch_add(sent, Ordering::Relaxed);
-        }
+        self.received.add(received);
+        self.sent.add(sent);
     }
 
     /// Returns the bytes received from clients and the bytes sent to them.
     pub(super) fn bytes(&self) -> (u64, u64) {
-        (self.received.load(Ordering::Relaxed), self.sent.load(Ordering::Relaxed))
+        (self.received.total(), self.sent.total())
     }
 
     /// Counts a client refused at the connection limit.
@@ -258,13 +283,12 @@ impl CommandStats {
     pub(super) fn reset(&self, before: StatsBaseline) {
         *lock(&self.baseline) = before;
         lock(&self.other_codes).clear();
-        let of_commands = self.commands.iter().flat_map(|of| {
-            of.buckets.iter().chain([&of.micros, &of.in_scripts, &of.failed, &of.rejected])
-        });
-        let durations = self.durations.iter().flat_map(|it| it.buckets.iter().chain([&it.micros]));
-        let others =
-            [&self.unknown, &self.received, &self.sent, &self.rejected, &self.hits, &self.misses];
-        for count in of_commands.chain(durations).chain(&self.errors).chain(others) {
+        self.batches.iter().for_each(|totals| *lock(totals) = BatchTotals::default());
+        self.received.reset();
+        self.sent.reset();
+        let of_commands =
+            self.commands.iter().flat_map(|of| [&of.in_scripts, &of.failed, &of.rejected]);
+        for count in of_commands.chain(&self.errors).chain([&self.unknown, &self.rejected]) {
             count.store(0, Ordering::Relaxed);
         }
     }
@@ -316,22 +340,14 @@ impl CommandStats {
 
     /// Returns the hits and misses of this node's clients.
     pub(super) fn lookups(&self) -> Lookups {
-        let [hits, misses] = [&self.hits, &self.misses].map(|it| it.load(Ordering::Relaxed));
-        Lookups { hits, misses }
-    }
-
-    fn add_lookups(&self, Lookups { hits, misses }: Lookups) {
-        if hits > 0 {
-            self.hits.fetch_add(hits, Ordering::Relaxed);
-        }
-        if misses > 0 {
-            self.misses.fetch_add(misses, Ordering::Relaxed);
-        }
+        let mut sum = BatchTotals::default();
+        self.batches.iter().for_each(|totals| sum.add_lookups(lock(totals).lookups));
+        sum.lookups
     }
 
     /// Counts the commands and the lookups of a script.
     pub(super) fn count_script(&self, trace: &ScriptTrace, lookups: Lookups) {
-        self.add_lookups(lookups);
+        lock(self.batches.own()).add_lookups(lookups);
         for (row, calls) in trace.calls() {
             if let Some(of) = self.of(row) {
                 of.in_scripts.fetch_add(calls, Ordering::Relaxed);
@@ -361,14 +377,14 @@ impl CommandStats {
     /// Returns the durations of commands from being read to being answered. Each command counts
     /// with the duration of its whole batch.
     pub fn durations(&self) -> impl Iterator<Item = DurationCounts> {
-        KINDS.iter().zip(&self.durations).map(|((class, route), durations)| DurationCounts {
-            class: *class,
-            route: *route,
-            buckets: std::array::from_fn(|at| {
-                durations.buckets.get(at).map_or(0, |bucket| bucket.load(Ordering::Relaxed))
-            }),
-            total: Duration::from_micros(durations.micros.load(Ordering::Relaxed)),
-        })
+        KINDS.iter().zip(self.sums(KINDS.len(), |totals| &totals.kinds)).map(
+            |((class, route), durations)| DurationCounts {
+                class: *class,
+                route: *route,
+                buckets: durations.buckets,
+                total: Duration::from_micros(durations.micros),
+            },
+        )
     }
 
     /// Counts an error reply by its first word.
@@ -398,25 +414,24 @@ impl CommandStats {
     pub(super) fn add(&self, batch: &mut BatchCounts, span: Duration) {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let bucket = BUCKETS.partition_point(|bound| *bound < micros);
-        self.add_lookups(std::mem::take(&mut batch.lookups));
+        let totals = &mut *lock(self.batches.own());
+        if totals.commands.is_empty() {
+            totals.commands.resize(table::COUNT, Durations::default());
+        }
+        totals.add_lookups(std::mem::take(&mut batch.lookups));
         // All commands of a batch are answered at the same time, and share its duration.
         let all = batch.kinds.iter().sum::<u64>().max(1);
         for (row, times) in batch.runs.drain(..) {
-            let Some(of) = self.of(row) else { continue };
-            if let Some(count) = of.buckets.get(bucket) {
-                count.fetch_add(times, Ordering::Relaxed);
+            if let Some(durations) =
+                table::row_index(row).and_then(|at| totals.commands.get_mut(at))
+            {
+                durations.add(bucket, times, micros.saturating_mul(times) / all);
             }
-            of.micros.fetch_add(micros.saturating_mul(times) / all, Ordering::Relaxed);
         }
-        for (durations, count) in self.durations.iter().zip(&mut batch.kinds) {
-            let count = std::mem::take(count);
-            if count == 0 {
-                continue;
+        for (durations, count) in totals.kinds.iter_mut().zip(std::mem::take(&mut batch.kinds)) {
+            if count > 0 {
+                durations.add(bucket, count, micros.saturating_mul(count));
             }
-            if let Some(bucket) = durations.buckets.get(bucket) {
-                bucket.fetch_add(count, Ordering::Relaxed);
-            }
-            durations.micros.fetch_add(micros.saturating_mul(count), Ordering::Relaxed);
         }
     }
 }

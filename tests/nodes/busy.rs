@@ -57,3 +57,27 @@ fn deep_pipelines_of_many_clients_all_succeed() {
     }
     assert_no_failover(&cluster);
 }
+
+#[test]
+fn writes_that_return_with_their_answers_keep_their_order_on_several_threads() {
+    const ROUNDS: i64 = 50;
+    let mut cluster = Cluster::started(2, &["node.threads=2"]);
+    std::thread::scope(|scope| {
+        for mut client in (0..8).map(|number| cluster.client(number % 2)) {
+            scope.spawn(move || {
+                for key in (0..ROUNDS).flat_map(|_| 0..20) {
+                    assert!(!client.run(&["RPUSH", &format!("list:{key}"), "item"]).is_error());
+                }
+            });
+        }
+    });
+    for node in &cluster.nodes {
+        assert!(node.metric("chickadee_shipments_total", "confirmed") > 0.0);
+        assert!(!node.log().contains("missed a write"), "{}", node.log());
+    }
+    cluster.nodes[0].kill();
+    let mut survivor = cluster.client(1);
+    for key in 0..20 {
+        assert_eq!(survivor.run(&["LLEN", &format!("list:{key}")]), Reply::Int(8 * ROUNDS));
+    }
+}

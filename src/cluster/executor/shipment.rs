@@ -136,6 +136,7 @@ impl Shipment for BundleShipment {
     }
 
     fn confirm(self: Box<Self>) {
+        self.executor.context.metrics.cluster.shipments_confirmed.increment(1);
         for (link, message) in self.messages {
             self.executor.replicator.confirm(link, &message);
         }
@@ -143,6 +144,7 @@ impl Shipment for BundleShipment {
 
     fn fall_back(self: Box<Self>) -> Vec<(u64, ServerAnswer)> {
         let Self { executor, messages, answers, .. } = *self;
+        executor.context.metrics.cluster.shipments_resent.increment(1);
         for (link, message) in messages {
             executor.replicator.resume(link, message);
         }

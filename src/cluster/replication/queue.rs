@@ -156,7 +156,7 @@ mod tests {
 
     fn answer(shared: &ClusterState, node: u128, applied: ApplyOutcome) {
         let link = shared.links.link(NodeId(node)).unwrap();
-        let message = link.take(&mut vec![0], &mut Vec::new()).expect("it was sent the write");
+        let message = link.take(0).expect("it was sent the write");
         link.end(&message, Some(&[applied]));
     }
 

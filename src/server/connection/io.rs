@@ -68,7 +68,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
             && (self.input.len() < limits::INPUT_AHEAD
-                || waiting as u64 >= self.server.live().config.output_buffer_limit.0 / 2)
+                || waiting as u64 >= self.server.limits.output() / 2)
     }
 
     /// Sets `other_bytes`, and updates the charge against the budget for client buffers.

@@ -57,6 +57,7 @@ use crate::metrics::GaugeGuard;
 use crate::pubsub::Mail;
 use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use crate::runtime::tasks::{self, BoxFuture};
+use crate::runtime::wake::when_woken;
 use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
@@ -136,6 +137,8 @@ pub(super) struct Connection<'a, B, S> {
     in_flight_max: usize,
     /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
+    /// The number of reloads that the rights and the request limits reflect.
+    reloads: u64,
     readings: Readings,
     redirects: Redirects,
     counts: BatchCounts,
@@ -169,6 +172,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             barrier: Barrier::default(),
             in_flight_max: limits::IN_FLIGHT_INITIAL,
             stalls: stops,
+            reloads: 0,
             readings: Readings::default(),
             redirects: Redirects::default(),
             counts: BatchCounts::default(),
@@ -180,7 +184,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let client = Arc::clone(&self.client);
         let ended = tokio::select! {
             biased;
-            () = client.aborted() => CloseReason::Memory,
+            () = when_woken(client.aborted()) => CloseReason::Memory,
             ended = self.serve() => ended,
         };
         client.close_mailbox();
@@ -192,7 +196,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// read.
     async fn serve(mut self) -> CloseReason {
         let client = Arc::clone(&self.client);
-        let closed = client.closed();
+        let closed = when_woken(client.closed());
         tokio::pin!(closed);
         let mut next = NextStep::Read;
         loop {
@@ -437,7 +441,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// before they arrive.
     fn adapt_in_flight_max(&mut self) {
         let Some(largest) = self.replies.arrived().map(Bytes::len).max() else { return };
-        let limit = self.server.live().config.output_buffer_limit.0 / 4;
+        let limit = self.server.limits.output() / 4;
         let fit = usize::try_from(limit).unwrap_or(usize::MAX) / largest.max(1);
         self.in_flight_max = (self.in_flight_max * 4).min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
     }
@@ -445,7 +449,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Runs the parsed group of requests, and stores the last command that ran in `last`.
     async fn run_group(&mut self, last: &mut Option<&'static CommandSpec>) -> GroupProgress {
         self.readings = Readings::of(self.server);
-        self.refresh_rights();
+        if self.reloads != self.server.limits.reloads() {
+            self.refresh_rights();
+        }
         let mut has_stalled = self.has_stalled();
         let mut ahead = mem::take(&mut self.requests.group);
         let authenticated = self.session.authenticated;
@@ -510,6 +516,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Updates the connection's rights and request limits to the current settings.
     fn refresh_rights(&mut self) {
+        self.reloads = self.server.limits.reloads();
         refresh_rights(&mut self.session, self.server, &self.client);
         self.requests.set_limits(request_limits(self.server, &self.session));
     }
@@ -541,7 +548,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 self.replies.add_bundle(sent);
             }
         }
-        let limit = self.server.live().config.output_buffer_limit.0;
+        let limit = self.server.limits.output();
         let Self { replies, io, session, .. } = self;
         let queued = session.queued_bytes();
         let all = replies.await_all(limit, |bytes| io.set_other_bytes(bytes + queued));

@@ -31,7 +31,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::limits::{
     BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
-    LANE_QUEUED_MAX, LANE_READ_BUFFER, LARGE_CALLS_MAX, REQUEST_STALE,
+    LANE_QUEUED_MAX, LARGE_CALLS_MAX, REQUEST_STALE,
 };
 use crate::peer::wire::frame::{FrameHeader, encode_frame};
 use crate::peer::wire::hello::Purpose;

@@ -2,6 +2,7 @@
 //! tests specific to QUIC: authentication, restarts and simulated networks.
 
 mod busy;
+mod shipments;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
