@@ -67,7 +67,8 @@ const _: () = assert!(BUNDLE_MAX + 2 * BUNDLE_PART_MAX < LANE_PAYLOAD_MAX);
 pub(crate) const REPLICATION_BATCH_MAX: usize = 30 * 1024;
 
 /// Maximum bytes in one replication queue. Above it, the queue is dropped and its slots become
-/// dirty. Each peer has as many queues as the store has shards.
+/// dirty. Each peer has as many queues as the store has shards. While few are busy, this limit and
+/// that of a batch are multiplied.
 pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
 
 /// The size in bytes above which a collection is sent in chunks to a copy that lacks it.

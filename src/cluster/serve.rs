@@ -250,6 +250,10 @@ impl Serve for PeerService {
     }
 
     fn apply_records(&self, primary: NodeId, records: &[u8]) -> bool {
+        // A replica that is short of memory slows its primary, which takes a call.
+        if self.cache.shared.context.store.awaits_primaries() {
+            return false;
+        }
         let apply = |batch: &[u8]| self.cache.shared.replication.apply_shipment(primary, batch);
         let is_applied = match Request::decode(records) {
             Some(Request::Replicate(Raw(batch))) => apply(batch),
@@ -258,8 +262,8 @@ impl Serve for PeerService {
             }
             _ => false,
         };
-        // A replica that is short of memory slows its primary, which takes a call.
-        self.cache.services.evictor.evict_after_replication().is_none() && is_applied
+        drop(self.cache.services.evictor.evict_after_replication());
+        is_applied
     }
 
     fn wake(&self, now: Instant) {

@@ -24,12 +24,17 @@ const ENTRIES: usize = 64 * STORE_SHARDS_MAX;
 const INDEX_BITS: u32 = u64::BITS.ilog2();
 const _: () = assert!(STORE_SHARDS_MAX <= 1 << INDEX_BITS);
 
+/// The number of busy queues up to which they take over the limits of idle ones, and the largest
+/// factor. Their longer messages each need a stream.
+const FEW_QUEUES: usize = 8;
+const SHARES_MAX: usize = 16;
+
 /// The error that the queue with this index is full.
 pub(super) struct QueueFull(pub(super) usize);
 
 #[derive(Debug)]
 pub(super) struct Queues {
-    queues: Box<[QueueCell]>,
+    cells: Box<[QueueCell]>,
     /// The [`mark`] of each slot's last group.
     last_groups: OnceLock<Box<[AtomicU32]>>,
     /// One bit for each queue that is not idle.
@@ -56,7 +61,7 @@ const fn mark(index: usize, position: u64) -> u32 {
 impl Queues {
     pub(super) fn new(count: usize) -> Self {
         Self {
-            queues: (0..count).map(|_| QueueCell::default()).collect(),
+            cells: (0..count).map(|_| QueueCell::default()).collect(),
             last_groups: OnceLock::new(),
             busy: AtomicU64::new(0),
             opened: Striped::default(),
@@ -64,19 +69,28 @@ impl Queues {
     }
 
     pub(super) const fn indexes(&self) -> std::ops::Range<usize> {
-        0..self.queues.len()
+        0..self.cells.len()
     }
 
     pub(super) fn lock(&self, index: usize) -> MutexGuard<'_, Queue> {
-        lock(&self.queues[index].queue)
+        lock(&self.cells[index].queue)
     }
 
     /// Returns the queue in which the slot may have unanswered groups.
     pub(super) fn holding(&self, slot: Slot) -> Option<usize> {
         let last = self.last_groups.get()?[slot.index() % ENTRIES].load(Relaxed);
         let index = last as usize % (1 << INDEX_BITS);
-        let settled = self.queues[index].settled.load(Acquire);
+        let settled = self.cells[index].settled.load(Acquire);
         (last.wrapping_sub(settled).cast_signed() > 0).then_some(index)
+    }
+
+    /// Returns the factor for a queue's limits. Slots that are written without a pause never leave
+    /// their queue, so a few queues may carry all of the link's traffic.
+    fn shares(&self) -> usize {
+        match self.busy.load(Relaxed).count_ones() as usize {
+            busy @ 1..=FEW_QUEUES => (self.cells.len() / busy).min(SHARES_MAX),
+            _ => 1,
+        }
     }
 
     fn choose(&self, thread: usize, slot: Slot, bytes: usize) -> (usize, MutexGuard<'_, Queue>) {
@@ -84,12 +98,12 @@ impl Queues {
             return (index, self.lock(index));
         }
         let opened = self.opened.own().load(Relaxed);
-        let own = self.queues.get(opened).map(|cell| lock(&cell.queue));
+        let own = self.cells.get(opened).map(|cell| lock(&cell.queue));
         if let Some(queue) = own.filter(|queue| queue.is_open(thread, bytes)) {
             return (opened, queue);
         }
         let idle = self.busy.load(Relaxed).trailing_ones() as usize;
-        let index = if idle < self.queues.len() { idle } else { slot.index() % self.queues.len() };
+        let index = if idle < self.cells.len() { idle } else { slot.index() % self.cells.len() };
         (index, self.lock(index))
     }
 
@@ -98,7 +112,7 @@ impl Queues {
         let OutgoingGroup { slot, group, acks } = outgoing;
         let thread = thread_number();
         let (index, mut queue) = self.choose(thread, slot, group.bytes());
-        if queue.is_full() {
+        if queue.is_full(1) && queue.is_full(self.shares()) {
             return Err(QueueFull(index));
         }
         let was_idle = queue.push(thread, group, acks);
@@ -119,8 +133,8 @@ impl Queues {
     /// Returns the next message of a queue, whose previous one has ended.
     pub(super) fn take(&self, index: usize) -> Option<Batch> {
         let mut queue = self.lock(index);
-        self.queues[index].settled.store(mark(index, queue.taken()), Release);
-        let batch = queue.take_batch();
+        self.cells[index].settled.store(mark(index, queue.taken()), Release);
+        let batch = queue.take_batch(self.shares());
         if batch.is_none() {
             self.busy.fetch_and(!(1 << index), Relaxed);
         }
@@ -154,6 +168,18 @@ mod tests {
         assert_eq!(items(&queues.take(0).unwrap().items).count(), 3);
         assert_eq!([1, 5].map(|slot| push(&queues, slot, 2)), [None, Some(1)]);
         assert_eq!(items(&queues.take(1).unwrap().items).count(), 1);
+    }
+
+    #[test]
+    fn a_queue_with_all_the_traffic_sends_longer_messages() {
+        let queues = Queues::new(STORE_SHARDS_MAX);
+        assert_eq!(
+            (0..10_000).filter_map(|counter| push(&queues, counter % 100, counter)).count(),
+            1
+        );
+        let batch = queues.take(0).unwrap();
+        assert!(batch.items.len() > crate::limits::REPLICATION_BATCH_MAX);
+        assert_eq!(items(&batch.items).count(), 10_000);
     }
 
     #[test]

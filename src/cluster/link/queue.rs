@@ -18,7 +18,7 @@ const RETAINED_BYTES: usize = 4 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    waiting: Vec<u8>,
+    waiting: VecDeque<u8>,
     /// The groups in `waiting`, in order.
     groups: VecDeque<QueuedGroup>,
     /// The groups of the message in flight.
@@ -71,8 +71,8 @@ impl Queue {
         self.queued - self.groups.len() as u64
     }
 
-    pub(super) const fn is_full(&self) -> bool {
-        self.waiting.len() >= REPLICATION_QUEUE_MAX
+    pub(super) fn is_full(&self, shares: usize) -> bool {
+        self.waiting.len() >= shares * REPLICATION_QUEUE_MAX
     }
 
     /// Returns whether the message that `thread` is about to send has space for `bytes` more.
@@ -105,20 +105,22 @@ impl Queue {
         was_idle
     }
 
-    /// Appends encoded items. The buffer's capacity doubles up to `REPLICATION_QUEUE_MAX`. Beyond
-    /// that, it grows only as far as the items need.
+    /// Appends encoded items. The buffer's capacity doubles, but stops at each multiple of
+    /// `REPLICATION_QUEUE_MAX`, where the queue may become full.
     fn append(&mut self, items: &[u8]) {
         let length = self.waiting.len() + items.len();
         let capacity = self.waiting.capacity();
         if length > capacity {
-            let wanted = (capacity * 2).min(REPLICATION_QUEUE_MAX).max(length);
+            let wanted = (capacity * 2)
+                .min((self.waiting.len() + 1).next_multiple_of(REPLICATION_QUEUE_MAX))
+                .max(length);
             self.waiting.reserve_exact(wanted - self.waiting.len());
         }
-        self.waiting.extend_from_slice(items);
+        self.waiting.extend(items);
     }
 
     /// Returns the next message. If no group waits, the queue becomes idle.
-    pub(super) fn take_batch(&mut self) -> Option<Batch> {
+    pub(super) fn take_batch(&mut self, shares: usize) -> Option<Batch> {
         self.phase = if self.groups.is_empty() { Phase::Idle } else { Phase::Sending };
         if let Some(alone) = self.groups.front_mut()?.alone.take() {
             self.sent.extend(self.groups.pop_front());
@@ -128,7 +130,7 @@ impl Queue {
         let mut count = 0;
         for group in &self.groups {
             let fits = group.alone.is_none()
-                && cut + group.bytes <= REPLICATION_BATCH_MAX
+                && cut + group.bytes <= shares * REPLICATION_BATCH_MAX
                 && (group.acks.is_none() || !Rule::Groups.is_broken());
             if count > 0 && !fits {
                 break;
@@ -137,7 +139,9 @@ impl Queue {
             count += 1;
         }
         self.sent.extend(self.groups.drain(..count));
-        let mut bytes = [&[0; HEAD_MAX], &self.waiting[..cut]].concat();
+        let (front, back) = self.waiting.as_slices();
+        let front = &front[..cut.min(front.len())];
+        let mut bytes = [&[0; HEAD_MAX], front, &back[..cut - front.len()]].concat();
         self.waiting.drain(..cut);
         if self.waiting.is_empty() {
             self.waiting.shrink_to(RETAINED_BYTES);
@@ -163,7 +167,9 @@ impl Queue {
     }
 
     fn remind(&mut self) {
-        self.reminder.take().map(Waker::wake);
+        if let Some(reminder) = self.reminder.take() {
+            reminder.wake();
+        }
     }
 
     pub(super) fn sent(&self) -> &[QueuedGroup] {
@@ -179,7 +185,7 @@ impl Queue {
 
     pub(super) fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<QueuedGroup>) {
         self.ended += self.groups.len() as u64;
-        (std::mem::take(&mut self.waiting), std::mem::take(&mut self.groups))
+        (std::mem::take(&mut self.waiting).into(), std::mem::take(&mut self.groups))
     }
 
     /// Removes and returns the acknowledgement counters of all groups. The caller must give them an
@@ -213,6 +219,7 @@ mod tests {
             assert!(queue.waiting.capacity() <= REPLICATION_QUEUE_MAX);
         }
         queue.append(&items);
+        assert!(queue.is_full(1) && !queue.is_full(2));
         assert_eq!(queue.waiting.capacity(), queue.waiting.len());
     }
 }

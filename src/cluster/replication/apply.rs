@@ -80,6 +80,9 @@ impl Replication {
                         return Response::Unsupported;
                     }
                 };
+                if delivery == Delivery::Shipment && !outcomes.is_empty() {
+                    break;
+                }
                 let mut items = group.items.iter();
                 self.apply(from, wall, group, delivery, &mut |outcome| {
                     let merged = matches!(

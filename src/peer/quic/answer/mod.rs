@@ -199,11 +199,17 @@ impl LaneServer {
     async fn read_requests(&self, mut recv: RecvStream, reader: &mut Reader) -> ReadError {
         let clock = &*self.context.clock;
         let mut buffer = BytesMut::new();
+        // The time since which every read was ready at once.
+        let mut busy_since = None;
         loop {
+            let overdue = poll_fn(|context| {
+                busy_since = None;
+                reader.shipments.poll_overdue(context, clock)
+            });
             let read = tokio::select! {
                 biased;
                 read = recv.read(&mut buffer, LANE_READ_BUFFER) => read,
-                () = poll_fn(|context| reader.shipments.poll_overdue(context, clock)) => {
+                () = overdue => {
                     self.fall_back(reader);
                     continue;
                 }
@@ -215,10 +221,14 @@ impl LaneServer {
                 let now = clock.now();
                 let served = self.serve_some(now, &mut buffer, reader);
                 self.end_turn(now, reader);
+                let has_time = now < *busy_since.get_or_insert(now) + BATCH_TIME;
                 match served {
-                    Ok(BufferRemainder::Incomplete) => break,
+                    Ok(BufferRemainder::Incomplete) if has_time => break,
                     // Let the other tasks of this thread run.
-                    Ok(BufferRemainder::MoreRequests) => tokio::task::yield_now().await,
+                    Ok(BufferRemainder::Incomplete | BufferRemainder::MoreRequests) => {
+                        busy_since = None;
+                        tokio::task::yield_now().await;
+                    }
                     Ok(BufferRemainder::LateRequest) => {
                         self.fall_back(reader);
                         match self.call_roll().await {

@@ -59,13 +59,14 @@ impl Lane {
     /// Reads until the connection ends. The lane's task polls its writer afterwards, so nothing
     /// needs to be woken for a confirmation.
     pub(super) async fn read_answers(&self, mut recv: RecvStream) -> ReadError {
-        let serve = self.context.record_receiver.get().and_then(Weak::upgrade);
+        let mut serve = None;
         let mut buffer = BytesMut::new();
         let mut shipment = ArrivingShipment::default();
         loop {
             if let Err(error) = recv.read(&mut buffer, LANE_READ_BUFFER).await {
                 return error.into();
             }
+            serve = serve.or_else(|| self.context.record_receiver.get().and_then(Weak::upgrade));
             if let Err(error) = self.handle_frames(&mut buffer, &mut shipment, serve.as_deref()) {
                 return error.into();
             }
