@@ -54,6 +54,13 @@ pub(crate) const BULK_QUEUE_MAX: usize = 8;
 
 const _: () = assert!(LANE_PAYLOAD_MAX < LANE_ANSWERS_MAX && LANE_PAYLOAD_MAX < LANE_QUEUED_MAX);
 
+/// The duration of a replica's read lease. It is shorter than the detection of a silent node, so it
+/// adds nothing to a failover. All nodes must agree on it.
+pub(crate) const READ_LEASE: Duration = Duration::from_millis(300);
+/// The time for which a primary honours a read lease after its end. It covers the resolution of the
+/// replica's clock, and the drift between the two clocks.
+pub(crate) const READ_LEASE_MARGIN: Duration = Duration::from_millis(25);
+
 /// Maximum bytes of a bundle: the commands that are sent to one node together.
 pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
 /// Maximum bytes of one command in a bundle.

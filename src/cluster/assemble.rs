@@ -26,6 +26,8 @@ use crate::cluster::publisher::summaries::Summaries;
 use crate::cluster::recovery::{CopyTransfer, Recovery};
 use crate::cluster::registry::Registry;
 use crate::cluster::registry::exchange::RegistryExchange;
+use crate::cluster::replica_reads::ReplicaReader;
+use crate::cluster::replica_reads::held::HeldLeases;
 use crate::cluster::replication::{Replication, Replicator};
 use crate::cluster::roles::Roles;
 use crate::cluster::script::ScriptCatalog;
@@ -106,6 +108,7 @@ impl ClusterState {
         let transactions = Transactions::new(&context, &key_locks, &programs, origin);
         let status = StatusReporter::new(&context, &links, &observers, &roles, &ownership);
         Arc::new(Self {
+            held_leases: Arc::new(HeldLeases::new(&context)),
             context,
             links,
             observers,
@@ -152,6 +155,7 @@ impl ClusterHandle {
             snapshot_requests: Arc::clone(&shared.snapshot_requests),
         });
         let event_reader = Arc::new(EventReader {
+            replication: Arc::clone(&shared.replication),
             context: Arc::clone(&shared.context),
             observers: Arc::clone(&shared.observers),
             calls: Arc::clone(&calls),
@@ -192,7 +196,18 @@ impl ClusterHandle {
             ownership: Arc::clone(&shared.ownership),
             registry: Arc::clone(&shared.registry),
         });
+        let replica_reader = Arc::new(ReplicaReader {
+            context: Arc::clone(&shared.context),
+            links: Arc::clone(&shared.links),
+            roles: Arc::clone(&shared.roles),
+            calls: Arc::clone(&calls),
+            replication: Arc::clone(&shared.replication),
+            usage: Arc::clone(&shared.usage),
+            primary: Arc::clone(&shared.primary),
+            leases: Arc::clone(&shared.held_leases),
+        });
         let executor = Arc::new(SlotExecutor {
+            replica_reader,
             context: Arc::clone(&shared.context),
             observers: Arc::clone(&shared.observers),
             roles: Arc::clone(&shared.roles),

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 
 use crate::cluster::transient_memory::TransientMemory;
 use crate::cluster::view::View;
-use crate::config::{Acks, AcksShortfall};
+use crate::config::{Acks, AcksShortfall, ReadPolicy};
 use crate::limits::{LANE_PAYLOAD_MAX, TRANSFER_RATE_MIN};
 use crate::membership::service::{MemberInfo, Members};
 use crate::metrics::Metrics;
@@ -35,6 +35,8 @@ pub struct ClusterOptions {
     pub acks: Acks,
     /// The policy for writes when too few copies are available.
     pub acks_shortfall: AcksShortfall,
+    /// The copy that answers a read.
+    pub reads: ReadPolicy,
     /// How long one call to a peer may take.
     pub call_timeout: Duration,
     /// How long one command may take.

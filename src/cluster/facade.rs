@@ -65,6 +65,12 @@ impl ClusterState {
         self.replication.gaps()
     }
 
+    /// Returns whether this node may read a slot as a replica now.
+    #[cfg(feature = "simulation")]
+    pub fn has_read_lease(&self, slot: Slot) -> bool {
+        self.held_leases.permits_reads(slot)
+    }
+
     /// Returns whether a handover request is in flight.
     pub fn is_asking(&self) -> bool {
         self.ownership.has_pending_handovers()

@@ -97,11 +97,15 @@ pub enum Rule {
     LedgerAfterParts,
     /// A sync removes the deleted keys whose tombstones are gone, before the copy is in sync.
     SyncIsVerified,
+    /// A replica reads only until its lease ends.
+    ReadLeases,
+    /// A primary shows a value to another node only when the holders of read leases have it.
+    HeldReads,
 }
 
 impl Rule {
     /// The rules whose violation the simulation of whole clusters must detect.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::PrimaryRole,
         Self::Handover,
         Self::FailoverPings,
@@ -127,6 +131,8 @@ impl Rule {
         Self::PausedIsAwaited,
         Self::Custody,
         Self::SyncIsVerified,
+        Self::ReadLeases,
+        Self::HeldReads,
     ];
 
     /// The rules of transactions. Breaking most of them has an effect only if something happens

@@ -21,6 +21,7 @@ use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::observers::Observers;
 use crate::cluster::observers::event_log::{EventBatch, EventLog, split_writer};
 use crate::cluster::peer_calls::PeerCalls;
+use crate::cluster::replication::Replication;
 use crate::metrics::Metrics;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::parts;
@@ -52,6 +53,7 @@ pub(super) struct EventReader {
     pub(super) context: Arc<NodeContext>,
     pub(super) observers: Arc<Observers>,
     pub(super) calls: Arc<PeerCalls>,
+    pub(super) replication: Arc<Replication>,
 }
 
 impl EventReader {
@@ -110,11 +112,7 @@ impl EventReader {
             tokio::time::sleep(pause).await;
         }
         if node == self.context.options.me {
-            return (
-                node,
-                from,
-                self.observers.events.new_events(&self.context.clock, node, from).await,
-            );
+            return (node, from, self.own_events(node, from).await);
         }
         let request = Request::Events(from).encode();
         let answer = self
@@ -132,13 +130,14 @@ impl EventReader {
         from: EventCursor,
     ) -> ServerAnswer {
         let event_reader = Arc::clone(self);
-        ServerAnswer::Later(Box::pin(async move {
-            event_reader
-                .observers
-                .events
-                .new_events(&event_reader.context.clock, reader, from)
-                .await
-        }))
+        ServerAnswer::Later(Box::pin(async move { event_reader.own_events(reader, from).await }))
+    }
+
+    /// Returns this node's next events, once a client that reacts to them reads the new values.
+    async fn own_events(&self, reader: NodeId, from: EventCursor) -> Bytes {
+        let events = self.observers.events.new_events(&self.context.clock, reader, from).await;
+        self.replication.await_lease_holders().await;
+        events
     }
 }
 

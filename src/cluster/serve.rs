@@ -59,6 +59,7 @@ impl PeerService {
                 return Response::Unsupported.encode();
             };
             let (executed, reply) = cache.services.transactor.run_long_script(&envelope).await;
+            let executed = cache.services.executor.behind_held_write(envelope.run.slot, executed);
             cache
                 .services
                 .executor
@@ -203,6 +204,11 @@ impl Serve for PeerService {
             }
             Request::Nominate(nominees) => {
                 respond_now(&services.evictor.judge_nominees(from.node, &nominees))
+            }
+            Request::ReadLease(asked) => executor.replica_reader.serve_lease(from.node, asked),
+            Request::Reads(reads) => {
+                shared.usage.observe_reported(&reads);
+                respond_now(&Response::Present(true))
             }
             Request::Keys(_) => services.keyspace.serve_keys(request),
             Request::DeleteKeys(_) => services.coordinator.serve_delete_keys(request, budget),

@@ -24,6 +24,7 @@ use crate::cluster::publisher::summaries::Summaries;
 use crate::cluster::recovery::{CopyTransfer, Recovery};
 use crate::cluster::registry::Registry;
 use crate::cluster::registry::exchange::RegistryExchange;
+use crate::cluster::replica_reads::held::HeldLeases;
 use crate::cluster::replication::{Replication, Replicator};
 use crate::cluster::roles::Roles;
 use crate::cluster::script::ScriptCatalog;
@@ -46,6 +47,7 @@ pub struct ClusterState {
     pub(super) snapshot_requests: Arc<SnapshotRequests>,
     pub(super) key_locks: Arc<KeyLocks>,
     pub(super) primary: Arc<Primary>,
+    pub(super) held_leases: Arc<HeldLeases>,
     pub(super) recovery: Arc<Recovery>,
     pub(super) ownership: Arc<Ownership>,
     pub(super) registry: Arc<Registry>,

@@ -12,7 +12,7 @@ use crate::cluster::replication::followers::forget_follower;
 use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::collections::ListMut;
 use crate::command::Id;
-use crate::config::{Acks, AcksShortfall};
+use crate::config::{Acks, AcksShortfall, ReadPolicy};
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::metrics::Metrics;
 use crate::peer::memory::MemoryNetwork;
@@ -167,6 +167,7 @@ pub(super) fn node_with(
         former: BTreeSet::new(),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
+        reads: ReadPolicy::Nearest,
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),

@@ -361,6 +361,15 @@ pub enum Compression {
     Off,
 }
 
+/// The choice of the copy that answers a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ReadPolicy {
+    /// This node's copy, else one in its zone, else the primary.
+    Nearest,
+    /// The primary.
+    Primary,
+}
+
 /// The ports for clients.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
@@ -385,6 +394,8 @@ pub struct ClientConfig {
     pub tls_client_ca_file: Option<PathBuf>,
     /// `client.op_timeout`: the timeout of one command.
     pub op_timeout: Duration,
+    /// `client.reads`.
+    pub reads: ReadPolicy,
     /// `client.password_file`.
     pub password_file: Option<PathBuf>,
     /// `client.acl_file`.

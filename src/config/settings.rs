@@ -11,7 +11,7 @@ use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
 use crate::config::{
     Acks, AcksShortfall, ClusterCommands, Compression, GossipProfile, LogFormat, MemoryPolicy,
-    MinorityPolicy,
+    MinorityPolicy, ReadPolicy,
 };
 use crate::types::{ByteSize, Notices, Weight};
 
@@ -25,6 +25,8 @@ const SHORTFALL: [(&str, AcksShortfall); 2] =
     [("accept", AcksShortfall::Accept), ("error", AcksShortfall::Error)];
 const MINORITY: [(&str, MinorityPolicy); 2] =
     [("serve", MinorityPolicy::Serve), ("refuse", MinorityPolicy::Refuse)];
+const READS: [(&str, ReadPolicy); 2] =
+    [("nearest", ReadPolicy::Nearest), ("primary", ReadPolicy::Primary)];
 const PROFILE: [(&str, GossipProfile); 2] =
     [("lan", GossipProfile::Lan), ("wan", GossipProfile::Wan)];
 const COMPRESSION: [(&str, Compression); 3] =
@@ -573,6 +575,18 @@ pub const SETTINGS: &[Setting] = &[
         more: "Must be longer than `peer.call_timeout`, and should allow several attempts.",
         put: |c, v| c.client.op_timeout = v.span(),
         get: |c| Value::Span(c.client.op_timeout),
+        ..BLANK
+    },
+    Setting {
+        key: "client.reads",
+        kind: Kind::Choice(&["nearest", "primary"]),
+        default: "nearest",
+        doc: "The copy that answers a read.",
+        more: "`nearest` is this node's copy, else one in its zone, else the primary. A replica \
+               answers only under a lease, so it misses no acknowledged write. That needs cluster \
+               level 3, and a `cluster.acks` that covers all copies.",
+        put: |c, v| c.client.reads = chosen(&READS, v),
+        get: |c| word(&READS, c.client.reads),
         ..BLANK
     },
     Setting {

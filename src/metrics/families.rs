@@ -379,6 +379,10 @@ family! {
             proxied_retried [result = "retried"] "Retried at another node.";
             proxied_failed [result = "failed"] "Failed, and not retried again.";
         }
+        Counter "chickadee_replica_reads_total" {
+            "Reads that this node served as a replica, under a lease."
+            replica_reads;
+        }
         Counter "chickadee_replication_ops_total" {
             "Replicated records and changes, by result."
             replicated_applied [result = "applied"] "Applied.";

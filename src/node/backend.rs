@@ -224,6 +224,10 @@ impl Backend for FrontEnd {
         self.node.sentinel_view()
     }
 
+    fn zone(&self) -> Option<&str> {
+        Some(self.node.config.node.zone.as_ref()?.as_str())
+    }
+
     fn level(&self) -> u16 {
         self.node.shared.view().table.level.current
     }

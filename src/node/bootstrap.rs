@@ -208,6 +208,7 @@ impl Bootstrap {
             former: self.file.members.iter().map(|seed| seed.node).collect(),
             acks: config.cluster.acks,
             acks_shortfall: config.cluster.acks_shortfall,
+            reads: config.client.reads,
             call_timeout: config.peer.call_timeout,
             op_timeout: config.client.op_timeout,
             sync_rate: config.peer.sync_rate,

@@ -18,8 +18,8 @@ use crate::types::{
 };
 
 pub(crate) use crate::cluster::{
-    Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, SentBundle,
-    acknowledgements,
+    Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, ReadScope,
+    SentBundle, acknowledgements,
 };
 pub use crate::cluster::{
     CommandCall, OperationContext, OperationReply, Port, Queued, ReplyDetails, SaveMode,
@@ -140,6 +140,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns whether the node refuses commands, because it sees no majority of its cluster.
     fn is_refusing(&self) -> bool {
         false
+    }
+
+    /// Returns the node's zone, if it has one.
+    fn zone(&self) -> Option<&str> {
+        None
     }
 
     /// Returns the cluster level.

@@ -60,6 +60,8 @@ pub struct SlotCopy {
     /// the current term.
     has_promised: bool,
     is_doubtful: bool,
+    /// Whether the copy serves no reads under a lease until the primary has compared it.
+    is_suspended: bool,
     as_of: u64,
     writes: u32,
     /// Whether `writes` came from the primary of the current term.
@@ -86,6 +88,7 @@ impl SlotCopy {
             claimed: Moment(0),
             has_promised: false,
             is_doubtful: false,
+            is_suspended: false,
             as_of: 0,
             writes: 0,
             is_counted: false,
@@ -121,6 +124,20 @@ impl SlotCopy {
     /// since a fence, so that it may have missed writes.
     pub const fn is_doubtful(&self) -> bool {
         self.is_doubtful && matches!(self.state, CopyState::InSync | CopyState::Fenced)
+    }
+
+    /// Returns whether the copy is a replica that follows the node with the tag `primary`, and is
+    /// not in doubt.
+    pub(crate) const fn follows(&self, primary: u32) -> bool {
+        matches!(self.state, CopyState::InSync)
+            && self.term.node == primary
+            && !self.is_doubtful
+            && !self.has_promised
+    }
+
+    /// Returns whether the copy needs a repair before it serves reads under a lease.
+    pub(crate) const fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     /// Returns whether the copy was in sync until the others continued without it.
@@ -204,6 +221,7 @@ impl SlotCopy {
         if !self.is_in_sync() {
             self.state = CopyState::InSync;
             self.is_doubtful = false;
+            self.is_suspended = false;
         }
     }
 
@@ -212,7 +230,13 @@ impl SlotCopy {
     pub const fn confirm(&mut self) -> bool {
         let was_doubtful = self.is_doubtful();
         self.is_doubtful = false;
+        self.is_suspended = false;
         was_doubtful
+    }
+
+    /// Records that the copy may lack data although it is in sync. The state does not change.
+    pub(crate) const fn suspend_reads(&mut self) {
+        self.is_suspended = true;
     }
 
     /// *Out of sync* → *primary*: the slot starts empty while members that may have its data are
@@ -237,6 +261,7 @@ impl SlotCopy {
         if may_take {
             self.state = CopyState::Primary;
             self.is_doubtful = false;
+            self.is_suspended = false;
             let newest = Term { counter: newest, node: 0 };
             self.set_term(self.highest_term().max(newest).next(me.tag()));
             self.set_successor(Some(me));
@@ -267,6 +292,8 @@ impl SlotCopy {
     pub fn give_way(&mut self, now: Moment, reaches: impl Fn(u32) -> bool) {
         if !self.is_primary() {
             self.claimed = now;
+            // The next primary does not know the leases of the last one.
+            self.suspend_reads();
             self.has_promised |= !self.term.is_hollow() && !reaches(self.term.node);
             self.set_successor(None);
         }

@@ -54,7 +54,7 @@ const NUMBER_LEN: usize = 4;
 /// The allocation size from which the C library maps whole pages of the operating system.
 const MAPPED_FROM: usize = 128 * 1024;
 /// The value at which the use counter saturates.
-pub(super) const USES_MAX: u8 = 3;
+pub(crate) const USES_MAX: u8 = 3;
 
 /// Returns the real cost of allocating `bytes` from the C library: with its header, rounded up to
 /// 16 bytes, or to whole pages of the operating system for a large allocation.

@@ -429,6 +429,7 @@ impl Shard {
         } else {
             let nominee = Nominee { slot, hash, version, state: NomineeState::Dropped };
             self.budget.nominations.add(nominee, 0);
+            self.header_mut(slot).copy.suspend_reads();
         }
         if remembered {
             self.remember(hash);

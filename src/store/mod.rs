@@ -90,6 +90,7 @@ pub(crate) use cursor::Cursor;
 pub(crate) use digest::LEDGER_HASH;
 pub use edit::{Edit, EditOutcome};
 pub use entry::EntryRef;
+pub(crate) use entry::USES_MAX;
 pub use evict::EvictionCounts;
 pub use exempt::Pins;
 pub use header::SlotHeader;

@@ -1,9 +1,10 @@
-//! Applies a primary's use counts on behalf of the slot's other copies, which see no reads: judges
-//! the nominees of a replica, and passes the counts to the next primary.
+//! Applies a primary's use counts on behalf of the slot's other copies: counts the reads of a
+//! replica, judges its nominees, and passes the counts to the next primary.
 
 use crate::types::Slot;
 use crate::types::eviction::{Nominee, NomineeState, UseCount};
 
+use super::entry::EntryRef;
 use super::evict::PROMOTING_USES;
 use super::exempt::{Candidate, Pins};
 use super::handle::Handle;
@@ -91,6 +92,13 @@ impl Shard {
         if let Some(handle) = self.find_value(slot, hash) {
             self.log.set_uses(handle, uses.max(self.log.entry(handle).uses()));
         }
+    }
+
+    /// Counts a use that a replica has reported, and returns the entry.
+    pub(crate) fn count_use(&mut self, slot: Slot, hash: u64) -> Option<EntryRef<'_>> {
+        let handle = self.find_value(slot, hash)?;
+        self.log.touch(handle);
+        Some(self.log.entry(handle))
     }
 
     fn find_value(&self, slot: Slot, hash: u64) -> Option<Handle> {

@@ -50,6 +50,8 @@ pub(crate) enum Feature {
     Receipts,
     /// A replica stores a ledger only after the large values that its intents change.
     LedgerAfterParts,
+    /// Reads at replicas, under leases.
+    ReadLeases,
 }
 
 impl Feature {
@@ -74,6 +76,7 @@ impl Feature {
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts
+            | Self::ReadLeases
             | Self::LedgerAfterParts => 3,
         }
     }

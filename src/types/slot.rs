@@ -189,6 +189,11 @@ impl SlotSet {
     const fn word_and_bit(slot: Slot) -> (usize, u64) {
         (slot.index() / 64, 1 << (slot.0 % 64))
     }
+
+    /// Returns a hash of the set that is the same on all nodes.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(self.0.map(u64::to_le_bytes).as_flattened())
+    }
 }
 
 impl Default for SlotSet {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::types::{Db, Slot, WallMillis};
 
 /// The longest name that is kept whole. One more byte is stored, to show that a name was cut.
-pub(super) const NAME_MAX: usize = 256;
+pub(crate) const NAME_MAX: usize = 256;
 /// The average name length for which a log has capacity. With longer names it holds fewer samples,
 /// and so covers less time.
 const NAME_AVERAGE: usize = 48;

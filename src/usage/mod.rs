@@ -29,7 +29,7 @@ mod sampler;
 mod tally;
 
 pub(crate) use hot::{LargestValues, NodeLoad, display_name, hot_keys};
-pub(crate) use log::{Outcome, Sample, SampleLog, Window};
+pub(crate) use log::{NAME_MAX, Outcome, Sample, SampleLog, Window};
 pub(crate) use model::{CacheModel, MEMORY_FACTORS, StoredValue, fingerprint};
 pub(crate) use prefix::DEPTH_MAX;
 pub(crate) use sampler::{Admission, Sampler};

@@ -14,7 +14,7 @@ use chickadee::cluster::{
     ClusterHandle, ClusterOptions, ClusterParts, ClusterState, MemberPort, PeerService,
 };
 use chickadee::command::table::ROWS;
-use chickadee::config::{Acks, AcksShortfall};
+use chickadee::config::{Acks, AcksShortfall, ReadPolicy};
 use chickadee::internals::limits::REPLICATION_QUEUE_MAX;
 use chickadee::internals::membership::service::{MemberInfo, MemberTable};
 use chickadee::internals::peer::memory::MemoryNetwork;
@@ -138,6 +138,7 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
         former: BTreeSet::new(),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
+reads: ReadPolicy::Nearest,
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),

@@ -46,7 +46,7 @@ fn tag_at(node: &Node) -> String {
 }
 
 fn compare_proxied_with_local(options: &Options) {
-    let sides = [Deployment::chickadee(&options.program, 2, &[])];
+    let sides = [Deployment::chickadee(&options.program, 2, &["client.reads=primary"])];
     let [pair] = &sides;
     let tags: Vec<String> = pair.nodes().iter().map(tag_at).collect();
     for tag in &tags {

@@ -140,6 +140,9 @@ pub(crate) struct Script {
     /// Whether the clients that record a history all connect to the first node.
     #[serde(default)]
     pub(crate) one_coordinator: bool,
+    /// Whether clients check the read rule.
+    #[serde(default)]
+    pub(crate) readers: bool,
     /// The episodes, in order. Each starts after the world has settled.
     pub(crate) troubles: Vec<Episode>,
 }
@@ -182,6 +185,7 @@ impl Script {
             slow_disks: rng.random_bool(0.2),
             second_level: rng.random_bool(0.2),
             many_deletions: rng.random_bool(0.2),
+            readers: rng.random_bool(0.4),
             only_pairs: false,
             one_coordinator: false,
             troubles,

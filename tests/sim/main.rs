@@ -20,6 +20,7 @@
 //! - no acknowledged write is lost, no two clients succeed with `SET NX` on the same key, and no
 //!   write that was reported as not executed is visible (`history`);
 //! - no deleted key returns, even if its tombstone is retired at once (`deletions`);
+//! - a read misses no acknowledged write, and no value goes back (`reads`);
 //! - pipelined commands run in order (`pipeline`);
 //! - a client with a local cache receives every invalidation (`tracking`);
 //! - blocked workers pop each element of a queue once, in order (`workers`);
@@ -54,6 +55,7 @@ mod log;
 mod members;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
+mod reads;
 mod scale;
 mod sleepers;
 mod stops;
@@ -81,6 +83,7 @@ const LAST_KNOWN_SEEDS: &[(Rule, u64)] = &[
     (Rule::FailoverPings, 7),
     (Rule::Fence, 1),
     (Rule::FormerReplicaKeeps, 1),
+    (Rule::HeldReads, 5),
     (Rule::InvalidateAfterGap, 1),
     (Rule::PartsFollowChanges, 7),
     (Rule::PrimaryRole, 2),
@@ -186,6 +189,8 @@ fn a_broken_rule_is_found() {
                 Rule::Groups => spec.with_script(stories::crashes_with_pairs()),
                 Rule::Receipts => spec.with_script(stories::crashes_of_others()),
                 Rule::SyncIsVerified => spec.with_script(stories::stops_with_deletions()),
+                Rule::ReadLeases => spec.with_script(stories::crashes_with_readers()),
+                Rule::HeldReads => spec.with_script(stories::moves_with_readers()),
                 Rule::NodeClock => spec.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())

@@ -30,6 +30,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         lopsided: false,
         saving: false,
         slow_disks: false,
+        readers: false,
         only_pairs: false,
         one_coordinator: false,
         troubles,
@@ -71,6 +72,33 @@ pub(crate) fn crashes_with_pairs() -> Script {
 #[ignore = "slow: the gate runs it"]
 fn a_write_of_two_keys_is_atomic() {
     run_story(&crashes_with_pairs());
+}
+
+/// Cuts off nodes that hold read leases, and kills them before they act on their own. The others
+/// meanwhile acknowledge writes without them.
+pub(crate) fn crashes_with_readers() -> Script {
+    let killed = |node| {
+        [fault(Kind::Cut, node, 1_500), Fault { after: 1_200, ..fault(Kind::Crash, node, 900) }]
+    };
+    Script {
+        readers: true,
+        strict: false,
+        one_coordinator: true,
+        ..strict(&[&killed(1), &killed(2)])
+    }
+}
+
+/// Moves slots between zones while replicas serve reads.
+pub(crate) fn moves_with_readers() -> Script {
+    let moves = strict(&[&[fault(Kind::Join, 3, 0)], &[fault(Kind::Leave, 1, 0)]]);
+    Script { readers: true, strict: false, lopsided: true, ..moves }
+}
+
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn reads_at_replicas_miss_no_write() {
+    run_story_with(&crashes_with_readers(), 2..3);
+    run_story_with(&moves_with_readers(), 2..4);
 }
 
 /// Lets one node leave, and kills another before the remaining one has all slots.

@@ -28,6 +28,7 @@ use super::client::Client;
 use super::faults::{Episode, Fault, HostNames, INITIAL_NODES, Kind, NODES, Script};
 use super::history::{Claims, CommandOutcome, Counts, History};
 use super::pipeline::{Model, Step};
+use super::reads::ReadHistory;
 use super::tracking::CachingClient;
 use super::workers::work;
 use super::{bank, deletions, history, members, sleepers, workers};
@@ -124,6 +125,7 @@ struct WorldState {
     /// Whether the world has settled after the clients' final checks.
     over: bool,
     claims: Claims,
+    reads: Arc<ReadHistory>,
     /// The keys of `deletions` that were deleted since the last inspection, and before it.
     newly_deleted: Vec<String>,
     deleted: BTreeSet<String>,
@@ -285,6 +287,9 @@ impl World {
         if self.seed.is_multiple_of(BANK_EVERY) && !self.script.first_level {
             let stays_connected = self.script.stays_connected();
             sim.client("bank", trade_and_check(self.seed, stays_connected, self.state.clone()));
+        }
+        if self.script.readers {
+            sim.client("readers", read_and_check(self.script.clone(), self.state.clone()));
         }
         if self.script.many_deletions {
             sim.client("deleter", delete_and_check(self.seed, self.state.clone()));
@@ -710,8 +715,11 @@ async fn run_node(
     let shared = Arc::clone(handle.cluster());
     locked(&state).running.insert(node, shared);
     locked(&state).controls.insert(node, node_controls);
+    let reads = Arc::clone(&locked(&state).reads);
+    let shared = Arc::clone(handle.cluster());
     tokio::select! {
         biased;
+        () = reads.check_leases(&shared), if script.readers => {}
         () = stop.notified() => {
             handle.shutdown().await;
             locked(&state).stopped.insert(node);
@@ -856,6 +864,17 @@ async fn work_and_check(
         members::change(nodes(), over, settled()),
         sleepers::wait(nodes(), settled()),
     );
+    Ok(())
+}
+
+/// Checks the read rule until the final checks begin.
+async fn read_and_check(
+    script: Script,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
+    let reads = Arc::clone(&locked(&state).reads);
+    reads.run(&script, (0..INITIAL_NODES).map(address).collect(), || locked(&state).checking).await;
     Ok(())
 }
 

@@ -325,6 +325,7 @@ fn topology() -> Topology {
 /// Returns the default client settings of a test node.
 pub(crate) fn settings() -> ClientConfig {
     ClientConfig {
+        reads: chickadee::config::ReadPolicy::Nearest,
         listen: Vec::new(),
         cluster_listen: Vec::new(),
         advertise: None,

@@ -14,7 +14,7 @@
 
 use std::future::poll_fn;
 use std::iter::successors;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -84,6 +84,21 @@ pub(in crate::cluster) enum SendDecision {
     Overtaken,
 }
 
+/// The copies that may answer a connection's read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadScope {
+    /// Only the primary. This is the default.
+    Primary,
+    /// Any copy, and no command follows the read.
+    Single,
+    /// Any copy, and other commands may follow.
+    Pipelined,
+}
+
+/// The number of pipelined reads without two commands on one slot, after which a connection is
+/// expected to continue like that.
+const UNCHAINED_READS_MIN: u8 = 64;
+
 /// The in-flight commands of one connection, and the state that they share with the connection.
 #[derive(Debug, Default)]
 pub struct CommandOrder {
@@ -93,6 +108,10 @@ pub struct CommandOrder {
     open: AtomicUsize,
     /// Whether the connection watches keys.
     watches: AtomicBool,
+    /// The [`ReadScope`] of the current command.
+    read_scope: AtomicU8,
+    /// The number of reads since a command last followed another one on its slot.
+    unchained_reads: AtomicU8,
     /// Whether a blocking command has found no data and is blocked.
     is_blocked: AtomicBool,
     /// Whether the blocked command has been asked to end.
@@ -191,6 +210,24 @@ impl CommandOrder {
 
     pub(in crate::cluster) fn is_watching(&self) -> bool {
         self.watches.load(Ordering::Relaxed)
+    }
+
+    /// Records which copies may answer the connection's next command, if it is a read.
+    pub(crate) fn set_read_scope(&self, scope: ReadScope) {
+        self.read_scope.store(scope as u8, Ordering::Relaxed);
+    }
+
+    pub(in crate::cluster) fn accepts_replicas(&self) -> bool {
+        self.read_scope.load(Ordering::Relaxed) != ReadScope::Primary as u8
+    }
+
+    /// Counts a read, and returns whether it is unlikely that a command on its slot follows it. A
+    /// replica on another node refuses such commands, and they are then retried one at a time.
+    pub(in crate::cluster) fn expects_no_follower(&self) -> bool {
+        let reads = self.unchained_reads.load(Ordering::Relaxed);
+        self.unchained_reads.store(reads.saturating_add(1), Ordering::Relaxed);
+        reads >= UNCHAINED_READS_MIN
+            || self.read_scope.load(Ordering::Relaxed) == ReadScope::Single as u8
     }
 
     /// Ends a blocked command as if it had timed out. If the command is already being executed and
@@ -320,6 +357,7 @@ impl CommandOrder {
         };
         let mut first_write = (is_write && route.is_some()).then_some(at);
         if let Some(previous) = previous.filter(|_| !is_first) {
+            self.unchained_reads.store(0, Ordering::Relaxed);
             if first_write.is_some() {
                 places.note_write_after(previous);
             }

@@ -37,7 +37,7 @@ impl Coordinator {
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot: Slot,
-        reply: ReplyTo<'_>,
+        mut reply: ReplyTo<'_>,
     ) -> StartResult<R> {
         let me = self.context.options.me;
         let mut run = operation_of(call, slot);
@@ -51,7 +51,15 @@ impl Coordinator {
             Predecessors::Nothing if self.roles.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
-            Predecessors::Nothing => self.route_in_batch(call, slot),
+            Predecessors::Nothing => {
+                if !row.is_write()
+                    && call.order.accepts_replicas()
+                    && let Some(started) = self.read_nearby(call, context, &run, reply.reborrow())
+                {
+                    return started;
+                }
+                self.route_in_batch(call, slot)
+            }
             Predecessors::Sent(Route { node, term }) => {
                 Target { node: Some(node), term, failover: false }
             }
@@ -78,6 +86,27 @@ impl Coordinator {
             }
         }
         self.send_to_primary(call, context, run, target, before)
+    }
+
+    /// Starts a read at this node's replica, or at one in its zone. Returns `None` if the primary
+    /// has to answer.
+    #[inline(never)]
+    fn read_nearby<R: ReplyForm>(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        run: &SlotOperation<'_>,
+        reply: ReplyTo<'_>,
+    ) -> Option<StartResult<R>> {
+        let CommandCall { row, now, place, .. } = *call;
+        let reader = &self.executor.replica_reader;
+        if reader.try_read(Operation { row, run, context, now, place }, reply) {
+            return Some(StartResult::Done);
+        }
+        let target =
+            reader.replica_in_zone(row, run.slot).filter(|_| call.order.expects_no_follower())?;
+        let context = OperationContext { accepts_replica: true, ..context.clone() };
+        Some(self.send_to_primary(call, &context, run.clone(), target, Predecessors::Nothing))
     }
 
     /// Sends an operation to `target`, or makes it wait for `before`, the connection's earlier

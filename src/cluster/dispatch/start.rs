@@ -357,13 +357,16 @@ impl Dispatcher {
     ) {
         let store = &self.context.store;
         places.extend(names.map(|name| name.map(|name| store.place(db, name))));
-        // A key is prefetched only if its slot's last known primary is this node.
+        // A key is prefetched only if this node is likely to serve it.
+        let leases = &self.coordinator.executor.replica_reader.leases;
         let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
         let mut count = 0;
         for place in places.iter().flatten().take(READ_AHEAD_MAX) {
             // Branchless: the processor cannot predict which node is a slot's primary.
             own[count] = place.spot();
-            count += usize::from(self.roles.hints().is_own(place.slot()));
+            count += usize::from(
+                self.roles.hints().is_own(place.slot()) | leases.had_lease(place.slot()),
+            );
         }
         if count > 0 {
             store.warm(own[..count].iter().copied(), access);

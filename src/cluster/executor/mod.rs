@@ -24,11 +24,13 @@ use crate::cluster::observers::Observers;
 use crate::cluster::primary::Primary;
 use crate::cluster::program::Programs;
 use crate::cluster::publisher::Publisher;
+use crate::cluster::replica_reads::ReplicaReader;
 use crate::cluster::replication::{Replication, Replicator};
 use crate::cluster::roles::Roles;
 use crate::cluster::usage::Usage;
 
 /// Executes the operations and transaction requests that reach this node as a primary.
+#[derive(Clone)]
 pub(super) struct SlotExecutor {
     pub(super) context: Arc<NodeContext>,
     pub(super) observers: Arc<Observers>,
@@ -39,5 +41,6 @@ pub(super) struct SlotExecutor {
     pub(super) publisher: Arc<Publisher>,
     pub(super) key_locks: Arc<KeyLocks>,
     pub(super) primary: Arc<Primary>,
+    pub(super) replica_reader: Arc<ReplicaReader>,
     pub(super) programs: Arc<Programs>,
 }

@@ -72,7 +72,8 @@ impl SlotExecutor {
                 if is_busy && is_lock { SlotResponse::Busy } else { participant.execute(request) };
             is_busy |= is_lock && response == SlotResponse::Busy;
             woken.extend(participant.wakes_waiters.then_some(*slot));
-            if let Some(awaited) = participant.awaited {
+            let held = || is_lock.then(|| self.replication.held_write(*slot)).flatten();
+            if let Some(awaited) = participant.awaited.or_else(held) {
                 pending.awaited.push(awaited);
                 pending.positions.push((pending.responses.len(), *slot));
             }

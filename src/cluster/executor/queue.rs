@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::cluster::call::operation::ExecutionResult;
 use crate::cluster::call::{error_reply, proto_of};
+use crate::cluster::link::quorum::acknowledgements;
 use crate::cluster::locks::table::SlotLocks;
 use crate::cluster::locks::waiter::{Waiter, Work};
 use crate::command::{CommandSpec, blocking};
@@ -138,7 +139,7 @@ impl SlotExecutor {
         let served = match &waiter.work {
             Work::Lock(id, request) => match self.try_lock(*id, slot, request) {
                 SlotResponse::Busy => None,
-                response => Some(lock_response(response)),
+                response => Some(self.granted_response(slot, response)),
             },
             Work::Command(request) => {
                 let envelope = Envelope::decode(request)?;
@@ -151,6 +152,16 @@ impl SlotExecutor {
         self.context.metrics.transactions.waits.increment(1);
         drop(waiter.result.send(served));
         None
+    }
+
+    /// Returns the response to a request for locks, which shows the values of the keys.
+    fn granted_response(&self, slot: Slot, response: SlotResponse) -> ServerAnswer {
+        let answer = lock_response(response);
+        let Some(held) = self.replication.held_write(slot) else { return answer };
+        ServerAnswer::Later(Box::pin(async move {
+            acknowledgements(&[held]).await;
+            answer.ready().await
+        }))
     }
 
     /// If the operation is a pop, arranges for the queue to be drained again when the current turn

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::call::{CommandCall, StartResult, error_reply, proto_of};
+use crate::cluster::link::quorum::acknowledgements;
 use crate::cluster::locks::table::Access;
 use crate::cluster::program::base::BaseValue;
 use crate::cluster::program::draft::Source;
@@ -17,7 +18,7 @@ use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::operation::OperationContext;
 use crate::runtime::tasks;
-use crate::types::{Key, WallMillis};
+use crate::types::{Key, Slot, WallMillis};
 
 use super::SlotExecutor;
 
@@ -141,9 +142,21 @@ impl SlotExecutor {
         };
         if matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)) {
             out.append(&reply, details);
-            self.publish(messages);
+            self.publish_when_readable(run.slot, messages);
         }
         Some(executed)
+    }
+
+    /// Publishes a script's messages once a subscriber would read the slot's new values.
+    fn publish_when_readable(&self, slot: Slot, messages: Vec<OwnedCommand>) {
+        let Some(held) = messages.first().and_then(|_| self.replication.held_write(slot)) else {
+            return self.publish(messages);
+        };
+        let executor = self.clone();
+        tasks::spawn("publish", async move {
+            acknowledgements(&[held]).await;
+            executor.publish(messages);
+        });
     }
 
     /// Publishes the Pub/Sub messages of a script, in their order. The answers of the nodes that

@@ -2,9 +2,12 @@
 
 use std::future::poll_fn;
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
+
+use tokio::time::{Instant as TimerInstant, Sleep, sleep_until};
 
 use crate::peer::wire::message::ApplyOutcome;
 use crate::runtime::clock::within;
@@ -38,6 +41,19 @@ struct AckState {
     /// Set only in a counter made by `for_followers`: the counter that counts the replicas'
     /// acknowledgements of the same write.
     parent: Option<Arc<AckCounter>>,
+    /// Whether the wait for a copy has ended without its answer.
+    is_missed: bool,
+    hold: Option<LeaseHold>,
+}
+
+/// The delay of a verdict while a copy may read the old value under a lease. It ends when all
+/// copies have answered, or else with the lease.
+#[derive(Debug)]
+struct LeaseHold {
+    end: TimerInstant,
+    timer: Option<Pin<Box<Sleep>>>,
+    /// The counters of other replies that wait for the same moment.
+    observers: Vec<Arc<AckCounter>>,
 }
 
 /// A write that was executed on this node. Its reply is valid once enough copies have acknowledged
@@ -47,11 +63,12 @@ pub struct PendingWrite {
     acks: Arc<AckCounter>,
     /// The time to wait for acknowledgements, which is longer for a large value.
     timeout: Duration,
+    is_leased: bool,
 }
 
 impl PendingWrite {
     pub(in crate::cluster) const fn new(acks: Arc<AckCounter>, timeout: Duration) -> Self {
-        Self { acks, timeout }
+        Self { acks, timeout, is_leased: false }
     }
 
     /// Replaces the timeout.
@@ -61,7 +78,17 @@ impl PendingWrite {
 
     /// Returns the verdict, or `None` if there is none yet.
     pub(in crate::cluster) fn verdict(&self) -> Option<Verdict> {
-        lock(&self.acks.0).verdict
+        lock(&self.acks.0).released_verdict()
+    }
+
+    /// Records whether the write's slot was under a read lease.
+    pub(in crate::cluster) fn with_lease(self, is_leased: bool) -> Self {
+        Self { is_leased, ..self }
+    }
+
+    /// Returns whether a replica may serve the value before this write until there is a verdict.
+    pub(crate) const fn is_leased(&self) -> bool {
+        self.is_leased
     }
 
     /// Returns the time to wait for acknowledgements.
@@ -79,9 +106,15 @@ impl PendingWrite {
         .await;
     }
 
-    fn poll(&self, context: &Context<'_>) -> Poll<()> {
+    fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = lock(&self.acks.0);
-        if state.verdict.is_some() {
+        if let AckState { verdict: Some(_), hold: Some(hold), .. } = &mut *state {
+            let timer = hold.timer.get_or_insert_with(|| Box::pin(sleep_until(hold.end)));
+            if timer.as_mut().poll(context).is_ready() {
+                state.release();
+            }
+        }
+        if state.released_verdict().is_some() {
             return Poll::Ready(());
         }
         state.waker = Some(context.waker().clone());
@@ -162,6 +195,22 @@ impl AckCounter {
         counter
     }
 
+    /// Withholds the verdict until all copies have answered, or until `end`.
+    pub(in crate::cluster) fn hold_until(&self, end: TimerInstant) {
+        lock(&self.0).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
+    }
+
+    /// Returns a counter whose verdict is `Enough` once this one is no longer held; `None` if it is
+    /// not held now.
+    pub(in crate::cluster) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
+        let mut state = lock(&self.0);
+        let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
+        let observer = Self::new(0, 1);
+        observer.hold_until(hold.end);
+        hold.observers.push(Arc::clone(&observer));
+        Some(observer)
+    }
+
     /// Counts a replica's answer.
     pub(in crate::cluster) fn record_answer(&self, applied: ApplyOutcome) {
         let mut state = lock(&self.0);
@@ -190,14 +239,38 @@ impl AckCounter {
 
     /// Stops waiting for one of the replicas.
     pub(in crate::cluster) fn give_up_one(&self) {
+        self.end_one(true);
+    }
+
+    /// Ends the wait for one party that provides no acknowledgement.
+    fn end_one(&self, is_missed: bool) {
         let mut state = lock(&self.0);
+        state.is_missed |= is_missed;
         state.waiting = state.waiting.saturating_sub(1);
         state.conclude();
     }
 }
 
 impl AckState {
+    fn released_verdict(&self) -> Option<Verdict> {
+        self.verdict.filter(|verdict| self.hold.is_none() || *verdict == Verdict::Deposed)
+    }
+
+    fn release(&mut self) {
+        let Some(hold) = self.hold.take() else { return };
+        for observer in hold.observers {
+            lock(&observer.0).release();
+        }
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
     fn conclude(&mut self) {
+        // A copy that answers without applying the write stops reading by itself.
+        if self.waiting == 0 && !self.is_missed {
+            self.release();
+        }
         if self.needed == 0 {
             self.decide(Verdict::Enough);
         } else if self.waiting == 0 {
@@ -215,7 +288,7 @@ impl AckState {
             }
             match self.parent.take() {
                 Some(counter) if verdict == Verdict::Deposed => counter.disown(),
-                Some(counter) => counter.give_up_one(),
+                Some(counter) => counter.end_one(self.is_missed),
                 None => {}
             }
         }

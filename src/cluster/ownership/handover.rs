@@ -106,7 +106,7 @@ impl Ownership {
     /// Gives up the primary role in favour of `requester`, for each of `slots` that meets all these
     /// conditions:
     ///
-    /// - this node has the role;
+    /// - this node has the role, and its read leases on the slot have ended;
     /// - the requester precedes this node in the slot's replica set, according to this node's view
     ///   (see `comes_before` for the exceptions), and has missed no write.
     ///
@@ -121,8 +121,11 @@ impl Ownership {
         let wall = self.context.clock.wall();
         let link = self.links.link(requester);
         let missed = link.map_or_else(SlotSet::new, |link| link.dirty_slots().all());
-        let may_have =
-            |slot: &Slot| comes_before(view, requester, *slot) && !missed.contains(*slot);
+        let may_have = |slot: &Slot| {
+            comes_before(view, requester, *slot)
+                && !missed.contains(*slot)
+                && !self.replication.is_leased(*slot)
+        };
         let mut handed_over = Vec::new();
         for slot in slots.iter().filter(may_have) {
             let mut shard = self.context.store.lock(slot);

@@ -1,6 +1,6 @@
 //! Passes the use counts of a slot's entries to its next primary.
 //!
-//! A replica sees no reads. Without the counts it would evict its oldest entries first, which are
+//! A replica misses reads. Without the counts it would evict its oldest entries first, which are
 //! the ones that have been in use the longest. It fetches them before the handover, because a
 //! stopping primary exits right after it.
 

@@ -125,8 +125,12 @@ impl Replication {
             (true, true) => ApplyOutcome::Gap,
             (false, _) => ApplyOutcome::OutOfSync,
         };
-        if !self.apply_items(&mut shard, wall, group, applied, outcomes) || !is_next {
+        let is_whole = self.apply_items(&mut shard, wall, group, applied, outcomes);
+        if !is_whole || !is_next {
             note_discontinuity(&self.context, &mut shard, slot);
+            if !is_whole || has_gap {
+                shard.header_mut(slot).copy.suspend_reads();
+            }
         }
         drop(shard);
         self.roles.hints().set(slot, from, item.term.counter);

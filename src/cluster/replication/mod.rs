@@ -15,6 +15,7 @@
 //! - `chunk_waiters`: writes that wait until a replica has all parts of a large value.
 //! - `receipts`: the records by which a primary knows whether a write has run.
 //! - `followers`: copies outside the replica set.
+//! - `leases`: lets replicas serve reads, and holds the writes that they could miss.
 //! - `lag`: finds the writes that a peer missed.
 
 pub(super) mod apply;
@@ -23,6 +24,7 @@ pub(super) mod compression;
 mod deliver;
 pub(super) mod followers;
 mod lag;
+mod leases;
 mod queue;
 pub(super) mod receipts;
 
@@ -38,6 +40,7 @@ use crate::cluster::roles::Roles;
 
 use chunk_waiters::ChunkWaiters;
 use compression::CompressionPolicy;
+use leases::GrantedLeases;
 
 /// Queues the writes of this node's slots, and applies those of other primaries.
 pub(super) struct Replication {
@@ -53,6 +56,7 @@ pub(super) struct Replication {
     gaps: AtomicUsize,
     pub(super) chunk_waiters: ChunkWaiters,
     compression: CompressionPolicy,
+    leases: GrantedLeases,
 }
 
 impl Replication {
@@ -71,6 +75,7 @@ impl Replication {
             gaps: AtomicUsize::default(),
             chunk_waiters: ChunkWaiters::default(),
             compression: CompressionPolicy::default(),
+            leases: GrantedLeases::default(),
         })
     }
 

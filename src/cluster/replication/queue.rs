@@ -68,6 +68,7 @@ impl Replication {
         let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
         let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
         let acks = AckCounter::new(needed, count(waiting));
+        let is_leased = self.hold_for_leases(slot, &acks);
         let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
         view.links(slot).for_each(|link| queue_for(&self.context.store, link, outgoing, to_drive));
         if !followers.is_empty() {
@@ -81,7 +82,7 @@ impl Replication {
             // The delivery gives up on a silent replica, so only a busy one uses this time.
             timeout += BUSY_WAIT_MAX;
         }
-        Some(PendingWrite::new(acks, timeout))
+        Some(PendingWrite::new(acks, timeout).with_lease(is_leased))
     }
 
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.

@@ -164,6 +164,11 @@ impl SlotReports {
         peers.get(&node).map_or_else(SlotSet::new, |peer| peer.report.primary.clone())
     }
 
+    /// Returns the slots that a peer last reported as in sync.
+    pub(in crate::cluster) fn last_in_sync(&self, node: NodeId) -> SlotSet {
+        lock(&self.peers).get(&node).map_or_else(SlotSet::new, |peer| peer.report.in_sync.clone())
+    }
+
     /// Returns whether at least one peer's report is fresh, and the fresh reports together leave
     /// some slot without a primary. This node's own roles are not considered.
     pub(in crate::cluster) fn lack_a_primary(&self) -> bool {

@@ -7,7 +7,9 @@ use crate::cluster::call::operation::Operation;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::command::table::parse;
 use crate::command::{CommandSpec, Flags, Id, transaction};
-use crate::store::{KeyPlace, RemovedEntry, Shard};
+use crate::limits::READ_AHEAD_MAX;
+use crate::peer::wire::reads::{ReadSample, ReportedRead};
+use crate::store::{Access, EntryRef, KeyPlace, RemovedEntry, Shard};
 use crate::types::{Db, Draws, Key, Slot, WallMillis};
 use crate::usage::{Outcome, Sample, StoredValue, fingerprint};
 
@@ -35,7 +37,7 @@ struct KeyAccess<'a> {
 /// Returns whether a command is one of the few that examine a key's metadata and are excluded from
 /// sampling. Tools send such commands for every key, so their samples would displace those of real
 /// traffic.
-const fn is_introspection(row: &CommandSpec) -> bool {
+pub(in crate::cluster) const fn is_introspection(row: &CommandSpec) -> bool {
     matches!(
         row.id,
         Id::ObjectFreq | Id::ObjectEncoding | Id::ObjectRefCount | Id::MemoryUsage | Id::Watch
@@ -44,6 +46,10 @@ const fn is_introspection(row: &CommandSpec) -> bool {
 
 fn saturating_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+fn stored_value(entry: EntryRef<'_>) -> StoredValue {
+    StoredValue { bytes: saturating_u32(entry.charged()), expires_at: entry.expires_at() }
 }
 
 impl Usage {
@@ -137,10 +143,7 @@ impl Usage {
             Some(_) => Outcome::Hit,
             None => Outcome::Miss,
         };
-        let value = entry.map(|entry| StoredValue {
-            bytes: saturating_u32(entry.charged()),
-            expires_at: entry.expires_at(),
-        });
+        let value = entry.map(stored_value);
         let bytes = bytes.map_or_else(|| value.map_or(0, |it| it.bytes), saturating_u32);
         let sample =
             Sample { at: now, db, slot, fingerprint, outcome, weight: weight.unwrap_or(0), bytes };
@@ -149,6 +152,52 @@ impl Usage {
         }
         if is_tracked {
             self.recorder.simulate(&sample, value, shard.primary_capacity());
+        }
+    }
+
+    /// Returns the weight of a read at this replica, if it is sampled.
+    #[inline]
+    pub(in crate::cluster) fn sample_weight(
+        &self,
+        shard: &mut Shard,
+        now: WallMillis,
+    ) -> Option<u32> {
+        self.recorder.operation_sampler().offer(shard.draw(), now)
+    }
+
+    /// Counts the reads of a replica as if this primary had served them. Takes the shard locks.
+    pub(in crate::cluster) fn observe_reported(&self, reads: &[ReportedRead]) {
+        let now = self.context.clock.wall();
+        for chunk in reads.chunks(READ_AHEAD_MAX) {
+            self.context.store.warm(chunk.iter().map(|it| (it.slot, it.hash)), Access::Read);
+            for read in chunk {
+                self.observe_replica_read(read, now);
+            }
+        }
+    }
+
+    fn observe_replica_read(&self, read: &ReportedRead, at: WallMillis) {
+        let ReportedRead { slot, hash, is_use, .. } = *read;
+        let fingerprint = fingerprint(hash);
+        let hit = Sample {
+            at,
+            db: Db::default(),
+            slot,
+            fingerprint,
+            outcome: Outcome::Hit,
+            weight: 0,
+            bytes: 0,
+        };
+        if let Some(&ReadSample { db, ref name, is_hit, weight, bytes }) = read.sample.as_deref() {
+            let outcome = if is_hit { Outcome::Hit } else { Outcome::Miss };
+            self.recorder.record(Sample { db, outcome, weight, bytes, ..hit }, name);
+        }
+        let mut shard = self.context.store.lock(slot);
+        if is_use
+            && let Some(entry) = shard.count_use(slot, hash)
+            && self.recorder.tracks(fingerprint)
+        {
+            self.recorder.simulate(&hit, Some(stored_value(entry)), shard.primary_capacity());
         }
     }
 

@@ -7,7 +7,7 @@
 //! - `gather` builds this node's reports, and collects those of all members.
 
 mod gather;
-mod hooks;
+pub(super) mod hooks;
 mod recorder;
 
 use std::sync::Arc;

@@ -141,6 +141,11 @@ impl UsageRecorder {
         fingerprint <= self.tracked_up_to.load(Ordering::Relaxed)
     }
 
+    /// Returns the highest fingerprint that the model tracks.
+    pub(in crate::cluster) fn tracked_up_to(&self) -> u32 {
+        self.tracked_up_to.load(Ordering::Relaxed)
+    }
+
     /// Passes an operation on a tracked key to the model.
     pub(super) fn simulate(&self, sample: &Sample, value: Option<StoredValue>, capacity: u64) {
         let mut model = lock(&self.model);

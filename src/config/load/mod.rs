@@ -17,8 +17,8 @@ use crate::config::value::{Kind, Raw, Value};
 use crate::config::{Acks, AcksShortfall, ClusterCommands, MinorityPolicy, SentinelConfig};
 use crate::config::{
     AdminConfig, ClientConfig, ClusterConfig, Compression, Config, GossipConfig, GossipProfile,
-    LogConfig, LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ScriptConfig,
-    SecurityConfig, SnapshotConfig, relations,
+    LogConfig, LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ReadPolicy,
+    ScriptConfig, SecurityConfig, SnapshotConfig, relations,
 };
 use crate::types::{ByteSize, Notices, Weight, text_file};
 
@@ -248,6 +248,7 @@ fn blank_client() -> ClientConfig {
         tls_key_file: None,
         tls_client_ca_file: None,
         op_timeout: zero,
+        reads: ReadPolicy::Nearest,
         password_file: None,
         acl_file: None,
         max_clients: 1,

@@ -39,6 +39,7 @@
 //! | `Usage` | any → every node | `Usage` |
 //! | `Nominate` | replica → primary | `Evicted` |
 //! | `UseCounts` | next primary → primary | `UseCounts` |
+//! | `ReadLease`, `Reads` | replica → primary | `ReadLease`, `Present` |
 //! | `Present` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
 
@@ -57,6 +58,7 @@ use crate::types::{
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
+use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
@@ -294,6 +296,10 @@ pub enum Request<'a> {
         /// The key hash at which to resume in the first slot.
         from: u64,
     },
+    /// Asks for a lease under which the sender may read its copies of the receiver's slots.
+    ReadLease(LeaseRequest),
+    /// Reports reads that the sender has served under a lease.
+    Reads(Vec<ReportedRead>),
 }
 
 /// The request for the receipts of a bundle.
@@ -653,6 +659,8 @@ pub enum Response<'a> {
     Evicted(Vec<bool>),
     /// The counts of the used entries, and the slot and key hash at which to resume.
     UseCounts(Vec<UseCount>, Option<(Slot, u64)>),
+    /// A read lease.
+    ReadLease(ReadLease),
 }
 
 impl Request<'_> {

@@ -32,6 +32,7 @@ pub mod member;
 pub mod message;
 pub mod operation;
 pub mod raw;
+pub mod reads;
 pub mod registry;
 pub mod replication;
 pub mod snapshot;

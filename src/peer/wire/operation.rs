@@ -29,6 +29,8 @@ pub struct OperationContext {
     pub(crate) trace: Option<u32>,
     /// Asks for the age of the slot's ledger.
     pub(crate) wants_ledger_age: bool,
+    /// Lets a replica answer a read, if it has a lease.
+    pub(crate) accepts_replica: bool,
     /// Asks for a receipt.
     pub(crate) receipt: Option<ReceiptRequest>,
 }
@@ -48,6 +50,7 @@ pub(crate) static NO_CONTEXT: OperationContext = OperationContext {
     rights: Vec::new(),
     trace: None,
     wants_ledger_age: false,
+    accepts_replica: false,
     receipt: None,
 };
 
@@ -55,11 +58,12 @@ impl OperationContext {
     /// Returns whether no field is set.
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
-        let Self { writer, rights, trace, wants_ledger_age, receipt } = self;
+        let Self { writer, rights, trace, wants_ledger_age, accepts_replica, receipt } = self;
         writer.is_none()
             && rights.is_empty()
             && trace.is_none()
             && !*wants_ledger_age
+            && !*accepts_replica
             && receipt.is_none()
     }
 
@@ -94,11 +98,12 @@ enum ContextField<'a> {
     Trace(u32),
     LedgerAge,
     Receipt(ReceiptRequest),
+    AcceptsReplica,
 }
 
 impl Serialize for OperationContext {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { writer, rights, trace, wants_ledger_age, receipt } = self;
+        let Self { writer, rights, trace, wants_ledger_age, accepts_replica, receipt } = self;
         let fields = || {
             let writer = writer.iter().map(|tag| ContextField::Writer(tag.0));
             writer
@@ -106,6 +111,7 @@ impl Serialize for OperationContext {
                 .chain(trace.map(ContextField::Trace))
                 .chain(wants_ledger_age.then_some(ContextField::LedgerAge))
                 .chain(receipt.map(ContextField::Receipt))
+                .chain(accepts_replica.then_some(ContextField::AcceptsReplica))
         };
         let mut list = serializer.serialize_seq(Some(fields().count()))?;
         fields().try_for_each(|field| list.serialize_element(&field))?;
@@ -132,6 +138,7 @@ impl<'de> Deserialize<'de> for OperationContext {
                             context.rights.push(rights.map(|it| Bytes::copy_from_slice(it.0)));
                         }
                         ContextField::Trace(limit) => context.trace = Some(limit),
+                        ContextField::AcceptsReplica => context.accepts_replica = true,
                         ContextField::LedgerAge => context.wants_ledger_age = true,
                         ContextField::Receipt(request) => context.receipt = Some(request),
                     }

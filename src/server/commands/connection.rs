@@ -227,7 +227,8 @@ fn write_hello(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let id = i64::try_from(context.client.id()).unwrap_or(i64::MAX);
     let proto = context.session.proto;
     let is_sentinel = context.session.is_sentinel;
-    reply.map(if is_sentinel { 7 } else { 8 });
+    let zone = context.backend.zone();
+    reply.map(7 + usize::from(!is_sentinel) + usize::from(zone.is_some()));
     for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk(field);
         reply.bulk(value);
@@ -244,6 +245,10 @@ fn write_hello(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     }
     reply.bulk("modules");
     reply.array(0);
+    if let Some(zone) = zone {
+        reply.bulk("availability_zone");
+        reply.bulk(zone);
+    }
     reply.bulk("chickadee_version");
     reply.bulk(CHICKADEE_VERSION);
 }

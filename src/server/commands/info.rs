@@ -97,6 +97,7 @@ fn server_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut 
         "uptime_in_seconds": seconds,
         "uptime_in_days": seconds / 86_400,
         "config_file": "",
+        "availability_zone": context.backend.zone().unwrap_or_default(),
     );
 }
 

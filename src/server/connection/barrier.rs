@@ -34,7 +34,9 @@ pub(super) struct Barrier {
     /// again if it conflicts with a transaction, and the second run must not see a later write of
     /// the same connection.
     has_spread_read: bool,
-    /// The hashed ids (see `hashed_id`) of the keys that proxied writes in flight change.
+    /// Whether a local write to a leased slot has started. References and messages wait for it.
+    has_leased_write: bool,
+    /// The hashed ids (see `hashed_id`) of the keys that writes in flight change.
     written_ids: Vec<u64>,
 }
 
@@ -48,6 +50,19 @@ impl Barrier {
             && args.len() > 2
             && matches!(route, Route::Proxied);
         if matches!(route, Route::Proxied) && row.is_write() {
+            self.written_ids.extend(keys(row, args).map(hashed_id));
+        }
+    }
+
+    pub(super) const fn has_leased_write(&self) -> bool {
+        self.has_leased_write
+    }
+
+    /// Records whether readers at a replica may miss a command's write until it is acknowledged.
+    #[inline]
+    pub(super) fn record_lease(&mut self, row: &CommandSpec, args: &[&[u8]], is_leased: bool) {
+        if is_leased && row.is_write() {
+            self.has_leased_write = true;
             self.written_ids.extend(keys(row, args).map(hashed_id));
         }
     }
@@ -129,6 +144,15 @@ mod tests {
             assert!(follows(first, Route::Proxied, second), "{first}; {second}");
             assert!(!follows(first, Route::Local, second), "{first}; {second}");
         }
+    }
+
+    #[test]
+    fn a_reference_waits_for_a_local_write_to_a_leased_slot() {
+        let set: [&[u8]; 3] = [b"set", b"job:17", b"v"];
+        let push: [&[u8]; 3] = [b"rpush", b"queue", b"17"];
+        let mut barrier = Barrier::default();
+        barrier.record_lease(resolve(&set).unwrap(), &set, true);
+        assert!(barrier.is_reference(resolve(&push).unwrap(), push.into_iter()));
     }
 
     #[test]

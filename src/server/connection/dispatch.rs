@@ -9,6 +9,7 @@ use crate::command::pubsub::subscribes;
 use crate::command::table::parse::written_keys;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
+use crate::server::backend::ReadScope;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
@@ -120,6 +121,7 @@ impl<B: Backend> RequestContext<'_, B> {
     ) -> (Route, AfterCommand) {
         let ReplyTarget { offset, limit, .. } = target;
         self.order.set_watching(self.session.watched_bytes > 0);
+        self.order.set_read_scope(self.read_scope());
         let may_redirect = self.may_redirect(row);
         let call = CommandCall {
             row,
@@ -158,6 +160,21 @@ impl<B: Backend> RequestContext<'_, B> {
         let route = self.add_reply(started, row, args, target);
         self.record_route(row, route, may_redirect.then_some(offset));
         (route, AfterCommand::Continue)
+    }
+
+    /// Returns the copies that may answer this connection's next read. A cluster client reads at a
+    /// replica only on request, because otherwise its slot map is outdated and needs a redirect.
+    fn read_scope(&self) -> ReadScope {
+        if self.session.watched_bytes > 0
+            || self.session.tracking.is_some()
+            || self.port == Port::Cluster && !self.session.reads_replicas
+        {
+            ReadScope::Primary
+        } else if self.is_alone {
+            ReadScope::Single
+        } else {
+            ReadScope::Pipelined
+        }
     }
 
     /// Starts a script, and arranges for the review of its trace.

@@ -579,12 +579,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Returns whether the request must wait for the replies in flight, because it could otherwise
     /// observe, or reveal to other clients, that an earlier request has not finished.
     fn needs_earlier_replies(&self, request: &ParsedRequest) -> bool {
-        let is_held = |row| {
+        let is_waiting = !self.replies.are_all_immediate();
+        let is_held = |row: &'static CommandSpec| {
             !self.session.is_queueing(row)
-                && (self.barrier.blocks(row)
+                && (self.barrier.blocks(row) && (is_waiting || row.runs == Runs::Nodes)
                     || self.barrier.is_reference(row, request.args(&self.io.input)))
         };
-        !self.replies.are_all_immediate() && request.row.is_some_and(is_held)
+        (is_waiting || self.barrier.has_leased_write()) && request.row.is_some_and(is_held)
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
@@ -694,6 +695,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
                 self.barrier.record(row, &args, route);
+                self.barrier.record_lease(row, &args, self.replies.is_last_write_leased());
                 self.counts.count(row, route);
                 if let Some(read) = Read::of(row, args.len()) {
                     self.replies.count_read(read, route, from, &mut self.counts.lookups);

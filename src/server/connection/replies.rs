@@ -193,6 +193,11 @@ impl Replies {
         self.write_ranges.push(from..self.ready.len());
     }
 
+    /// Returns whether other clients may not see the last local write yet.
+    pub(super) fn is_last_write_leased(&self) -> bool {
+        self.writes.last().is_some_and(PendingWrite::is_leased)
+    }
+
     /// Removes the bytes from offset `from` on, because the client has turned replies off.
     pub(super) fn hide(&mut self, from: usize) {
         self.ready.truncate(from);

@@ -41,8 +41,7 @@ pub(super) struct Session {
     pub(super) is_unrestricted: bool,
     /// Whether the connection is on a sentinel port, which serves no keys.
     pub(super) is_sentinel: bool,
-    /// Whether the client has sent `READONLY`. This is only shown as a flag of the client, and does
-    /// not change where its reads are served.
+    /// Whether the client has sent `READONLY`, which lets replicas answer on the cluster port.
     pub(super) reads_replicas: bool,
     /// The mode set by `CLIENT REPLY`.
     pub(super) reply_mode: ReplyMode,

@@ -22,6 +22,7 @@ const LAYERS: &[&str] = &[
     "key_events",
     "locks",
     "primary",
+    "replica_reads",
     "recovery",
     "ownership",
     "registry",

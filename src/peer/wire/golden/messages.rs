@@ -7,6 +7,7 @@ use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
 use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
 use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
@@ -107,7 +108,24 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::Usage(UsageQuery::HotKeys { count: 10 }),
         Request::Nominate(nominees()),
         Request::UseCounts { slots: slots(90), from: 403 },
+        Request::ReadLease(LeaseRequest { known: 404, damaged: slots(91) }),
+        Request::Reads(vec![reported_read()]),
     ]
+}
+
+fn reported_read() -> ReportedRead {
+    ReportedRead {
+        slot: slot(4),
+        hash: 5,
+        is_use: true,
+        sample: Some(Box::new(ReadSample {
+            db: crate::types::Db::default(),
+            name: b"key".to_vec(),
+            is_hit: true,
+            weight: 6,
+            bytes: 7,
+        })),
+    }
 }
 
 const SUMMARY_VERSION: SummaryVersion =
@@ -240,6 +258,12 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::ReplyUnder(363, Raw(b":1\r\n")),
         Response::Executed { term: 363, details: full_details(), reply: Raw(b":1\r\n") },
         Response::Evicted(vec![true, false]),
+        Response::ReadLease(ReadLease {
+            slots: Some(slots(92)),
+            wall: WallMillis(405),
+            tracked_up_to: 406,
+            wants_all_hits: true,
+        }),
         Response::UseCounts(vec![UseCount { slot: slot(4), hash: 5, uses: 3 }], Some((slot(6), 7))),
         Response::All(Raw(b"bundle")),
         Response::NotPrimary(Some(hint(Some("[2001:db8::7]:7401")))),

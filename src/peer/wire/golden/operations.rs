@@ -21,6 +21,7 @@ pub(super) fn full_context() -> OperationContext {
         rights: vec![Some("r".into()), None],
         trace: Some(256),
         wants_ledger_age: true,
+        accepts_replica: true,
         receipt: Some(ReceiptRequest { id: super::WRITE, is_chained: true }),
     }
 }

@@ -1,0 +1,187 @@
+//! Decides whether a replica may answer a read, and runs the read on this node's copy.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::cluster::call::args_len;
+use crate::cluster::call::operation::{Operation, ReplyTo};
+use crate::cluster::locks::snapshot_read::ledger_age;
+use crate::cluster::primary::keyspace::SlotKeyspace;
+use crate::cluster::roles::route::Target;
+use crate::cluster::usage::hooks::is_introspection;
+use crate::cluster::view::View;
+use crate::command::table::parse::{keys, only_key};
+use crate::command::{CommandSpec, Flags, Id, Runs};
+use crate::config::ReadPolicy;
+use crate::peer::wire::reads::{ReadSample, ReportedRead};
+use crate::runtime::tasks::lock;
+use crate::store::{Shard, USES_MAX};
+use crate::types::Slot;
+use crate::types::level::Feature;
+use crate::usage::{NAME_MAX, fingerprint};
+
+use super::ReplicaReader;
+use super::held::LeaseTerms;
+use super::renewal::CLOCK_ERROR_MAX_MILLIS;
+
+/// A key that a replica is about to read.
+struct InspectedKey<'k> {
+    name: &'k [u8],
+    hash: u64,
+    is_hit: bool,
+    /// Whether the primary needs to know of a use.
+    is_reported: bool,
+}
+
+impl ReplicaReader {
+    /// Returns whether a command is a read that any copy can answer.
+    #[inline]
+    fn suits_replicas(&self, row: &CommandSpec) -> bool {
+        self.context.options.reads == ReadPolicy::Nearest
+            && matches!(row.runs, Runs::Slot | Runs::FanOut(_))
+            && row.flags.has(Flags::READONLY)
+            && !row.is_write()
+            && !row.flags.has(Flags::BLOCKING)
+            && !is_introspection(row)
+            && row.id != Id::SortRo
+    }
+
+    fn has_leases(&self, view: &View) -> bool {
+        let copies = view.table.facts.replicas;
+        Feature::ReadLeases.is_at(view.table.level.current)
+            && self.context.options.acks.needed(copies) >= copies
+    }
+
+    /// Returns a replica in this node's zone, if no other copy is as near. The choice depends only
+    /// on the placement, because a second replica could be behind the first.
+    pub(in crate::cluster) fn replica_in_zone(
+        &self,
+        row: &CommandSpec,
+        slot: Slot,
+    ) -> Option<Target> {
+        let view = self.context.view.load();
+        let placement = &view.placement;
+        let zone_of = |index: u16| placement.members().get(usize::from(index)).map(|it| it.zone);
+        let me = placement.index_of(view.me)?;
+        let zone = zone_of(me).filter(|zone| *zone != 0)?;
+        let set = placement.replicas(slot);
+        let near = placement.node(*set.iter().find(|index| zone_of(**index) == Some(zone))?);
+        let (primary, term) = self.roles.hints().get(slot)?;
+        let is_useful = near != primary
+            && !set.contains(&me)
+            && term != 0
+            && self.suits_replicas(row)
+            && self.has_leases(&view)
+            && placement.replica_set(slot).all(|node| self.roles.is_serving(&view, node));
+        is_useful.then_some(Target { node: Some(near), term, failover: false })
+    }
+
+    /// Runs a read on this node's replica, and appends the reply. Returns `false` if another node
+    /// has to answer.
+    #[inline]
+    pub(in crate::cluster) fn try_read(
+        self: &Arc<Self>,
+        operation: Operation<'_, '_>,
+        reply: ReplyTo<'_>,
+    ) -> bool {
+        let Operation { row, run, context, .. } = operation;
+        if !self.suits_replicas(row) || context.receipt.is_some_and(|it| it.is_chained) {
+            return false;
+        }
+        let terms = self.leases.terms(run.slot);
+        let is_served = terms.is_some_and(|terms| self.read_under(terms, operation, reply));
+        let may_get_lease = || {
+            let view = self.context.view.load();
+            view.placement.holds(view.me, run.slot) && self.has_leases(&view)
+        };
+        if (is_served || may_get_lease()) && self.leases.want(run.slot) {
+            self.start_renewals();
+        }
+        is_served
+    }
+
+    fn read_under(
+        &self,
+        terms: LeaseTerms,
+        operation: Operation<'_, '_>,
+        mut reply: ReplyTo<'_>,
+    ) -> bool {
+        let Operation { row, run, context, now, .. } = operation;
+        let mut shard = self.context.store.lock(run.slot);
+        let header = shard.header(run.slot);
+        if !header.copy.follows(terms.primary) || header.is_guarded() {
+            return false;
+        }
+        if header.copy.is_suspended() {
+            lock(&self.leases.damaged).insert(run.slot);
+            return false;
+        }
+        let age = || ledger_age(&self.context.options, &shard, run.slot, now);
+        let age = context.wants_ledger_age.then(age).flatten();
+        let mut inspected = SmallVec::<[InspectedKey<'_>; 1]>::new();
+        let mut admits =
+            |name| inspect(&shard, terms, &operation, name).map(|it| inspected.push(it));
+        let is_admitted = match only_key(row, &run.args) {
+            Some(name) => admits(name),
+            None => keys(row, &run.args).try_for_each(admits),
+        };
+        // Only the primary knows the age of a recent transaction well enough to avoid locks.
+        if is_admitted.is_none() || age == Some(0) {
+            return false;
+        }
+        let start = reply.out.len();
+        let hits = shard.reads().hits;
+        SlotKeyspace::new(&self.primary, &mut shard, operation).run(row, run, reply.reborrow());
+        if let Some(details) = reply.details {
+            details.ledger_age = age;
+        }
+        // Commands such as `TTL` do not count as a use.
+        let has_used = shard.reads().hits != hits;
+        for &InspectedKey { name, hash, is_hit, is_reported } in &inspected {
+            let sample = self.usage.sample_weight(&mut shard, now).map(|weight| {
+                let bytes = (args_len(&run.args) + reply.out.len() - start) / inspected.len();
+                let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+                let name = name[..name.len().min(NAME_MAX + 1)].to_vec();
+                Box::new(ReadSample { db: run.db, name, is_hit, weight, bytes })
+            });
+            let is_use = has_used && is_reported;
+            if is_use || sample.is_some() {
+                self.leases.add_unreported(ReportedRead { slot: run.slot, hash, is_use, sample });
+            }
+        }
+        self.context.metrics.cluster.replica_reads.increment(1);
+        true
+    }
+}
+
+/// Looks a key up before a read. Returns `None` in the two cases that are left to the primary:
+///
+/// - The key expires about now, so the two clocks could disagree.
+/// - It is a miss that the model of the hit ratio must see before the write that fills it.
+#[inline]
+fn inspect<'k>(
+    shard: &Shard,
+    terms: LeaseTerms,
+    &Operation { run, now, place, .. }: &Operation<'_, '_>,
+    name: &'k [u8],
+) -> Option<InspectedKey<'k>> {
+    let place = place.filter(|place| place.is_of(run.db, name));
+    let place =
+        place.map_or_else(|| Cow::Owned(shard.place(run.slot, run.db, name)), Cow::Borrowed);
+    let hash = place.hash();
+    let is_tracked = fingerprint(hash) <= terms.tracked_up_to;
+    let Some(entry) = shard.look(&place).filter(|entry| !entry.is_tombstone()) else {
+        return (!is_tracked).then_some(InspectedKey {
+            name,
+            hash,
+            is_hit: false,
+            is_reported: false,
+        });
+    };
+    // Until a node evicts, use counts only grow, so a full count needs no further reports.
+    let is_reported = is_tracked || terms.reports_all_hits || entry.uses() < USES_MAX;
+    let lasts = !entry.is_expired(now.saturating_add(CLOCK_ERROR_MAX_MILLIS));
+    lasts.then_some(InspectedKey { name, hash, is_hit: true, is_reported })
+}
