@@ -45,7 +45,10 @@ impl WorldSpec {
 
     /// Disables a protocol rule.
     pub(crate) fn without(mut self, rule: Rule) -> Self {
-        self.broken = Some(format!("{rule:?}"));
+        let name = format!("{rule:?}");
+        // A child that did not know the rule would fail, and so seem to have noticed it.
+        assert_eq!(rule_named(&name), rule);
+        self.broken = Some(name);
         self
     }
 
@@ -70,14 +73,18 @@ impl WorldSpec {
     fn run_here(self) -> Outcome {
         entropy::seed(self.seed);
         if let Some(name) = self.broken {
-            let rule = Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name);
-            break_rule(Some(rule.expect("a rule that can be broken")));
+            break_rule(Some(rule_named(&name)));
         }
         match self.script {
             Some(script) => World::scripted(self.seed, script).run(),
             None => World::new(self.seed).run(),
         }
     }
+}
+
+fn rule_named(name: &str) -> Rule {
+    let mut rules = Rule::ALL.into_iter().chain(Rule::OF_RECEIPTS);
+    rules.find(|rule| format!("{rule:?}") == name).expect("a rule that can be broken")
 }
 
 #[test]
