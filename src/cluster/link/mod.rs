@@ -238,6 +238,13 @@ impl Link {
         self.ends_at(queues.into_iter())
     }
 
+    /// Asks for the answer to a slot's groups, if the peer is delaying it.
+    pub(super) fn hurry(&self, slot: Slot) {
+        if let Some(index) = self.queues.holding(slot) {
+            self.queues.lock(index).await_end();
+        }
+    }
+
     fn ends_at(&self, indexes: impl Iterator<Item = usize>) -> QueueEnds {
         QueueEnds(indexes.map(|index| (index, self.queues.lock(index).await_end())).collect())
     }

@@ -95,7 +95,7 @@ impl PendingWrite {
     /// acknowledgement completes the write.
     pub(in crate::cluster) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
         let state = lock(&self.acks.0);
-        matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, .. })
+        matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, is_missed: false, .. })
             .then(|| Arc::as_ptr(&self.acks))
     }
 

@@ -146,6 +146,8 @@ impl Replication {
         let observer = last.as_ref()?.observer(clock.timer(clock.now()));
         if observer.is_none() {
             *last = None;
+        } else {
+            self.context.view.load().links(slot).for_each(|link| link.hurry(slot));
         }
         Some(PendingWrite::new(observer?, READ_LEASE * 2))
     }
@@ -179,7 +181,6 @@ impl Replication {
 
     /// Returns whether a peer answers all writes so far in time. `drops` is as for [`Link::drain`].
     async fn drains_within(&self, link: &Link, drops: u64, timeout: Duration) -> bool {
-        let queues: Vec<usize> = (0..self.context.store.shards()).collect();
-        within(timeout, link.drain(&link.ends(&queues), drops)).await == Some(true)
+        within(timeout, link.drain(&link.ends(), drops)).await == Some(true)
     }
 }
