@@ -60,7 +60,7 @@ impl<'a> HashRef<'a> {
     }
 
     fn is_live(self, item: &Item<'_>) -> bool {
-        item.ends_at == 0 || item.ends_at > self.now.0
+        item.ends_at == 0 || item.ends_at >= self.now.0
     }
 
     fn pair(self, item: Item<'a>) -> Option<(&'a [u8], &'a [u8])> {

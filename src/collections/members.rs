@@ -5,7 +5,7 @@
 
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
-use super::sequence::{Location, Sequence};
+use super::sequence::{DROPPED_BITS, Location, Sequence};
 
 /// The result of one step of a scan over a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,16 +34,23 @@ impl<'a> Sequence<'a> {
     }
 
     /// Returns the items of whole leaves from `cursor` until there are at least `count`. An item
-    /// that exists throughout a scan is returned at least once.
+    /// that exists throughout a scan is returned exactly once.
     pub(super) fn scan(self, cursor: u64, count: usize) -> Scanned<Item<'a>> {
+        // The leaf that began at the cursor may since have been joined with earlier ones.
+        let is_ahead = |item: &Item<'_>| cursor == 0 || self.shape.key_of(item.name) >= cursor;
         if self.is_small() {
-            return Scanned { cursor: 0, items: self.iter().collect() };
+            // As in Redis, a small collection ignores a cursor that no scan has returned.
+            let is_foreign = cursor > u64::MAX >> DROPPED_BITS;
+            let items = self.iter().filter(|item| is_foreign || is_ahead(item));
+            return Scanned { cursor: 0, items: items.collect() };
         }
         let (keys, _) = self.blocks.block(self.shape.tables + 2).as_chunks::<8>();
         let mut leaf = self.leaf_of(cursor);
         let mut items = Vec::new();
         while leaf < self.leaves() && items.len() < count.max(1) {
-            items.extend(self.shape.layout.items(self.leaf(leaf)));
+            let is_later = !items.is_empty();
+            let all = self.shape.layout.items(self.leaf(leaf));
+            items.extend(all.filter(|item| is_later || is_ahead(item)));
             leaf += 1;
         }
         let cursor = keys.get(leaf).map_or(0, |first| u64::from_le_bytes(*first));

@@ -21,7 +21,7 @@ pub(super) const HEAD: usize = 5;
 /// The number of low bits that are dropped from a name's hash. The remaining 48 bits serve as a
 /// scan cursor, which must stay below 2^53: clients in JavaScript and some other languages store
 /// numbers as doubles, which are exact only up to that value.
-const DROPPED_BITS: u32 = 16;
+pub(super) const DROPPED_BITS: u32 = 16;
 /// The number of leaf counts that are summed in one chunk.
 const SUM_CHUNK: usize = 64;
 

@@ -145,7 +145,10 @@ impl<'a> SortedRef<'a> {
     /// Takes one step of a scan over the members. A member whose score changes during the scan is
     /// still returned by one of its steps.
     pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
-        let Scanned { cursor, items } = self.by_name().scan(cursor, count);
+        let mut members = self.by_name();
+        // A cursor is a hash, even if the set has become small during the scan.
+        members.shape.order = ItemOrder::Hashed(self.seed);
+        let Scanned { cursor, items } = members.scan(cursor, count);
         Scanned { cursor, items: items.into_iter().map(scored).collect() }
     }
 }

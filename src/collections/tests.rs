@@ -147,7 +147,7 @@ proptest! {
         let mut model: BTreeMap<Vec<u8>, (Vec<u8>, Option<WallMillis>)> = BTreeMap::new();
         for (step, (kind, field, time)) in (0..).zip(steps) {
             let now = WallMillis(NOW.0 + step / 2);
-            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at > now));
+            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at >= now));
             let value = text(field + u32::from(kind));
             let field = text(field);
             let mut hash = HashMut::new(&mut blocks, SEED, now);
@@ -168,7 +168,7 @@ proptest! {
                     model.entry(field.clone()).and_modify(|it| it.1 = Some(ends_at));
                 }
             }
-            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at > now));
+            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at >= now));
             let view = hash.view();
             prop_assert_eq!((view.len(), view.is_empty()), (model.len(), model.is_empty()));
             prop_assert_eq!(view.ends_at(&field), model.get(&field).map(|it| it.1));

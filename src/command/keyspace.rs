@@ -79,7 +79,7 @@ pub trait Keyspace {
     /// Returns the statistics of the live entry, without counting an access.
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats>;
 
-    /// Stores a string, replacing any existing value. `expires_at` must be after `now`.
+    /// Stores a string, replacing any existing value. `expires_at` must not be before `now`.
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>);
 
     /// Stores a non-empty collection, replacing any existing value.

@@ -51,7 +51,7 @@ impl OwnedEntry {
     fn is_live(&self, now: WallMillis) -> bool {
         let has_ended =
             self.kind == Some(Kind::Hash) && collections::has_ended(self.blocks.view(), now);
-        self.expires_at.is_none_or(|at| at > now) && !has_ended
+        self.expires_at.is_none_or(|at| at >= now) && !has_ended
     }
 
     /// Returns the size of the value in bytes.

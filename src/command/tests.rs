@@ -48,7 +48,7 @@ impl Keyspace for Memory {
 
     fn seen(&self, name: &[u8]) -> WatchedState {
         let entry = self.entries.get(&(Db::default(), name.to_vec()));
-        let is_live = entry.is_some_and(|it| it.expires_at.is_none_or(|at| at > self.now));
+        let is_live = entry.is_some_and(|it| it.expires_at.is_none_or(|at| at >= self.now));
         WatchedState { version: Version::ZERO, is_live }
     }
 
@@ -58,7 +58,7 @@ impl Keyspace for Memory {
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let owned = self.entries.get(&(Db::default(), name.to_vec()))?;
-        owned.expires_at.is_none_or(|at| at > self.now).then(|| owned.view())
+        owned.expires_at.is_none_or(|at| at >= self.now).then(|| owned.view())
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
@@ -66,7 +66,7 @@ impl Keyspace for Memory {
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
-        assert!(expires_at.is_none_or(|at| at > self.now), "stored after its expiry");
+        assert!(expires_at.is_none_or(|at| at >= self.now), "stored after its expiry");
         self.slot().set(name, value, expires_at);
     }
 

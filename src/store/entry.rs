@@ -466,10 +466,12 @@ impl<'a> EntryRef<'a> {
         self.has(TOMBSTONE)
     }
 
-    /// Returns whether the value has expired by `now`. A tombstone never expires.
+    /// Returns whether the value has expired by `now`. It lives through the millisecond of its
+    /// expiry, because its lifetime was added to a time that was rounded down. A tombstone never
+    /// expires.
     #[inline]
     pub fn is_expired(self, now: WallMillis) -> bool {
-        self.expires_at().is_some_and(|expiry| expiry <= now)
+        self.expires_at().is_some_and(|expiry| expiry < now)
     }
 
     /// Returns whether this is a value that has not expired by `now`.

@@ -178,12 +178,12 @@ fn scan_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Optio
     let hash = HashRef::new(blocks, store.hash_seed(), now);
     let scanned = hash.scan_times(cursor, STEP);
     let times = || scanned.items.iter().filter_map(|(name, ends_at)| Some((name, (*ends_at)?)));
-    let ended = times().filter(|(_, at)| *at <= now).map(|(name, _)| name.to_vec());
+    let ended = times().filter(|(_, at)| *at < now).map(|(name, _)| name.to_vec());
     Some(FieldScan {
         cursor: scanned.cursor,
         count: scanned.items.len(),
         expired: ended.collect(),
-        next: times().map(|(_, at)| at).filter(|at| *at > now).min(),
+        next: times().map(|(_, at)| at).filter(|at| *at >= now).min(),
     })
 }
 

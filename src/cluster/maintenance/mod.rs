@@ -235,7 +235,8 @@ mod tests {
         shared.replication.set_incomplete(false);
         let version = Version { clock: 1, ..Version::ZERO };
         let body = BodyRef::String(b"v");
-        let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
+        let expires_at = Some(WallMillis(shared.wall().0 - 1));
+        let record = RecordRef { key: b"\0k", version, expires_at, body };
         shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.context.store.lock(slot).merge(slot, record);
         shared.roles.reports().changed();

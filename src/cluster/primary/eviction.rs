@@ -54,7 +54,7 @@ impl EvictionSink for Notifier<'_> {
             .usage
             .observe_eviction(gone, *self.now.get_or_insert_with(|| self.primary.context.wall()));
         let Observers { events, waits, .. } = &*self.primary.observers;
-        match gone.expires_at.filter(|at| events.are_wanted() && *at <= self.primary.context.wall())
+        match gone.expires_at.filter(|at| events.are_wanted() && *at < self.primary.context.wall())
         {
             Some(at) => events.note_expired(gone.slot, gone.key, at),
             None => events.note(Event::Evicted, gone.key),

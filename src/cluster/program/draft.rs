@@ -185,7 +185,7 @@ impl Entry {
         self.is_read = true;
         self.content = Content::Absent;
         let Some(base) = self.base.as_deref() else { return };
-        if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at > now)) {
+        if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at >= now)) {
             let kind = Kind::numbered(head.kind);
             let expires_at = head.expires_at;
             self.content = Content::Base { kind, layer: Layer::over(base), expires_at };

@@ -134,7 +134,7 @@ impl Recovery {
                 shard.header_mut(slot).forget(record.version.clock);
                 continue;
             }
-            if record.expires_at.is_some_and(|at| at <= wall) {
+            if record.expires_at.is_some_and(|at| at < wall) {
                 loaded.expired += 1;
                 continue;
             }

@@ -108,7 +108,7 @@ impl Call<'_, '_> {
 
     /// Stores a string, or removes the key if the expiry has already passed.
     fn store(&mut self, key: &[u8], value: &[u8], expires_at: Option<WallMillis>) -> CommandResult {
-        if expires_at.is_some_and(|at| at <= self.keyspace.now()) {
+        if expires_at.is_some_and(|at| at < self.keyspace.now()) {
             self.keyspace.remove(key)?;
         } else {
             self.keyspace.set(key, value, expires_at);

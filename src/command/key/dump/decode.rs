@@ -105,7 +105,7 @@ impl ValueBuilder {
             Item::Scored { member, score } => {
                 SortedMut::new(blocks, self.seed).put(member, score).is_none().then_some(())?;
             }
-            Item::Field { expires_at: Some(at), .. } if at <= self.now => {}
+            Item::Field { expires_at: Some(at), .. } if at < self.now => {}
             Item::Field { name, value, expires_at } => {
                 let mut hash = HashMut::new(blocks, self.seed, self.now);
                 hash.put(name, value).then_some(())?;
