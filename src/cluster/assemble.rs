@@ -157,6 +157,7 @@ impl ClusterHandle {
         let event_reader = Arc::new(EventReader {
             replication: Arc::clone(&shared.replication),
             context: Arc::clone(&shared.context),
+            roles: Arc::clone(&shared.roles),
             observers: Arc::clone(&shared.observers),
             calls: Arc::clone(&calls),
         });

@@ -449,6 +449,11 @@ impl ClusterHandle {
         Arc::clone(&self.services.event_reader).run_event_reader(stop).await;
     }
 
+    /// Lets other nodes fetch the last key events of this node, which is about to stop.
+    pub(crate) async fn end_event_log(&self) {
+        self.services.event_reader.end_log().await;
+    }
+
     /// Asks every peer that is not gone for its slot report, and summarizes those reports together
     /// with this node's own.
     pub async fn agreement(&self) -> Agreement {

@@ -198,7 +198,12 @@ impl Serve for PeerService {
                 ownership.handle_notice(from.node, notice.0);
                 respond_now(&ownership.answer_report(known, heard))
             }
-            Request::Handover { slots } => services.reconciler.serve_handover(from.node, &slots),
+            Request::Handover { slots } => {
+                services.reconciler.serve_handover(from.node, &slots, None)
+            }
+            Request::HandoverWithEvents { slots, paused_at } => {
+                services.reconciler.serve_handover(from.node, &slots, Some(paused_at))
+            }
             Request::UseCounts { slots, from: hash } => {
                 respond_now(&ownership.answer_use_counts(from.node, &slots, hash))
             }

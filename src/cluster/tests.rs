@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::cluster::call::ReplyOptions;
 use crate::cluster::link::{self, Link, ToDrive, group, quorum};
+use crate::cluster::observers::event_handover::FinalExpiries;
 use crate::cluster::ownership::handover::is_handed_over;
 use crate::cluster::recovery::repair::{answer_list, fetch_records};
 use crate::cluster::replication::followers::forget_follower;
@@ -452,7 +453,9 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
         header.copy = SlotCopy::PRIMARY;
     }
     let slots = [slot].into_iter().collect();
-    let [first, second] = [0, 1].map(|_| shared.ownership.hand_over(&view, requester, &slots));
+    let [first, second] = [0, 1].map(|_| {
+        shared.ownership.hand_over(&view, requester, &slots, &mut FinalExpiries::default())
+    });
     assert!(first.len() == 1 && first == second, "asking again gives the same answer");
     assert!(is_handed_over(&shared.context.store, &second[0], requester));
     shared.ownership.take_back(&first, requester, &mut shared.ownership.attempt());

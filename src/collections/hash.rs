@@ -199,9 +199,14 @@ impl<'b> HashMut<'b> {
         let items = view.items.leaf(view.items.find(field).0.leaf);
         let ended = view.items.shape.layout.items(items).filter(|item| !view.is_live(item));
         let ended: Vec<Vec<u8>> = ended.map(|item| item.name.to_vec()).collect();
+        if ended.is_empty() {
+            return;
+        }
+        self.items.blocks.set_expiring(true);
         for field in ended {
             self.items.take(&field);
         }
         self.items.shrink();
+        self.items.blocks.set_expiring(false);
     }
 }

@@ -48,6 +48,16 @@ impl ScriptTrace {
         Self { room: limit.min(TRACED_BYTES_MAX) as usize, ..Self::default() }
     }
 
+    /// Returns the trace of a script that has run, but whose commands are unknown.
+    pub(crate) fn lost() -> Self {
+        Self { is_cut: true, ..Self::default() }
+    }
+
+    /// Returns whether this is the trace of [`Self::lost`].
+    pub(crate) const fn is_lost(&self) -> bool {
+        self.is_cut && self.calls.is_empty()
+    }
+
     /// Adds a command of the script.
     pub(crate) fn record(&mut self, row: &CommandSpec, db: Db, args: &[&[u8]]) {
         let number = row.id.wire();

@@ -410,7 +410,7 @@ family! {
             tracked_keys;
         }
         Counter "chickadee_events_missed_total" {
-            "Times that clients were told to flush their caches, because events may have been missed."
+            "Times that all tracked keys were invalidated, because events may have been missed."
             events_missed;
         }
         Counter "chickadee_events_dropped_total" {

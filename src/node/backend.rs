@@ -163,6 +163,10 @@ impl Backend for FrontEnd {
         self.cache.await_publishers()
     }
 
+    fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
+        Some(Box::pin(self.channels().await_reading()?))
+    }
+
     fn set_parameters(
         &self,
         port: Port,

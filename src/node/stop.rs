@@ -68,6 +68,7 @@ impl NodeState {
                 (expects_none && awaited == 0 && is_paused, awaited)
             })
             .await;
+        self.control.end_event_log().await;
         let (_, stranded) = self.shared.unclaimed(&lock(&had));
         if awaited + stranded > 0 {
             tracing::warn!(
@@ -129,6 +130,7 @@ impl NodeState {
         if held > 0 {
             tracing::warn!(slots = held, "slots were not handed over in time");
         }
+        self.control.end_event_log().await;
         self.members.leave().await;
         self.close_clients().await;
         held

@@ -20,6 +20,7 @@ pub struct Mailbox {
     limit: usize,
     resp3: AtomicBool,
     is_closed: AtomicBool,
+    must_disconnect: AtomicBool,
     queue: Mutex<MessageQueue>,
     filled: Notify,
 }
@@ -47,7 +48,15 @@ impl Mailbox {
         let resp3 = AtomicBool::new(false);
         let filled = Notify::new();
         let is_closed = AtomicBool::new(false);
-        Self { client, limit, resp3, is_closed, queue: Mutex::default(), filled }
+        Self {
+            client,
+            limit,
+            resp3,
+            is_closed,
+            must_disconnect: AtomicBool::new(false),
+            queue: Mutex::default(),
+            filled,
+        }
     }
 
     /// Returns the client's id.
@@ -73,6 +82,17 @@ impl Mailbox {
     /// Returns whether the client's connection has ended, or is ending.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Asks the client's connection to close once its current requests are answered.
+    pub(crate) fn disconnect(&self) {
+        self.must_disconnect.store(true, Ordering::Release);
+        self.filled.notify_one();
+    }
+
+    /// Returns whether [`Self::disconnect`] was called.
+    pub(crate) fn must_disconnect(&self) -> bool {
+        self.must_disconnect.load(Ordering::Acquire)
     }
 
     /// Adds a message. Returns `false` if the mailbox has overflowed, in which case it discards all
@@ -137,12 +157,15 @@ impl Mailbox {
     }
 
     /// Waits until the queue has grown by more than `more` bytes, or has overflowed. If `more` is
-    /// 0, waits until the queue is not empty.
+    /// 0, waits until the queue is not empty. Also ends when the client must be disconnected.
     pub async fn grown(&self, more: usize) {
         let before = if more == 0 { 0 } else { self.bytes() };
         loop {
             let notified = self.filled.notified();
-            if self.has_overflowed() || self.bytes() > before.saturating_add(more) {
+            if self.must_disconnect()
+                || self.has_overflowed()
+                || self.bytes() > before.saturating_add(more)
+            {
                 return;
             }
             notified.await;

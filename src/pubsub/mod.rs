@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
@@ -53,6 +53,8 @@ pub struct Channels {
     feed: KeyEventSender,
     /// Notified when [`Self::want_events`] may have become true.
     interest_changed: Notify,
+    /// Whether this node reads the events of all nodes.
+    is_reading: watch::Sender<bool>,
 }
 
 impl Channels {
@@ -236,10 +238,58 @@ impl Channels {
         self.tracked.send_broadcasts(&|other, names| self.send_redirected(other, names));
     }
 
-    /// Reports that events were missed, so any key may have changed.
+    /// Returns whether the events must still be read. If not, records that the reading ends.
+    pub(crate) fn continue_reading(&self) -> bool {
+        let mut is_wanted = false;
+        // Decided under the lock, so that no new client relies on a reading that is ending.
+        self.is_reading.send_if_modified(|is_reading| {
+            is_wanted = self.want_events();
+            *is_reading &= is_wanted;
+            false
+        });
+        is_wanted
+    }
+
+    /// Records that this node now receives the events of all nodes.
+    pub(crate) fn confirm_reading(&self) {
+        self.is_reading.send_if_modified(|is_reading| !std::mem::replace(is_reading, true));
+    }
+
+    /// Returns a future that waits for [`Self::confirm_reading`], unless that has been called.
+    pub(crate) fn await_reading(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let mut is_reading = self.is_reading.subscribe();
+        let must_wait = !*is_reading.borrow();
+        must_wait.then_some(async move {
+            let _the_node_may_stop = is_reading.wait_for(|is_reading| *is_reading).await;
+        })
+    }
+
+    /// Reports that events were missed, so any key may have changed. Clients expect the null
+    /// invalidation only for a flush, so each tracked key is named. The keys of a client in
+    /// broadcast mode are unknown, so it is disconnected.
     pub fn miss_events(&self) {
         self.feed.send_missed();
-        self.tracked.invalidate_all(&|other, name| self.send_redirected(other, name));
+        self.invalidate_reads();
+        // Until the reading has begun, no client has the reply to its `CLIENT TRACKING`.
+        if *self.is_reading.borrow() {
+            self.tracked.disconnect_broadcasts();
+        }
+    }
+
+    /// Invalidates each key that a client has read.
+    pub(crate) fn invalidate_reads(&self) {
+        self.tracked.invalidate_reads(&|other, names| self.send_redirected(other, names));
+    }
+
+    /// Disconnects a tracking client whose cached keys are unknown, so that it drops its cache.
+    pub(crate) fn disconnect_tracker(&self, client: u64) {
+        self.tracked.disconnect(client);
+    }
+
+    /// Reports a flush to all tracking clients.
+    pub(crate) fn tell_flush(&self) {
+        self.feed.send_missed();
+        self.tracked.invalidate_all(&|other, names| self.send_redirected(other, names));
     }
 }
 

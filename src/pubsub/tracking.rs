@@ -238,33 +238,60 @@ impl TrackingTable {
         self.update_counts(&state);
         let Some(keeper) = state.clients.get(&client) else { return };
         for name in read.chunks(1) {
-            keeper.invalidate(Some(name), redirect);
+            keeper.to.invalidate(Some(name), redirect);
         }
         for prefix in &keeper.prefixes {
             let matching = names.iter().filter(|name| name.starts_with(prefix));
             let matching: Vec<Bytes> = matching.map(|name| Bytes::copy_from_slice(name)).collect();
             if !matching.is_empty() {
-                keeper.invalidate(Some(&matching), redirect);
+                keeper.to.invalidate(Some(&matching), redirect);
             }
         }
     }
 
-    /// Invalidates all keys at every client that may cache any.
+    /// Sends every client the invalidation of all keys.
     pub(super) fn invalidate_all(&self, redirect: &SendRedirected<'_>) {
-        let mut state = lock(&self.state);
-        let mut forgotten = vec![];
-        for keeper in state.clients.values_mut() {
-            if !keeper.prefixes.is_empty() || !keeper.keys.is_empty() {
-                keeper.invalidate(None, redirect);
-                forgotten.push(std::mem::take(&mut keeper.keys));
+        for (to, _) in self.take_reads() {
+            to.invalidate(None, redirect);
+        }
+    }
+
+    /// Sends every client the invalidation of each key that it has read. Each has a message of its
+    /// own, as clients expect outside broadcast mode.
+    pub(super) fn invalidate_reads(&self, redirect: &SendRedirected<'_>) {
+        for (to, names) in self.take_reads() {
+            for name in names {
+                to.invalidate(Some(&[name]), redirect);
             }
         }
+    }
+
+    /// Stops tracking all keys, and returns those of each client.
+    fn take_reads(&self) -> Vec<(InvalidationTarget, BTreeSet<Bytes>)> {
+        let mut state = lock(&self.state);
+        let clients = state.clients.values_mut();
+        let reads = clients.map(|it| (it.to.clone(), std::mem::take(&mut it.keys))).collect();
         let keys = std::mem::take(&mut state.keys);
         state.bytes = 0;
         self.update_counts(&state);
         drop(state);
         // Freeing the keys takes a while, so do it outside the lock.
-        drop((keys, forgotten));
+        drop(keys);
+        reads
+    }
+
+    pub(super) fn disconnect(&self, client: u64) {
+        if let Some(keeper) = lock(&self.state).clients.get(&client) {
+            keeper.to.disconnect();
+        }
+    }
+
+    /// Disconnects the clients in broadcast mode.
+    pub(super) fn disconnect_broadcasts(&self) {
+        let state = lock(&self.state);
+        for keeper in state.clients.values().filter(|it| !it.prefixes.is_empty()) {
+            keeper.to.disconnect();
+        }
     }
 }
 
@@ -289,7 +316,7 @@ impl TrackingState {
                 }
                 Some(keeper) => {
                     keeper.keys.remove(&name);
-                    keeper.invalidate(Some(std::slice::from_ref(&name)), redirect);
+                    keeper.to.invalidate(Some(std::slice::from_ref(&name)), redirect);
                 }
                 None => {}
             }
@@ -303,7 +330,7 @@ impl TrackingState {
             let mut names = vec![name];
             names.extend(std::iter::from_fn(|| all.next_if(is_same)).map(|next| next.name));
             if let Some(keeper) = self.clients.get(&client) {
-                keeper.invalidate(Some(&names), redirect);
+                keeper.to.invalidate(Some(&names), redirect);
             }
         }
     }
@@ -349,17 +376,30 @@ impl TrackingClient {
     fn is(&self, writer: Option<WriterTag>) -> bool {
         writer.is_some() && writer == self.tag
     }
+}
+
+impl InvalidationTarget {
+    /// Closes the connections of the tracking client and of the recipient.
+    fn disconnect(&self) {
+        let (Self::Itself(own) | Self::Other { own, .. }) = self;
+        own.disconnect();
+        if let Self::Other { mailbox, .. } = self
+            && let Some(mailbox) = mailbox.upgrade()
+        {
+            mailbox.disconnect();
+        }
+    }
 
     /// Sends the invalidation of some keys, or of all for `None`.
     fn invalidate(&self, names: Option<&[Bytes]>, redirect: &SendRedirected<'_>) {
         let speaks_resp3 = |mailbox: &Mailbox| mailbox.proto() == Proto::Resp3;
-        match &self.to {
-            InvalidationTarget::Itself(mailbox) if speaks_resp3(mailbox) => {
+        match self {
+            Self::Itself(mailbox) if speaks_resp3(mailbox) => {
                 send_invalidation(mailbox, names);
             }
             // RESP2 has no push messages.
-            InvalidationTarget::Itself(_) => {}
-            InvalidationTarget::Other { client, mailbox, own } => {
+            Self::Itself(_) => {}
+            Self::Other { client, mailbox, own } => {
                 match mailbox.upgrade().filter(|it| !it.is_closed()) {
                     Some(mailbox) if speaks_resp3(&mailbox) => send_invalidation(&mailbox, names),
                     Some(_) => redirect(*client, names),
@@ -440,7 +480,10 @@ mod tests {
         assert_eq!(received(&mailbox), ">2 $10 invalidate *1 $1 a ");
         tracked.invalidate_all(NOBODY);
         assert_eq!(received(&mailbox), ">2 $10 invalidate _ ");
-        tracked.invalidate_all(NOBODY);
+        tracked.record_read(1, b"c", NOBODY);
+        tracked.invalidate_reads(NOBODY);
+        assert_eq!(received(&mailbox), ">2 $10 invalidate *1 $1 c ");
+        tracked.invalidate_reads(NOBODY);
         assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (1, 0)));
         tracked.record_read(1, b"a", NOBODY);
         tracked.end(1);
@@ -529,7 +572,7 @@ mod tests {
         tracking_client(&tracked, 1, Proto::Resp3, &[]);
         tracked.record_read(1, b"a", NOBODY);
         let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &[]);
-        tracked.invalidate_all(NOBODY);
-        assert_eq!(received(&mailbox), ">2 $10 invalidate _ ");
+        tracked.invalidate_reads(NOBODY);
+        assert_eq!(received(&mailbox), ">2 $10 invalidate *1 $1 a ");
     }
 }

@@ -137,6 +137,12 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns a future that waits until this node receives the key events of all nodes; `None` if
+    /// it already does.
+    fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
     /// Returns whether the node refuses commands, because it sees no majority of its cluster.
     fn is_refusing(&self) -> bool {
         false

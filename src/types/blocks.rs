@@ -209,6 +209,9 @@ pub trait BlocksMut {
 
     /// Applies a splice. If all blocks but the first are then empty, they are removed.
     fn splice(&mut self, splice: Splice<'_>);
+
+    /// Says whether the following splices only remove expired items. Key events need this.
+    fn set_expiring(&mut self, _is_expiring: bool) {}
 }
 
 /// An encoded sequence of splices, each as `block u32 | at u32 | removed u32 | length u32 | part`.

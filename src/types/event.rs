@@ -125,6 +125,8 @@ pub enum Event {
     MoveFrom,
     /// The key was moved here from another database.
     MoveTo,
+    /// Hash fields expired.
+    HExpired,
 }
 
 /// A tag that identifies a client that uses client-side caching. The key events of that client's
@@ -134,7 +136,7 @@ pub enum Event {
 pub struct WriterTag(pub u64);
 
 /// Every event with its name and its class, in the order of their numbers.
-const EVENTS: [(Event, &str, u8); Event::MoveTo as usize + 1] = [
+const EVENTS: [(Event, &str, u8); Event::HExpired as usize + 1] = [
     (Event::Set, "set", b'$'),
     (Event::SetRange, "setrange", b'$'),
     (Event::Append, "append", b'$'),
@@ -196,6 +198,7 @@ const EVENTS: [(Event, &str, u8); Event::MoveTo as usize + 1] = [
     (Event::XSetId, "xsetid", b't'),
     (Event::MoveFrom, "move_from", b'g'),
     (Event::MoveTo, "move_to", b'g'),
+    (Event::HExpired, "hexpired", b'h'),
 ];
 
 impl Event {

@@ -38,6 +38,9 @@ pub(crate) enum Feature {
     Nominations,
     /// The transfer of use counts with a handover.
     UseCounts,
+    /// Key events that continue through a handover, name the writer of a script, and report the
+    /// expiry of hash fields.
+    ContinuousEvents,
     /// `DUMP` payloads in the format of Redis.
     RedisDumps,
     /// Answers to Sentinel clients.
@@ -73,6 +76,7 @@ impl Feature {
             | Self::Sentinel => 2,
             Self::Nominations
             | Self::UseCounts
+            | Self::ContinuousEvents
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts

@@ -22,6 +22,7 @@ use crate::cluster::roles::route::Target;
 use crate::cluster::transaction::inquiry::WriteFate;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
 use crate::command::CommandSpec;
+use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse::written_keys;
 use crate::command::table::parse::{is_repeatable, may_write};
 use crate::command::transaction::steps;
@@ -295,7 +296,7 @@ impl ProxiedCommand {
         if Envelope::decode(&self.request)
             .is_some_and(|it| it.context.trace.is_some_and(|bytes| bytes > 0))
         {
-            self.coordinator.executor.observers.channels.miss_events();
+            reply.details.trace = Some(Box::new(ScriptTrace::lost()));
         }
         self.served(reply)
     }

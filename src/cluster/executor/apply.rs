@@ -19,7 +19,7 @@ use crate::peer::wire::transaction::{
 use crate::resp::errors;
 use crate::store::{EntryRef, Shard};
 use crate::types::{
-    BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis,
+    BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis, WriterTag,
 };
 
 use super::SlotExecutor;
@@ -58,10 +58,12 @@ pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> 
 }
 
 /// Applies the effects on the keys for which `is_included` is set.
-fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool]) {
+fn apply(keyspace: &mut SlotKeyspace<'_>, writes: &Writes<'_>, is_included: &[bool]) {
     for Effect { key, command, change } in writes.effects() {
         let written = writes.keys.get(key as usize).zip(is_included.get(key as usize));
-        let Some((written, true)) = written else { continue };
+        let applies =
+            |(_, is_included): &(_, &bool)| **is_included || matches!(change, Change::Writer(_));
+        let Some((written, _)) = written.filter(applies) else { continue };
         let key = written.key.0.split_first().and_then(|(db, name)| Some((Db::new(*db)?, name)));
         let (Some((db, name)), Some(row)) = (key, table::by_number(command)) else { continue };
         keyspace.select(db);
@@ -73,7 +75,7 @@ fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool])
 }
 
 fn apply_change(
-    keyspace: &mut dyn Keyspace,
+    keyspace: &mut SlotKeyspace<'_>,
     name: &[u8],
     change: Change<'_>,
 ) -> Result<(), CommandError> {
@@ -98,6 +100,8 @@ fn apply_change(
         Change::Expire(expires_at) => drop(keyspace.expire(name, expires_at)?),
         Change::FieldExpiry(at) => keyspace.ends_in_part(name, at),
         Change::Announce => keyspace.announce(name),
+        Change::FieldsExpired => keyspace.note_fields_expired(name),
+        Change::Writer(tag) => keyspace.tag_events(tag.map(WriterTag)),
         Change::Remove => drop(keyspace.remove(name)?),
     }
     Ok(())

@@ -11,6 +11,7 @@ use crate::cluster::call::outcome::verdict;
 use crate::cluster::call::plan::Port;
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::observers::event_log::{Marker, ORDERING_WAIT};
 use crate::peer::wire::message::{Request, Response};
 use crate::resp::errors;
 use crate::types::{Db, Slot, SlotSet, Version};
@@ -25,9 +26,18 @@ const FLUSH_TRIES: u32 = 4;
 
 impl KeyspaceCommands {
     /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
-    /// slots of which this node is the primary. Retries the slots that were not flushed: a slot
-    /// briefly has no primary during a handover, or just after its primary has died.
+    /// slots of which this node is the primary. Then tells all tracking clients.
     pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
+        let result = self.flush_slots(db, port).await;
+        let log = &self.observers.events;
+        log.mark(Marker::FlushEnded);
+        log.wait_until_delivered(&self.context.clock, self.context.options.call_timeout).await;
+        result
+    }
+
+    /// Retries the slots that were not flushed: a slot briefly has no primary during a handover, or
+    /// just after its primary has died.
+    async fn flush_slots(&self, db: Option<Db>, port: Port) -> Result<(), String> {
         let clock = &self.context.clock;
         let budget = self.context.options.op_timeout;
         let deadline = clock.now() + budget;
@@ -111,6 +121,9 @@ impl KeyspaceCommands {
                 flushed.insert(slot);
             }
         }
+        // A reader that learns of these slots after the flush's end tells its clients again.
+        let timeout = deadline.saturating_since(self.context.clock.now()).min(ORDERING_WAIT);
+        self.observers.events.wait_until_delivered(&self.context.clock, timeout).await;
         flushed
     }
 
@@ -154,7 +167,7 @@ impl KeyspaceCommands {
             let origin = self.context.options.me.tag();
             let version = Version { term: term.counter.max(newest), clock, origin };
             let mut group = self.key_locks.flush_slot(&mut shard, slot, db, version);
-            self.observers.events.note_all();
+            self.observers.events.mark(Marker::SlotFlushed);
             self.observers.waits.keys_flushed();
             group.end(shard.header_mut(slot).copy.count_write());
             match self.replication.queue_write(&view, &shard, slot, &group, &mut to_drive) {

@@ -148,6 +148,9 @@ impl Maintenance {
 
     /// Removes a bounded number of expired entries from a shard, and returns their count.
     fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
+        if self.observers.expiry_pauses.is_paused() {
+            return 0;
+        }
         let mut shard = self.context.store.lock_shard(index);
         let mut expired = 0;
         let has_readers = self.observers.events.are_wanted();

@@ -8,6 +8,9 @@
 //! Expiry produces events faster than any reader takes them, so the background removal of expired
 //! keys waits while a reader is far behind ([`EventLog::has_capacity`]). An expiry is reported at
 //! most once: only by the node that was the primary when the key expired.
+//!
+//! A log whose number is the node's generation has every event since the node's start. So a reader
+//! can read a new or restarted member from position 0, without a gap.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -20,6 +23,7 @@ use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX};
 use crate::metrics::Metrics;
 use crate::peer::wire::bundle::put;
 use crate::peer::wire::message::EventCursor;
+use crate::runtime::clock::{SharedClock, within};
 use crate::runtime::tasks::lock;
 use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis, WriterTag};
 
@@ -35,11 +39,48 @@ const READER_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKLOG_MAX: u64 = EVENTS_MAX as u64 / 2;
 
 /// The overhead of an event beyond its key, in bytes.
-const EVENT_OVERHEAD: usize = 32;
+pub(super) const EVENT_OVERHEAD: usize = 32;
 
 /// The first byte of an encoded event that was caused by the write of a client that uses
 /// client-side caching. The `WriterTag` that identifies the client follows, and then the event.
 const TAGGED: u8 = u8::MAX;
+
+/// The step from one log's number to the next. It keeps the numbers apart from generations.
+const NUMBER_STEP: u64 = (1 << 56) + 1;
+
+/// How long a handover or a flush waits for the readers, so that they get its events in order.
+pub(in crate::cluster) const ORDERING_WAIT: Duration = Duration::from_millis(100);
+
+/// An entry of the log that is about no single key. It is encoded as the event number 0 and a
+/// suffix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Marker {
+    /// Any key may have changed without an event.
+    Gap,
+    /// A slot of this node was flushed.
+    SlotFlushed,
+    /// A flush that this node coordinated has ended.
+    FlushEnded,
+    /// This node has handed over all its slots, and stops.
+    End,
+}
+
+impl Marker {
+    const fn suffix(self) -> &'static [u8] {
+        match self {
+            Self::Gap => &[],
+            Self::SlotFlushed => &[1],
+            Self::FlushEnded => &[2],
+            Self::End => &[3],
+        }
+    }
+
+    /// Decodes an entry that is no known event. An unknown one is a gap.
+    pub(in crate::cluster) fn decode(entry: &[u8]) -> Self {
+        let mut known = [Self::SlotFlushed, Self::FlushEnded, Self::End].into_iter();
+        known.find(|it| entry.strip_prefix(&[0]) == Some(it.suffix())).unwrap_or(Self::Gap)
+    }
+}
 
 /// Splits an encoded event into its writer, if it has one, and the rest.
 pub(in crate::cluster) fn split_writer(event: &[u8]) -> (Option<WriterTag>, &[u8]) {
@@ -55,8 +96,12 @@ pub(in crate::cluster) struct EventLog {
     is_wanted: AtomicBool,
     log: Mutex<LogState>,
     filled: Notify,
-    /// For each slot, the wall time at which this node last became its primary.
-    taken_at: Box<[AtomicU64]>,
+    /// Notified when a reader has delivered events.
+    confirmed: Notify,
+    /// For each slot, the wall time from which expiries are yet to be reported.
+    reports_from: Box<[AtomicU64]>,
+    /// For each slot, whether all earlier expiries are known to be reported.
+    is_continuous: Box<[AtomicBool]>,
     /// The number of expiries since [`EventLog::take_withheld`] that were not logged, because the
     /// node that was the primary when the key expired may have reported them.
     withheld: AtomicU64,
@@ -80,10 +125,10 @@ struct LogState {
 /// An event in the log.
 #[derive(Debug)]
 struct LogEntry {
-    /// The event. `None` means that any key may have changed.
+    /// The event. `None` for a [`Marker`].
     event: Option<Event>,
     writer: Option<WriterTag>,
-    /// The stored key.
+    /// The stored key, or the marker's suffix.
     key: Box<[u8]>,
     /// [`LogState::added`] before this event.
     offset: u64,
@@ -94,7 +139,15 @@ struct LogEntry {
 struct ReaderState {
     /// The offset of the first event that it has not been sent.
     offset: u64,
+    /// The position up to which it has delivered the events.
+    delivered: u64,
     last_read: Instant,
+}
+
+impl ReaderState {
+    fn is_active(&self, now: Instant) -> bool {
+        now.saturating_since(self.last_read) < READER_TIMEOUT
+    }
 }
 
 impl LogState {
@@ -131,7 +184,9 @@ impl EventLog {
             is_wanted: AtomicBool::new(false),
             log: Mutex::new(log),
             filled: Notify::new(),
-            taken_at: Slot::all().map(|_| AtomicU64::new(0)).collect(),
+            confirmed: Notify::new(),
+            is_continuous: Slot::all().map(|_| AtomicBool::new(false)).collect(),
+            reports_from: Slot::all().map(|_| AtomicU64::new(0)).collect(),
             withheld: AtomicU64::new(0),
         }
     }
@@ -154,15 +209,15 @@ impl EventLog {
     }
 
     /// Records that a stored key expired at time `at`, unless this node became the slot's primary
-    /// only at or after that time. The primary at that time may have reported the expiry. Call this
+    /// only after that time. The primary at that time may have reported the expiry. Call this
     /// under the lock of the key's shard.
     pub(in crate::cluster) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
         if !self.are_wanted() {
             return;
         }
-        if at.0 > self.taken_at[slot.index()].load(Ordering::Relaxed) {
+        if at.0 >= self.reports_from[slot.index()].load(Ordering::Relaxed) {
             self.add(Some(Event::Expired), None, key);
-        } else {
+        } else if !self.is_continuous[slot.index()].load(Ordering::Relaxed) {
             self.withheld.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -172,26 +227,91 @@ impl EventLog {
         self.withheld.swap(0, Ordering::Relaxed)
     }
 
-    /// Records that this node became the primary of a slot, and tells the readers that any key may
-    /// have changed. Call this under the lock of the slot's store shard.
-    pub(in crate::cluster) fn note_taken(&self, slot: Slot, now: WallMillis) {
-        self.taken_at[slot.index()].store(now.0, Ordering::Relaxed);
-        self.note_all();
+    /// Records that this node became the primary of a slot. `reported_until` is the end of the
+    /// previous primary's events; without it, the readers are told of a gap. Call this under the
+    /// lock of the slot's store shard.
+    pub(in crate::cluster) fn note_taken(
+        &self,
+        slot: Slot,
+        now: WallMillis,
+        reported_until: Option<WallMillis>,
+    ) {
+        // If this node's clock is behind, a key whose expiry was reported can be read and cached
+        // again, and needs another event.
+        let from = reported_until.map_or(now, |until| until.min(now));
+        self.reports_from[slot.index()].store(from.0, Ordering::Relaxed);
+        self.is_continuous[slot.index()].store(reported_until.is_some(), Ordering::Relaxed);
+        let mut log = lock(&self.log);
+        if !self.are_wanted() {
+            // The log no longer has every event since the node's start.
+            log.number = log.number.wrapping_add(NUMBER_STEP);
+        }
+        drop(log);
+        if reported_until.is_none() {
+            self.mark(Marker::Gap);
+        }
+    }
+
+    /// Starts logging for the readers of a previous primary, which may not know this node yet.
+    pub(in crate::cluster) fn expect_readers(&self, now: Instant) {
+        let mut log = lock(&self.log);
+        log.last_read = now;
+        self.is_wanted.store(true, Ordering::SeqCst);
+    }
+
+    /// Records that a reader has delivered the events before `next`.
+    pub(in crate::cluster) fn confirm(&self, reader: NodeId, next: EventCursor) {
+        let mut log = lock(&self.log);
+        if log.number == next.log
+            && let Some(reader) = log.readers.get_mut(&reader)
+        {
+            reader.delivered = next.position;
+        }
+        drop(log);
+        self.confirmed.notify_waiters();
+    }
+
+    /// Records that a node has stopped reading.
+    pub(in crate::cluster) fn forget_reader(&self, reader: NodeId) {
+        lock(&self.log).readers.remove(&reader);
+        self.confirmed.notify_waiters();
+    }
+
+    /// Waits until all active readers have delivered the events so far, or for `timeout`.
+    pub(in crate::cluster) async fn wait_until_delivered(
+        &self,
+        clock: &SharedClock,
+        timeout: Duration,
+    ) {
+        let end = lock(&self.log).end().position;
+        let now = clock.now();
+        let is_behind = |reader: &ReaderState| reader.is_active(now) && reader.delivered < end;
+        let delivered = async {
+            loop {
+                let confirmed = self.confirmed.notified();
+                if !lock(&self.log).readers.values().any(is_behind) {
+                    return;
+                }
+                confirmed.await;
+            }
+        };
+        let _a_slow_reader_catches_up_or_finds_a_gap = within(timeout, delivered).await;
     }
 
     /// Returns whether events that can be postponed, such as expiries, may be added now: no active
     /// reader is far behind.
     pub(in crate::cluster) fn has_capacity(&self, now: Instant) -> bool {
         let log = lock(&self.log);
-        let is_active =
-            |reader: &&ReaderState| now.saturating_since(reader.last_read) < READER_TIMEOUT;
-        log.readers.values().filter(is_active).all(|it| log.added - it.offset < BACKLOG_MAX)
+        log.readers
+            .values()
+            .filter(|it| it.is_active(now))
+            .all(|it| log.added - it.offset < BACKLOG_MAX)
     }
 
-    /// Records that any key may have changed.
-    pub(in crate::cluster) fn note_all(&self) {
+    /// Appends a marker.
+    pub(in crate::cluster) fn mark(&self, marker: Marker) {
         if self.are_wanted() {
-            self.add(None, None, &[]);
+            self.add(None, None, marker.suffix());
         }
     }
 
@@ -221,9 +341,8 @@ impl EventLog {
         now: Instant,
     ) -> EventBatch {
         // Enable logging before the log is read, so that every event after this answer is logged.
-        self.is_wanted.store(true, Ordering::SeqCst);
+        self.expect_readers(now);
         let mut log = lock(&self.log);
-        log.last_read = now;
         let end = log.end();
         let is_whole = from.log == end.log && (log.dropped..=end.position).contains(&from.position);
         let next = if is_whole { from } else { end };
@@ -245,16 +364,19 @@ impl EventLog {
             });
             batch.next.position += 1;
         }
-        log.readers.insert(reader, ReaderState { offset: unread, last_read: now });
+        log.readers.insert(
+            reader,
+            ReaderState { offset: unread, delivered: next.position, last_read: now },
+        );
         batch
     }
 
-    /// Waits until the log's end differs from `from`.
+    /// Waits until the log's end differs from `from`. Does not wait while nothing is logged.
     pub(in crate::cluster) async fn wait_for_events(&self, from: EventCursor) {
         loop {
             // Created before the check, so that it receives every later `notify_waiters`.
             let notified = self.filled.notified();
-            if lock(&self.log).end() != from {
+            if !self.are_wanted() || lock(&self.log).end() != from {
                 return;
             }
             notified.await;
@@ -270,7 +392,7 @@ impl EventLog {
         log.readers.retain(|_, reader| now.saturating_since(reader.last_read) < IDLE_TIMEOUT);
         if now.saturating_since(log.last_read) >= IDLE_TIMEOUT {
             self.is_wanted.store(false, Ordering::SeqCst);
-            log.number += 1;
+            log.number = log.number.wrapping_add(NUMBER_STEP);
             log.events = VecDeque::new();
             (log.bytes, log.dropped) = (0, 0);
         }
@@ -284,7 +406,7 @@ impl EventLog {
         let events = self.take_withheld();
         if events > 0 {
             metrics.cluster.events_withheld.increment(events);
-            tracing::warn!(events, "keyspace events of expiries before a handover were withheld");
+            tracing::warn!(events, "keyspace events of expiries before a failover were withheld");
         }
     }
 }
@@ -318,6 +440,23 @@ mod tests {
         );
         let rest = events.read(READER, batch.next, now);
         assert_eq!((rest.next, rest.is_whole, rest.events.len()), (batch.next, true, 0));
+    }
+
+    #[test]
+    fn a_log_is_whole_from_its_start_only_if_no_slot_was_served_without_it() {
+        for is_expected in [true, false] {
+            let (events, now) = log();
+            if is_expected {
+                events.expect_readers(now);
+            }
+            events.note_taken(Slot::from_hash(7), WallMillis(100), Some(WallMillis(90)));
+            events.note_expired(Slot::from_hash(7), b"\0reported", WallMillis(89));
+            events.note_expired(Slot::from_hash(7), b"\0between", WallMillis(90));
+            let batch = events.read(READER, EventCursor { log: 7, position: 0 }, now);
+            assert_eq!(batch.is_whole, is_expected);
+            assert_eq!(parts(&batch.events).count(), usize::from(is_expected));
+            assert_eq!(events.take_withheld(), 0);
+        }
     }
 
     #[test]
@@ -356,10 +495,10 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_from_before_a_handover_is_counted_and_not_reported_again() {
+    fn an_expiry_from_before_a_failover_is_counted_and_not_reported_again() {
         let (events, now) = log();
         let slot = Slot::from_hash(7);
-        events.note_taken(slot, WallMillis(100));
+        events.note_taken(slot, WallMillis(100), None);
         let place = events.read(READER, EventCursor::default(), now).next;
         events.note_expired(slot, b"\0before", WallMillis(99));
         events.note_expired(slot, b"\0after", WallMillis(101));

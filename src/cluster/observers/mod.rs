@@ -1,10 +1,12 @@
 //! The parts of a node that are told when a key changes. They call no other subsystem.
 //!
 //! - `event_log`: keyspace events, until the nodes have collected them.
+//! - `event_handover`: the expiry events of a slot that changes its primary.
 //! - `wait_queues`: the clients that are blocked on a key.
 //! - `field_expiry`: the deadlines of hash fields.
 //! - `removals`: the counts of expired and evicted entries.
 
+pub(super) mod event_handover;
 pub(super) mod event_log;
 pub(super) mod field_expiry;
 mod removals;
@@ -16,6 +18,7 @@ use std::time::Duration;
 use crate::cluster::context::NodeContext;
 use crate::pubsub::Channels;
 
+use event_handover::ExpiryPauses;
 use event_log::EventLog;
 use field_expiry::FieldExpiryIndex;
 use removals::RemovalCounts;
@@ -28,6 +31,7 @@ pub(crate) type SlowLogSink = Box<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
 pub(super) struct Observers {
     /// The events of keys of which this node is the primary.
     pub(super) events: EventLog,
+    pub(super) expiry_pauses: ExpiryPauses,
     /// The clients that are blocked on keys of which this node is the primary.
     pub(super) waits: Arc<WaitQueues>,
     /// The keys of type hash that have fields with an expiry time.
@@ -43,6 +47,7 @@ impl Observers {
     pub(super) fn new(context: &NodeContext) -> Arc<Self> {
         Arc::new(Self {
             events: EventLog::new(context.options.generation, context.clock.now()),
+            expiry_pauses: ExpiryPauses::default(),
             waits: WaitQueues::new(Arc::clone(&context.clock)),
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),

@@ -4,10 +4,13 @@
 //! request to all other members, and each of them abandons its own attempt (see `terms`). Either
 //! the node that claimed later takes the slot, or neither node does and both retry.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cluster::link::ToDrive;
+use crate::peer::wire::message::SlotEvents;
 use crate::store::Moment;
+use crate::types::Slot;
 
 use super::Ownership;
 
@@ -21,6 +24,8 @@ pub(in crate::cluster) struct ClaimAttempt {
     /// The replication queues in which the attempt has queued notices of its new terms. The code
     /// that runs the attempt must start sending these queues.
     pub(super) to_drive: ToDrive,
+    /// The slots whose key events can continue where the previous primary ended them.
+    pub(super) events: BTreeMap<Slot, SlotEvents>,
 }
 
 /// The number of `Terms` requests that this node has received. Such a request asks for the terms of
@@ -39,7 +44,12 @@ impl Ownership {
     /// Starts an attempt. Must be called before any node is asked.
     pub(in crate::cluster) fn attempt(&self) -> ClaimAttempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
-        ClaimAttempt { since, fences: self.roles.fence().count(), to_drive: ToDrive::new() }
+        ClaimAttempt {
+            since,
+            fences: self.roles.fence().count(),
+            to_drive: ToDrive::new(),
+            events: BTreeMap::new(),
+        }
     }
 
     /// Returns whether this node is fenced, or has been since the attempt started.

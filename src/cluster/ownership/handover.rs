@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::observers::event_handover::FinalExpiries;
+use crate::cluster::observers::event_log::ORDERING_WAIT;
 use crate::cluster::roles::watermarks;
 use crate::cluster::view::View;
 use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response, SlotHandover};
+use crate::peer::wire::message::{EventHandover, Request, Response, SlotHandover};
 use crate::runtime::clock::within;
 use crate::store::Store;
-use crate::types::{NodeId, Phase, Slot, SlotSet};
+use crate::types::level::Feature;
+use crate::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
 
 use super::attempt::ClaimAttempt;
 use super::{Ownership, Reconciler};
@@ -45,12 +48,25 @@ impl Reconciler {
             return;
         }
         let mut attempt = self.ownership.attempt();
-        let request = Request::Handover { slots: SlotSet::clone(slots) }.encode();
-        let answer = self.calls.peers.call(primary, request, self.context.options.op_timeout).await;
-        let Ok(answer) = answer else { return };
-        if let Some(Response::HandedOver(handed_over)) = Response::decode(&answer)
-            && self.ownership.pending_handovers.contains(slots)
-        {
+        let pause = self.ownership.observers.expiry_pauses.begin(&self.context.clock);
+        let request = if Feature::ContinuousEvents.is_at(self.context.level()) {
+            Request::HandoverWithEvents { slots: SlotSet::clone(slots), paused_at: pause.since }
+        } else {
+            Request::Handover { slots: SlotSet::clone(slots) }
+        };
+        let call =
+            self.calls.peers.call(primary, request.encode(), self.context.options.op_timeout);
+        let Ok(answer) = call.await else { return };
+        let (handed_over, events) = match Response::decode(&answer) {
+            Some(Response::HandedOverWithEvents(handed_over, events)) => (handed_over, events),
+            Some(Response::HandedOver(handed_over)) => (handed_over, EventHandover::default()),
+            _ => return,
+        };
+        if self.ownership.pending_handovers.contains(slots) {
+            if events.has_readers {
+                self.ownership.observers.events.expect_readers(self.context.clock.now());
+            }
+            attempt.events = events.slots;
             let taken = self.ownership.accept(primary, &handed_over, &mut attempt);
             self.replicator.drive(attempt.to_drive);
             if taken > 0 {
@@ -61,11 +77,13 @@ impl Reconciler {
         }
     }
 
-    /// Answers a node's request to hand over `slots`.
+    /// Answers a node's request to hand over `slots`. `paused_at` is that of a
+    /// `HandoverWithEvents`.
     pub(in crate::cluster) fn serve_handover(
         self: &Arc<Self>,
         requester: NodeId,
         slots: &SlotSet,
+        paused_at: Option<WallMillis>,
     ) -> ServerAnswer {
         let reconciler = Arc::clone(self);
         let Some(link) = reconciler.links.link(requester) else {
@@ -73,8 +91,16 @@ impl Reconciler {
         };
         let drops = link.drops();
         let mut attempt = reconciler.ownership.attempt();
-        let mut handed_over =
-            reconciler.ownership.hand_over(&reconciler.context.view(), requester, slots);
+        let pause = self.ownership.observers.expiry_pauses.begin(&self.context.clock);
+        let mut expiries = FinalExpiries::new(paused_at.unwrap_or_default());
+        let mut handed_over = reconciler.ownership.hand_over(
+            &reconciler.context.view(),
+            requester,
+            slots,
+            &mut expiries,
+        );
+        let events = expiries.finish(&self.ownership.observers.events);
+        attempt.events.clone_from(&events.slots);
         let mut queues: Vec<usize> = handed_over
             .iter()
             .map(|handover| reconciler.context.store.shard_index(handover.slot))
@@ -86,6 +112,8 @@ impl Reconciler {
             let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
             if drained {
                 reconciler.ownership.drain_followers(&mut handed_over, &queues).await;
+                let log = &reconciler.ownership.observers.events;
+                log.wait_until_delivered(&reconciler.context.clock, ORDERING_WAIT).await;
             }
             // A slot is handed over only if the requester has all its writes. Even after the queues
             // have drained, it may lack some if the slot has become dirty in the meantime, or is
@@ -94,10 +122,14 @@ impl Reconciler {
                 |handover: &SlotHandover| drained && !link.dirty_slots().contains(handover.slot);
             let (mut handover, kept): (Vec<_>, Vec<_>) = handed_over.into_iter().partition(has_all);
             reconciler.ownership.take_back(&kept, requester, &mut attempt);
+            drop(pause);
             reconciler.replicator.drive(attempt.to_drive);
             handover
                 .retain(|handover| is_handed_over(&reconciler.context.store, handover, requester));
-            Response::HandedOver(handover).encode()
+            match paused_at {
+                Some(_) => Response::HandedOverWithEvents(handover, events).encode(),
+                None => Response::HandedOver(handover).encode(),
+            }
         }))
     }
 }
@@ -108,7 +140,8 @@ impl Ownership {
     ///
     /// - this node has the role, and its read leases on the slot have ended;
     /// - the requester precedes this node in the slot's replica set, according to this node's view
-    ///   (see `comes_before` for the exceptions), and has missed no write.
+    ///   (see `comes_before` for the exceptions), and has missed no write;
+    /// - `expiries` is not full yet.
     ///
     /// If the request is repeated, the result again includes the slots that were already handed to
     /// `requester`.
@@ -117,6 +150,7 @@ impl Ownership {
         view: &View,
         requester: NodeId,
         slots: &SlotSet,
+        expiries: &mut FinalExpiries,
     ) -> Vec<SlotHandover> {
         let wall = self.context.clock.wall();
         let link = self.links.link(requester);
@@ -128,9 +162,13 @@ impl Ownership {
         };
         let mut handed_over = Vec::new();
         for slot in slots.iter().filter(may_have) {
+            if expiries.is_full() {
+                break;
+            }
             let mut shard = self.context.store.lock(slot);
             let clock = shard.clock_mut().last(wall);
             let header = shard.header_mut(slot);
+            let was_primary = header.copy.is_primary();
             if !header.copy.hand_over(requester) {
                 continue;
             }
@@ -138,6 +176,9 @@ impl Ownership {
             let term = header.copy.term();
             let watermarks = header.watermarks.to_vec();
             let followers = followers(view, slot, &header.followers, requester);
+            if was_primary {
+                expiries.report(&self.observers.events, &shard, slot, self.context.wall());
+            }
             drop(shard);
             self.roles.hints().set(slot, requester, 0);
             handed_over.push(SlotHandover { slot, term, clock, watermarks, followers });
@@ -195,6 +236,10 @@ impl Ownership {
                 shard.clock_mut().observe(wall, handover.clock);
                 let header = shard.header_mut(handover.slot);
                 let followed = header.copy.term() == handover.term;
+                if !followed {
+                    // The copies may differ, which clients see as changes without events.
+                    attempt.events.remove(&handover.slot);
+                }
                 header.copy.catch_up_with(handover.term);
                 watermarks::inherit(header, &handover.watermarks);
                 if followed {

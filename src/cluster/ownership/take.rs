@@ -36,9 +36,10 @@ impl Ownership {
             // The counter saturates, so the new term may have the same counter as the previous one.
             debug_assert!(header.copy.term().counter >= previous.counter, "terms only grow");
             debug_assert_eq!(header.copy.term().node, me.tag(), "a primary has its own term");
-            // Tell the log of keyspace events that it lacks the slot's events from before now,
-            // because only a slot's primary records them.
-            self.observers.events.note_taken(slot, self.context.wall());
+            // A replica that was short of memory may have dropped keys without an event.
+            let events = attempt.events.get(&slot).filter(|it| it.live_keys <= header.keys());
+            let reported_until = events.map(|it| it.reported_until);
+            self.observers.events.note_taken(slot, self.context.wall(), reported_until);
             self.announce_term(&shard, slot, &mut attempt.to_drive);
             self.roles.reports().changed();
         }
@@ -151,7 +152,7 @@ impl Ownership {
         }
         let has_begun = header.copy.begin_hollow(view.me, attempt.since);
         if has_begun {
-            self.observers.events.note_taken(slot, self.context.wall());
+            self.observers.events.note_taken(slot, self.context.wall(), None);
             self.roles.hints().set(slot, view.me, Term::HOLLOW);
             self.roles.reports().changed();
         }

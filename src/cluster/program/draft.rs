@@ -25,9 +25,10 @@ use crate::command::{
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
 use crate::ring::slot_of;
+use crate::types::level::Feature;
 use crate::types::{
     Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
-    put_block,
+    WriterTag, put_block,
 };
 
 use super::base::BaseValue;
@@ -65,6 +66,7 @@ pub(super) struct Draft<'d> {
     options: DraftOptions,
     db: Db,
     command: Id,
+    writer: Option<WriterTag>,
     entries: Vec<Entry>,
     positions: BTreeMap<Key, usize>,
     /// The stored form of the key that is being looked up.
@@ -116,6 +118,8 @@ pub(in crate::cluster) struct SlotWrites {
     keys: Vec<WrittenEntry>,
     effects: Vec<u8>,
     needs_memory: bool,
+    /// The tag of the last effect.
+    writer: Option<WriterTag>,
 }
 
 #[derive(Debug)]
@@ -200,6 +204,7 @@ impl<'d> Draft<'d> {
             options,
             db: Db::default(),
             command: Id::Get,
+            writer: None,
             entries: Vec::new(),
             positions: BTreeMap::new(),
             scratch: Vec::new(),
@@ -211,6 +216,12 @@ impl<'d> Draft<'d> {
             lookups: Lookups::default(),
             bytes: 0,
         }
+    }
+
+    /// Sets the tag for the key events of later writes.
+    pub(super) fn tag_events(&mut self, writer: Option<WriterTag>) {
+        self.writer =
+            writer.filter(|_| Feature::ContinuousEvents.is_at(self.options.cluster_level));
     }
 
     /// Returns the memory that the draft takes, roughly.
@@ -351,6 +362,10 @@ impl<'d> Draft<'d> {
             (slot, u32::try_from(writes.keys.len() - 1).unwrap_or(u32::MAX))
         });
         let length = writes.effects.len();
+        if std::mem::replace(&mut writes.writer, self.writer) != self.writer {
+            let change = Change::Writer(self.writer.map(|tag| tag.0));
+            Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
+        }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         writes.needs_memory |= self.command.row().needs_memory();
         self.changes += 1;
@@ -467,8 +482,11 @@ impl Keyspace for Draft<'_> {
         let position = self.read(name);
         let Entry { content, base, .. } = &mut self.entries[position];
         let mut splices = Vec::new();
+        let mut has_expired = false;
         let mut change_recorded = |blocks: &mut dyn BlocksMut| {
-            change(&mut SpliceRecorder::new(blocks, Some(&mut splices)));
+            let mut recorder = SpliceRecorder::new(blocks, Some(&mut splices));
+            change(&mut recorder);
+            has_expired = recorder.causes().expiry;
             collections::is_empty(blocks.view())
         };
         let is_empty = match (&mut *content, base.as_deref()) {
@@ -488,6 +506,9 @@ impl Keyspace for Draft<'_> {
         };
         if is_empty {
             *content = Content::Absent;
+        }
+        if has_expired && Feature::ContinuousEvents.is_at(self.options.cluster_level) {
+            self.record(position, Change::FieldsExpired);
         }
         if !splices.is_empty() {
             self.record(position, Change::Splice { kind: kind.number(), splices: Raw(&splices) });

@@ -199,6 +199,7 @@ impl Programs {
                 .map(ScriptTrace::with_limit),
             interruption: None,
         };
+        runner.draft.tag_events(options.context.writer);
         let longest =
             self.context.options.max_value().saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
         let mut reply = Vec::new();

@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 use crate::cluster::link::group::{Group, is_large};
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::link::{Link, OutgoingGroup};
+use crate::cluster::observers::event_log::Marker;
 use crate::cluster::replication::compression::fetched_records;
 use crate::cluster::replication::receipts::note_discontinuity;
 use crate::cluster::roles::watermarks;
@@ -327,7 +328,7 @@ impl CopyTransfer {
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(self.context.clock.wall(), version.clock);
             if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
-                self.observers.events.note_all();
+                self.observers.events.mark(Marker::SlotFlushed);
                 self.forward_to_replicas(&shard, slot, ReplicationOp::Floor { db, version });
             }
         }

@@ -12,6 +12,7 @@
 //! | `Replicate`, `ReplicateCompressed` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
+//! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
@@ -300,6 +301,13 @@ pub enum Request<'a> {
     ReadLease(LeaseRequest),
     /// Reports reads that the sender has served under a lease.
     Reads(Vec<ReportedRead>),
+    /// Like `Handover`, and leaves no gap in the key events. From cluster level 3.
+    HandoverWithEvents {
+        /// The slots.
+        slots: SlotSet,
+        /// The time since which the sender has removed no expired keys.
+        paused_at: WallMillis,
+    },
 }
 
 /// The request for the receipts of a bundle.
@@ -534,6 +542,24 @@ pub struct SlotHandover {
     pub followers: Vec<(NodeId, bool)>,
 }
 
+/// The state of key events that passes to the next primary in a handover.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventHandover {
+    /// Whether any node reads the old primary's event log.
+    pub has_readers: bool,
+    /// The state of each slot.
+    pub slots: BTreeMap<Slot, SlotEvents>,
+}
+
+/// The state in which a primary's key events have left a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotEvents {
+    /// All expiries before this time were reported, and no others.
+    pub reported_until: WallMillis,
+    /// The number of keys that were live at that time; 0 if they were not counted.
+    pub live_keys: u32,
+}
+
 /// One node's copy of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOfKey {
@@ -626,7 +652,7 @@ pub enum Response<'a> {
         /// Whether no event is missing since the requested position.
         is_whole: bool,
         /// A `wire::bundle` with the `Event::number` and the stored key of each event. The number 0
-        /// means that any key may have changed.
+        /// begins a marker, which a reader that does not know it takes for a gap.
         events: Raw<'a>,
     },
     /// One response for each request in a `Round`, which is one step of a transaction.
@@ -661,6 +687,8 @@ pub enum Response<'a> {
     UseCounts(Vec<UseCount>, Option<(Slot, u64)>),
     /// A read lease.
     ReadLease(ReadLease),
+    /// Like `HandedOver`, with the state of the slots' key events.
+    HandedOverWithEvents(Vec<SlotHandover>, EventHandover),
 }
 
 impl Request<'_> {

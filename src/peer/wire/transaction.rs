@@ -262,6 +262,10 @@ pub(crate) enum Change<'a> {
     Remove,
     /// Changes nothing, but sends the keyspace notification of the effect's command.
     Announce,
+    /// Changes nothing, but reports that fields of the hash have expired. From cluster level 3.
+    FieldsExpired,
+    /// Sets the `WriterTag` for the events of all later effects. From cluster level 3.
+    Writer(Option<u64>),
 }
 
 /// The part of a slot's ledger that belongs to one transaction: an intent, a commit record, or

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
@@ -18,6 +19,7 @@ use crate::server::commands::{
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
+use crate::server::session::tracking::Tracking;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
 use crate::types::WallMillis;
 use crate::types::level::Feature;
@@ -91,6 +93,16 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
+    /// Holds back the replies to the current batch of a tracking client, until this node receives
+    /// the key events of all nodes.
+    pub(super) fn hold_until_tracked(&mut self) {
+        if self.session.tracking.is_some()
+            && let Some(events) = self.backend.await_key_events()
+        {
+            self.replies.push_pending(Box::pin(events.map(|()| Bytes::new())), false);
+        }
+    }
+
     /// Returns the context of a write whose key events must carry this client's tag.
     #[inline]
     pub(super) fn writer_context(&self, row: &CommandSpec) -> Option<OperationContext> {
@@ -99,10 +111,16 @@ impl<B: Backend> RequestContext<'_, B> {
         is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
     }
 
-    /// Returns the context of a script of a user with limited rights.
+    /// Returns the context of a script, if its user has limited rights or its writes need a tag.
     pub(super) fn rights_context(&self) -> Option<OperationContext> {
-        let rights = vec![Some(self.session.script_rights()?.into())];
-        Some(OperationContext { rights, ..OperationContext::default() })
+        let rights = self.session.script_rights().map(|rights| Some(rights.into()));
+        let tag = self.session.tracking.as_ref().and_then(Tracking::tag_for_script);
+        let context = OperationContext {
+            rights: rights.into_iter().collect(),
+            writer: tag.filter(|_| Feature::ContinuousEvents.is_at(self.backend.level())),
+            ..OperationContext::default()
+        };
+        (!context.is_empty()).then_some(context)
     }
 
     /// Returns the context of a script outside a `MULTI`. It asks for a trace if the cluster level

@@ -104,6 +104,9 @@ impl<B: Backend> RequestContext<'_, B> {
                     self.replies.ready.truncate(from);
                     return (Route::Local, AfterCommand::Close);
                 }
+                if row.id == Id::ClientTracking {
+                    self.hold_until_tracked();
+                }
                 (Route::Local, after)
             }
             Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => {
@@ -293,7 +296,7 @@ impl Server {
 
 /// Returns whether the connection ends its current batch of pipelined requests after this command.
 /// That applies to all commands about the node: they may be slow, because their reply may be built
-/// from the state of the whole node.
+/// from the state of the whole node. Reads after `CLIENT TRACKING` must wait for its reply.
 pub(super) fn ends_batch(row: &CommandSpec) -> bool {
-    row.runs == Runs::Node
+    row.runs == Runs::Node || row.id == Id::ClientTracking
 }

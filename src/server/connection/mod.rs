@@ -324,6 +324,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// has overflowed.
     fn send_messages(&mut self) -> Result<(), OutputLimitExceeded> {
         let Some(mailbox) = &self.session.mailbox else { return Ok(()) };
+        if mailbox.must_disconnect() {
+            self.client.close();
+        }
         let most = if self.io.is_backlogged() { 0 } else { limits::BATCH_REPLY_BYTES };
         let Mail::Messages(messages) = mailbox.take(most) else {
             self.server.metrics.rejected_output.increment(1);

@@ -102,6 +102,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let mut commands = Vec::with_capacity(queue.commands.len());
         let mut reads = Vec::new();
         let mut contexts = BTreeMap::new();
+        let has_script = queue.commands.iter().any(|(row, _)| row.runs == Runs::Script);
         for (row, args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
@@ -130,9 +131,11 @@ impl<B: Backend> RequestContext<'_, B> {
                 // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
                 None => {
-                    let is_script = row.runs == Runs::Script;
-                    let context =
-                        if is_script { self.rights_context() } else { self.writer_context(row) };
+                    // All writes share one tag, so a script decides whether they have it.
+                    let context = match row.runs {
+                        Runs::Script => self.rights_context(),
+                        _ => self.writer_context(row).filter(|_| !has_script),
+                    };
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
@@ -155,6 +158,7 @@ impl<B: Backend> RequestContext<'_, B> {
         if !reads.is_empty() {
             self.replies.review_last(Review::Transaction(reads.into()));
         }
+        self.hold_until_tracked();
         (Route::Proxied, after)
     }
 

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
 use crate::command::table::parse::written_keys;
-use crate::command::{CommandSpec, Flags, Runs};
+use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::pubsub::{Channels, Mailbox};
 use crate::types::WriterTag;
 
@@ -101,6 +101,12 @@ impl Tracking {
         (is_passed_by && is_on_keys && row.is_write()).then_some(self.tag)
     }
 
+    /// Returns the tag for the writes of a script. Without `NOLOOP` it has none, because only the
+    /// events are certain to name all keys that it writes.
+    pub(in crate::server) fn tag_for_script(&self) -> Option<WriterTag> {
+        self.options.has_noloop.then_some(self.tag)
+    }
+
     /// Takes a new tag after a write of unknown outcome. That write may still happen, after the
     /// client has read the key again, so its event must reach the client. It does, because only
     /// events with the current tag are withheld.
@@ -114,8 +120,8 @@ impl Tracking {
     /// declares. If the script's reply will come with a trace of the commands that it ran,
     /// `begin_script` and `end_script` are used instead.
     pub(in crate::server) fn record(&self, row: &CommandSpec, args: &[&[u8]]) {
-        if row.runs == Runs::Keyspace && row.is_write() {
-            self.channels.miss_events();
+        if row.id == Id::DelMatch {
+            self.channels.invalidate_reads();
         }
         self.invalidate(&written_keys(row, args));
         if self.is_cached() && (row.flags.has(Flags::READONLY) || row.runs == Runs::Script) {
@@ -148,6 +154,9 @@ impl Tracking {
     /// Corrects the tracked keys according to the commands that the script actually ran. Without a
     /// complete trace of those commands, it treats all declared keys as written.
     pub(in crate::server) fn end_script(&self, keys: &ScriptKeys, trace: Option<&ScriptTrace>) {
+        if keys.is_cached && trace.is_some_and(ScriptTrace::is_lost) {
+            self.channels.disconnect_tracker(self.client);
+        }
         let Some(trace) = trace.filter(|trace| trace.is_whole()) else {
             return self.invalidate(&keys.all.iter().map(|name| &**name).collect::<Vec<_>>());
         };

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::cluster::observers::event_handover::FinalExpiries;
 use crate::cluster::ownership::attempt::ClaimAttempt;
 use crate::cluster::ownership::round_effects::{
     begin_round, compare_copies, differing_slots, run_effects,
@@ -145,7 +146,12 @@ impl Simulation {
                 // This test runs no repair, so clear the dirty slots by hand.
                 let link = shared.links.link(from).expect("the peer has a link");
                 slots.iter().for_each(|slot| link.dirty_slots().clear(slot));
-                let given = shared.ownership.hand_over(&shared.view(), from, &slots);
+                let given = shared.ownership.hand_over(
+                    &shared.view(),
+                    from,
+                    &slots,
+                    &mut FinalExpiries::default(),
+                );
                 self.in_flight.push(Message::HandedOver {
                     to: from,
                     from: of,

@@ -14,7 +14,16 @@ pub(in crate::cluster) struct SpliceRecorder<'n> {
     blocks: &'n mut dyn BlocksMut,
     /// The encoded edits, if they are to be replicated.
     splices: Option<&'n mut Vec<u8>>,
-    is_changed: bool,
+    is_expiring: bool,
+    causes: Causes,
+}
+
+/// The causes of the edits to a collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::cluster) struct Causes {
+    pub(in crate::cluster) command: bool,
+    /// Whether expired fields were removed.
+    pub(in crate::cluster) expiry: bool,
 }
 
 impl<'n> SpliceRecorder<'n> {
@@ -22,7 +31,11 @@ impl<'n> SpliceRecorder<'n> {
         blocks: &'n mut dyn BlocksMut,
         splices: Option<&'n mut Vec<u8>>,
     ) -> Self {
-        Self { blocks, splices, is_changed: false }
+        Self { blocks, splices, is_expiring: false, causes: Causes::default() }
+    }
+
+    pub(in crate::cluster) const fn causes(&self) -> Causes {
+        self.causes
     }
 }
 
@@ -35,8 +48,13 @@ impl BlocksMut for SpliceRecorder<'_> {
         if let Some(splices) = &mut self.splices {
             Splices::put(splices, &splice);
         }
-        self.is_changed = true;
+        self.causes.command |= !self.is_expiring;
+        self.causes.expiry |= self.is_expiring;
         self.blocks.splice(splice);
+    }
+
+    fn set_expiring(&mut self, is_expiring: bool) {
+        self.is_expiring = is_expiring;
     }
 }
 
@@ -62,13 +80,16 @@ impl SlotKeyspace<'_> {
         }
         let mut splices = Vec::new();
         let mut is_empty = false;
+        let mut causes = Causes::default();
         let notes = self.is_replicated && !sends_whole;
         let mut noting = |blocks: &mut dyn BlocksMut| {
             let splices = notes.then_some(&mut splices);
             let mut noting = SpliceRecorder::new(blocks, splices);
             change(&mut noting);
-            is_empty = noting.is_changed && collections::is_empty(noting.blocks.view());
-            noting.is_changed
+            causes = noting.causes;
+            let is_changed = causes != Causes::default();
+            is_empty = is_changed && collections::is_empty(noting.blocks.view());
+            is_changed
         };
         // A command is not refused for lack of memory if it has no `DENYOOM` flag (for example, a
         // command that removes data), if its operation has already written something, or if
@@ -84,7 +105,7 @@ impl SlotKeyspace<'_> {
             EditOutcome::Done(base, version) if base == version => {
                 return Ok(ChangeOutcome::Unchanged);
             }
-            EditOutcome::Done(..) if is_empty => return Ok(ChangeOutcome::Emptied),
+            EditOutcome::Done(..) if is_empty => return Ok(ChangeOutcome::Emptied(causes)),
             EditOutcome::Done(..) if !self.is_replicated => {
                 self.wrote = true;
                 self.written += length.min(BLOCK);
@@ -103,18 +124,18 @@ impl SlotKeyspace<'_> {
                 }
             }
         }
-        Ok(ChangeOutcome::Done)
+        Ok(ChangeOutcome::Done(causes))
     }
 }
 
 /// The outcome of editing a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeOutcome {
-    Done,
+    Done(Causes),
     /// The collection is unchanged.
     Unchanged,
     /// No items are left.
-    Emptied,
+    Emptied(Causes),
     /// The key has no live value.
     Absent,
 }

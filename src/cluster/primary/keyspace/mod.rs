@@ -30,6 +30,7 @@ use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::resp::Encoder;
 use crate::store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
+use crate::types::level::Feature;
 use crate::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis, WriterTag,
@@ -228,12 +229,24 @@ impl<'a> SlotKeyspace<'a> {
             && !entry.is_tombstone()
             && !is_visible(entry, self.now)
         {
-            match entry.expires_at().filter(|_| entry.is_expired(self.now)) {
-                Some(at) => self.primary.observers.events.note_expired(self.slot, entry.key(), at),
-                // A hash whose last field has expired.
-                None => self.note_event(Event::Del, name),
+            if let Some(at) = entry.expires_at().filter(|_| entry.is_expired(self.now)) {
+                self.primary.observers.events.note_expired(self.slot, entry.key(), at);
+            } else {
+                // A hash without a live field. It is empty if a command has removed the last one.
+                if matches!(entry.body(), BodyRef::Collection(_, it) if !collections::is_empty(it))
+                {
+                    self.note_fields_expired(name);
+                }
+                self.note_event(Event::Del, name);
             }
         }
+    }
+
+    /// Reports that expired fields of a hash were removed. No client counts as the writer.
+    pub(in crate::cluster) fn note_fields_expired(&self, name: &[u8]) {
+        let is_known = Feature::ContinuousEvents.is_at(self.cluster_level());
+        let event = if is_known { Event::HExpired } else { Event::HDel };
+        self.primary.observers.events.note(event, self.place(name).stored());
     }
 
     /// Records a keyspace event, unless its write was skipped after a shortage.
@@ -588,8 +601,18 @@ impl Keyspace for SlotKeyspace<'_> {
         }
         match self.edit_collection(&self.place(name), kind, change)? {
             ChangeOutcome::Unchanged => {}
-            ChangeOutcome::Done => self.notify_written(name),
-            ChangeOutcome::Emptied => {
+            ChangeOutcome::Done(causes) => {
+                if causes.expiry {
+                    self.note_fields_expired(name);
+                }
+                if causes.command {
+                    self.notify_written(name);
+                }
+            }
+            ChangeOutcome::Emptied(causes) => {
+                if causes.expiry {
+                    self.note_fields_expired(name);
+                }
                 // Wake no blocked client: the collection is empty, and its removal is reported
                 // next.
                 if let Some(event) = event::of_write(self.command) {

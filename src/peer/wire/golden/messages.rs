@@ -172,6 +172,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             })))),
         },
         Request::Handover { slots: slots(30) },
+        Request::HandoverWithEvents { slots: slots(30), paused_at: WallMillis(420) },
         Request::Digests { slots: slots(40) },
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
@@ -298,6 +299,11 @@ fn responses_to_clients() -> Vec<Response<'static>> {
     ]
 }
 
+fn event_handover() -> EventHandover {
+    let events = SlotEvents { reported_until: WallMillis(421), live_keys: 422 };
+    EventHandover { has_readers: true, slots: BTreeMap::from([(slot(423), events)]) }
+}
+
 fn responses_to_the_cluster() -> Vec<Response<'static>> {
     let report = SlotReport {
         generation: Generation(370),
@@ -325,6 +331,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::SlotReport(report, report_extras()),
         Response::Unchanged(report_extras()),
         Response::HandedOver(vec![handed_over]),
+        Response::HandedOverWithEvents(Vec::new(), event_handover()),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
         Response::Listed(Vec::new(), None, Vec::new(), 384),

@@ -89,14 +89,16 @@ fn the_ledger_keeps_its_bytes() {
         Change::FieldExpiry(TIME),
         Change::Remove,
         Change::Announce,
+        Change::FieldsExpired,
+        Change::Writer(Some(418)),
     ];
     let pinned =
         changes.map(|it| golden.check(&names.next(&it), &postcard::to_stdvec(&it).unwrap()));
     assert_all_variants::<Change<'_>>(&pinned);
 
     // The pinned bytes of `Writes` must not change, and contain only the `Change` variants up to
-    // `Remove`. So leave out `Announce`.
-    let [changes @ .., _] = changes;
+    // `Remove`. So leave out the later ones.
+    let [changes @ .., _, _, _] = changes;
     let effects = changes.map(|change| Effect { key: 0, command: 414, change });
     let mut encoded = vec![];
     for effect in &effects {
