@@ -16,13 +16,14 @@ use crate::cluster::coordinator::multi::Transaction;
 use crate::cluster::coordinator::watch::WatchedKey;
 use crate::cluster::keyspace::explain::CopyFacts;
 use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::observers::SlowLogSink;
+use crate::cluster::observers::{ClientService, SlowLogSink};
 use crate::cluster::ownership::agreement::Agreement;
 use crate::cluster::ownership::progress::Progress;
 use crate::cluster::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use crate::cluster::recovery::snapshot::Loaded;
 use crate::cluster::registry::Registry;
 use crate::cluster::registry::table::Changes;
+use crate::cluster::remote_clients::RemoteClients;
 use crate::cluster::roles::fence::FenceReason;
 use crate::cluster::snapshot_requests::{SaveMode, SnapshotRequests};
 use crate::cluster::state::{ClusterHandle, ClusterState};
@@ -41,6 +42,7 @@ use crate::pubsub::Channels;
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, Executor, Stop};
 use crate::store::{KeyPlace, Store};
+use crate::types::level::Feature;
 use crate::types::{ByteSize, Db, Figures, Instant, NodeId, Slot, SlotSet, Span, WallMillis};
 
 impl ClusterState {
@@ -52,6 +54,11 @@ impl ClusterState {
     /// Sets the function that is told about slow commands of other nodes.
     pub(crate) fn set_slow_log(&self, sink: SlowLogSink) {
         self.observers.slow_log.get_or_init(|| sink);
+    }
+
+    /// Sets the function that answers other nodes' requests about this node's clients.
+    pub(crate) fn set_client_service(&self, service: ClientService) {
+        self.observers.clients.get_or_init(|| service);
     }
 
     /// Returns this node's pub/sub subscriptions.
@@ -447,6 +454,15 @@ impl ClusterHandle {
     /// serves clients.
     pub async fn run_event_reader(self, stop: Stop) {
         Arc::clone(&self.services.event_reader).run_event_reader(stop).await;
+    }
+
+    /// Returns the access to other nodes' clients, if the cluster level allows it.
+    pub(crate) fn remote_clients(&self) -> Option<RemoteClients> {
+        Feature::ClientRequests.is_at(self.shared.context.level()).then(|| RemoteClients {
+            context: Arc::clone(&self.shared.context),
+            links: Arc::clone(&self.shared.links),
+            calls: Arc::clone(&self.services.dispatcher.calls),
+        })
     }
 
     /// Lets other nodes fetch the last key events of this node, which is about to stop.

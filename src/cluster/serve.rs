@@ -233,6 +233,10 @@ impl Serve for PeerService {
                 respond_now(&services.publisher.serve_summary(from.node, known))
             }
             Request::Subscribed(entries) => respond_now(&shared.summaries.add(from.node, &entries)),
+            Request::Clients(request) => {
+                let answer = observers.clients.get().map(|serve| serve(&request));
+                respond_now(&Response::Clients(answer.unwrap_or_default()))
+            }
             Request::Events(place) => services.event_reader.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => services.dispatcher.serve_waiting(&decoded),
             Request::Probe { node } => services.reconciler.probe(node),

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::{
-    Bundles, ClusterHandle, ClusterState, CommandCall, Port, SaveMode, SentBundle, StartResult,
-    Transaction, View, WatchedKey,
+    Bundles, ClusterHandle, ClusterState, CommandCall, Port, RemoteClients, SaveMode, SentBundle,
+    StartResult, Transaction, View, WatchedKey,
 };
 use crate::command::table::parse::first_key;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
@@ -165,6 +165,10 @@ impl Backend for FrontEnd {
 
     fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
         Some(Box::pin(self.channels().await_reading()?))
+    }
+
+    fn remote_clients(&self) -> Option<RemoteClients> {
+        self.cache.remote_clients()
     }
 
     fn set_parameters(

@@ -177,6 +177,10 @@ fn run(
     inner.note_reload(true);
     let server = Arc::clone(&inner.server);
     inner.shared.set_slow_log(Box::new(move |args, took| server.log_proxied(args, took)));
+    let (server, channels) = (Arc::clone(&inner.server), Arc::clone(inner.shared.channels()));
+    inner
+        .shared
+        .set_client_service(Box::new(move |request| server.answer_peer(request, &channels)));
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
     tasks.spawn_on(gossip, "watch shards", watch_shards(Arc::clone(inner)));

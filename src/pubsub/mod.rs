@@ -26,9 +26,9 @@ pub use key_events::{KeyEvent, KeyEvents};
 pub use mailbox::{Mail, Mailbox};
 pub use replies::PubSubResult;
 use summary::SharedSummary;
-pub(crate) use tracking::INVALIDATE;
 pub use tracking::InvalidationTarget;
 use tracking::TrackingTable;
+pub(crate) use tracking::{INVALIDATE, invalidated_keys, tell_broken_redirect};
 
 use crate::command::glob;
 use crate::resp::{Encoder, Proto};
@@ -176,6 +176,14 @@ impl Channels {
     /// Returns the number of distinct prefixes passed to [`Self::track`] that are in use.
     pub fn tracked_prefixes(&self) -> usize {
         self.tracked.prefixes()
+    }
+
+    /// Delivers an invalidation that a tracking client of another node has redirected.
+    pub(crate) fn receive_redirected(&self, mailbox: &Mailbox, keys: Option<&[Bytes]>) {
+        match mailbox.proto() {
+            Proto::Resp3 => tracking::send_invalidation(mailbox, keys),
+            Proto::Resp2 => self.send_redirected(mailbox.client(), keys),
+        }
     }
 
     /// Sends an invalidation to `client`, which a tracking client has named in

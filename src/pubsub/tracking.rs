@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use crate::limits::TRACKED_MAX;
 use crate::pubsub::Mailbox;
-use crate::resp::{Encoder, Proto};
+use crate::resp::{Encoder, Proto, Reply};
 use crate::runtime::tasks::lock;
 use crate::types::WriterTag;
 
@@ -403,19 +403,31 @@ impl InvalidationTarget {
                 match mailbox.upgrade().filter(|it| !it.is_closed()) {
                     Some(mailbox) if speaks_resp3(&mailbox) => send_invalidation(&mailbox, names),
                     Some(_) => redirect(*client, names),
-                    None if speaks_resp3(own) => {
-                        let mut out = Vec::new();
-                        let mut message = Encoder::new(&mut out, Proto::Resp3);
-                        message.push(2);
-                        message.bulk("tracking-redir-broken");
-                        message.integer(i64::try_from(*client).unwrap_or(i64::MAX));
-                        own.tell(out.into());
-                    }
-                    None => {}
+                    None => tell_broken_redirect(own, *client),
                 }
             }
         }
     }
+}
+
+/// Tells a tracking client that `client`, the recipient of its invalidations, has disconnected.
+pub(crate) fn tell_broken_redirect(own: &Mailbox, client: u64) {
+    if own.proto() == Proto::Resp3 {
+        let mut out = Vec::new();
+        let mut message = Encoder::new(&mut out, Proto::Resp3);
+        message.push(2);
+        message.bulk("tracking-redir-broken");
+        message.integer(i64::try_from(client).unwrap_or(i64::MAX));
+        own.tell(out.into());
+    }
+}
+
+/// Returns the keys of an invalidation in RESP3, or `None` if it is about all keys.
+pub(crate) fn invalidated_keys(message: &[u8]) -> Option<Vec<Bytes>> {
+    let (Reply::Push(mut parts), _) = Reply::decode(message).ok()?? else { return None };
+    let Reply::Array(names) = parts.pop()? else { return None };
+    let key = |name| if let Reply::Bulk(name) = name { Some(name.into()) } else { None };
+    names.into_iter().map(key).collect()
 }
 
 /// Puts the invalidation of some keys, or of all for `None`, into a mailbox.

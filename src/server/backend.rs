@@ -22,8 +22,8 @@ pub(crate) use crate::cluster::{
     SentBundle, acknowledgements,
 };
 pub use crate::cluster::{
-    CommandCall, OperationContext, OperationReply, Port, Queued, ReplyDetails, SaveMode,
-    StartResult, Transaction, WatchedKey,
+    CommandCall, OperationContext, OperationReply, Port, Queued, RemoteClients, ReplyDetails,
+    SaveMode, StartResult, Transaction, WatchedKey,
 };
 
 /// The error of a backend that would run a script without checking its user's rights.
@@ -140,6 +140,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns a future that waits until this node receives the key events of all nodes; `None` if
     /// it already does.
     fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    /// Returns the access to the clients of other nodes, if there is any.
+    fn remote_clients(&self) -> Option<RemoteClients> {
         None
     }
 

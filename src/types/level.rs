@@ -41,6 +41,8 @@ pub(crate) enum Feature {
     /// Key events that continue through a handover, name the writer of a script, and report the
     /// expiry of hash fields.
     ContinuousEvents,
+    /// Requests about the clients of another node.
+    ClientRequests,
     /// `DUMP` payloads in the format of Redis.
     RedisDumps,
     /// Answers to Sentinel clients.
@@ -77,6 +79,7 @@ impl Feature {
             Self::Nominations
             | Self::UseCounts
             | Self::ContinuousEvents
+            | Self::ClientRequests
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts

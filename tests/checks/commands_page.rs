@@ -101,10 +101,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("client|tracking", "See [client-side caching](#client-side-caching)."),
     ("client|no-touch memory|purge", "Has no effect."),
     ("client|maint_notifications", "Sends notices only on the client port without TLS."),
-    (
-        "client|list client|kill client|pause client|unpause client|unblock",
-        "Covers only the clients of this node.",
-    ),
+    ("client|list client|kill client|unblock", "See [other clients](#other-clients)."),
+    ("client|pause client|unpause", "Covers only the clients of this node."),
     (
         "client|pause",
         "`WRITE` also pauses a script that declares `no-writes`, unless its command ends in `_RO`: \

@@ -16,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::cluster::context::NodeContext;
+use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
 use crate::pubsub::Channels;
 
 use event_handover::ExpiryPauses;
@@ -26,6 +27,9 @@ use wait_queues::WaitQueues;
 
 /// A function that receives the arguments of a command, and the time for which it ran.
 pub(crate) type SlowLogSink = Box<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
+
+/// A function that answers a peer's request about this node's clients.
+pub(crate) type ClientService = Box<dyn Fn(&ClientRequest) -> ClientAnswer + Send + Sync>;
 
 /// The parts of a node that are told when keys change.
 pub(super) struct Observers {
@@ -41,6 +45,8 @@ pub(super) struct Observers {
     pub(super) channels: Arc<Channels>,
     /// The slow log, for commands that this node executes for other nodes.
     pub(super) slow_log: OnceLock<SlowLogSink>,
+    /// The server's answers about its clients. Until it is set, there are no clients.
+    pub(super) clients: OnceLock<ClientService>,
 }
 
 impl Observers {
@@ -53,6 +59,7 @@ impl Observers {
             removals: RemovalCounts::default(),
             channels: Arc::default(),
             slow_log: OnceLock::new(),
+            clients: OnceLock::new(),
         })
     }
 }

@@ -109,9 +109,17 @@ impl CommandSpec {
             || self.waits_for_nodes()
     }
 
-    /// Returns whether the command is about the node, but its reply waits for the other nodes.
+    /// Returns whether the command uses no keys, but its reply may wait for the other nodes.
     pub(crate) const fn waits_for_nodes(&self) -> bool {
-        matches!(self.id, Id::ConfigSet | Id::Save | Id::BgSave)
+        matches!(
+            self.id,
+            Id::ConfigSet
+                | Id::Save
+                | Id::BgSave
+                | Id::ClientList
+                | Id::ClientKill
+                | Id::ClientUnblock
+        )
     }
 
     /// Returns whether the command must be refused when the memory budget is exhausted and nothing

@@ -37,6 +37,7 @@
 //! | `Registry` | any → any | `Registry` |
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
+//! | `Clients` | coordinator → any | `Clients` |
 //! | `Usage` | any → every node | `Usage` |
 //! | `Nominate` | replica → primary | `Evicted` |
 //! | `UseCounts` | next primary → primary | `UseCounts` |
@@ -56,6 +57,7 @@ use crate::types::{
     CallId, Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
 };
 
+use super::clients::{ClientAnswer, ClientRequest};
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
@@ -308,6 +310,8 @@ pub enum Request<'a> {
         /// The time since which the sender has removed no expired keys.
         paused_at: WallMillis,
     },
+    /// A request about the receiver's clients.
+    Clients(ClientRequest),
 }
 
 /// The request for the receipts of a bundle.
@@ -689,6 +693,8 @@ pub enum Response<'a> {
     ReadLease(ReadLease),
     /// Like `HandedOver`, with the state of the slots' key events.
     HandedOverWithEvents(Vec<SlotHandover>, EventHandover),
+    /// The answer about the responder's clients.
+    Clients(ClientAnswer),
 }
 
 impl Request<'_> {

@@ -13,6 +13,7 @@
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
 //! - `registry`: the entries of the state that all nodes share.
 //! - `summary`: the summary of a node's subscriptions.
+//! - `clients`: requests about another node's clients.
 //! - `compressed`: compressed payloads.
 //! - `usage`: usage by prefix, and hot keys.
 //! - `golden`: tests that the encodings of earlier releases do not change.
@@ -20,6 +21,7 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 pub(crate) mod bundle;
+pub mod clients;
 pub mod compressed;
 pub(crate) mod envelope;
 pub mod frame;

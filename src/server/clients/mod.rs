@@ -7,16 +7,18 @@
 //! connection limit.
 //!
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
-//! notification. `line` describes a client for `CLIENT LIST`.
+//! notification. `line` describes a client for `CLIENT LIST`. `remote_target` sends invalidations
+//! to a client of another node.
 
 pub(super) mod line;
 pub(super) mod maintenance;
+pub(super) mod remote_target;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,10 +38,17 @@ use crate::server::clients::maintenance::MovingNotice;
 use crate::server::listener_kind::ListenerKind;
 use crate::types::{Db, Instant};
 
+/// The range of a node's first client id. Each run begins at a random point, so that ids differ
+/// across nodes and restarts without any agreement. They stay far below 2^53, the limit of
+/// JavaScript's integers.
+const ID_BASES: u64 = 1 << 52;
+
 /// The registry of all connected clients.
 #[derive(Debug, Default)]
 pub struct Clients {
-    last_id: AtomicU64,
+    /// The number from which ids count up.
+    id_base: u64,
+    accepted: AtomicU64,
     connected: Mutex<Registry>,
 }
 
@@ -81,6 +90,8 @@ pub(crate) struct Client {
     dismissal: OnceLock<Dismissal>,
     subscriptions: Mutex<Subscriptions>,
     mailbox: OnceLock<Arc<Mailbox>>,
+    /// The mailbox for the client of another node that its next `CLIENT TRACKING` names.
+    remote_target: Mutex<Weak<Mailbox>>,
     moving: MovingNotice,
     /// Whether `CLIENT PAUSE` holds one of its commands.
     paused: AtomicBool,
@@ -179,6 +190,15 @@ impl Registry {
 }
 
 impl Clients {
+    pub(super) fn new(random: u64) -> Self {
+        Self { id_base: random % ID_BASES, ..Self::default() }
+    }
+
+    /// Returns the client with this id.
+    pub(super) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.connected().by_id.get(&id).cloned()
+    }
+
     /// Registers a client. Returns `None` if there are already `max` clients and none can be
     /// displaced.
     pub(super) fn register(
@@ -194,7 +214,7 @@ impl Clients {
         if !connected.try_admit(source, now, max) {
             return None;
         }
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = self.id_base + self.accepted.fetch_add(1, Ordering::Relaxed) + 1;
         let client = Arc::new(Client {
             id,
             from,
@@ -215,6 +235,7 @@ impl Clients {
             dismissal: OnceLock::new(),
             subscriptions: Mutex::default(),
             mailbox: OnceLock::new(),
+            remote_target: Mutex::default(),
             moving: MovingNotice::default(),
             paused: AtomicBool::new(false),
             unblock: Mutex::default(),
@@ -258,7 +279,7 @@ impl Clients {
 
     /// Returns the number of clients registered since the node started.
     pub fn accepted(&self) -> u64 {
-        self.last_id.load(Ordering::Relaxed)
+        self.accepted.load(Ordering::Relaxed)
     }
 
     /// Returns all clients, in ascending order of id.
@@ -292,7 +313,7 @@ impl Clients {
 }
 
 impl Client {
-    /// Returns the client's id, which is unique until the node restarts.
+    /// Returns the client's id, which is unique in the cluster.
     pub(super) const fn id(&self) -> u64 {
         self.id
     }

@@ -9,14 +9,14 @@ use crate::command::{CommandError, CommandSpec, Id};
 use crate::limits;
 use crate::resp::{Encoder, Proto, errors};
 use crate::server::CHICKADEE_VERSION;
-use crate::server::auth::acl::{DEFAULT, Users};
+use crate::server::auth::acl::DEFAULT;
 use crate::server::auth::refusals::LoginAttempt;
-use crate::server::clients::{Client, Subscriptions, UnblockMode};
+use crate::server::clients::Subscriptions;
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size, mode, on_or_off,
 };
 use crate::server::commands::help::help;
-use crate::server::commands::{maintenance, subscribe, tracking};
+use crate::server::commands::{maintenance, other_clients, subscribe, tracking};
 use crate::server::session::{ReplyMode, Session};
 use crate::types::{Db, Instant};
 
@@ -335,8 +335,10 @@ fn client(
             reply.optional(Some(&*name).filter(|name| !name.is_empty()));
         }
         (Id::ClientInfo, _) => reply.verbatim(*b"txt", context.client.line(now) + "\n"),
-        (Id::ClientList, filter) => list(filter, context, reply)?,
-        (Id::ClientKill, filter) => return kill(filter, context, reply),
+        (Id::ClientList, filter) => {
+            reply.verbatim(*b"txt", other_clients::list(filter, context.server)?.lines)
+        }
+        (Id::ClientKill, filter) => return other_clients::kill(filter, context, reply),
         (Id::ClientReply, [mode]) => return set_reply_mode(mode, context, reply),
         (Id::ClientPause | Id::ClientUnblock, [_, _, _, ..]) => {
             let text = errors::wrong_subcommand_arguments("client", args[1]);
@@ -344,13 +346,7 @@ fn client(
         }
         (Id::ClientGetRedir, _) => reply.integer(tracking::redirect(context)),
         (Id::ClientTrackingInfo, _) => tracking::describe(context, reply),
-        (Id::ClientUnblock, [id, how @ ..]) => {
-            let how = parse_unblock_mode(how.first())?;
-            let id = u64::try_from(parse_integer(id)?).unwrap_or_default();
-            let clients = context.server.clients.all();
-            let client = clients.iter().find(|client| client.id() == id);
-            reply.integer(i64::from(client.is_some_and(|client| client.unblock(how))));
-        }
+        (Id::ClientUnblock, args) => reply.count(other_clients::unblock(args, context.server)?),
         (Id::ClientHelp, _) => help("client", reply),
         (_, args) => {
             set_client(row, args, context)?;
@@ -389,15 +385,6 @@ fn set_client(
         _ => return Err(CommandError::WrongArity(row.name).into()),
     }
     Ok(())
-}
-
-/// Parses the mode of `CLIENT UNBLOCK`.
-fn parse_unblock_mode(how: Option<&&[u8]>) -> Result<UnblockMode, ErrorReply> {
-    match how.map(|how| how.to_ascii_lowercase()).as_deref() {
-        None | Some(b"timeout") => Ok(UnblockMode::Timeout),
-        Some(b"error") => Ok(UnblockMode::WithError),
-        Some(_) => Err(ErrorReply::Fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
-    }
 }
 
 /// Parses `CLIENT PAUSE`. Returns the end of the pause, and whether it applies only to writes.
@@ -458,158 +445,4 @@ fn set_reply_mode(
         }
         _ => Err(SYNTAX),
     }
-}
-
-fn client_id(text: &[u8]) -> Option<u64> {
-    parse_integer(text).ok().and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0)
-}
-
-/// The client types that `CLIENT LIST` and `CLIENT KILL` distinguish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ClientType {
-    Normal,
-    /// A client with a subscription.
-    PubSub,
-    /// Redis's types `master` and `replica`. They match no client, because peers do not connect as
-    /// clients.
-    Replication,
-}
-
-impl ClientType {
-    fn named(name: &[u8]) -> Result<Self, ErrorReply> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(Self::Normal),
-            b"pubsub" => Ok(Self::PubSub),
-            b"master" | b"replica" | b"slave" => Ok(Self::Replication),
-            _ => Err(ErrorReply::Text([&b"ERR Unknown client type '"[..], name, b"'"].concat())),
-        }
-    }
-
-    fn of(client: &Client) -> Self {
-        if client.is_subscribed() { Self::PubSub } else { Self::Normal }
-    }
-}
-
-fn list(
-    filter: &[&[u8]],
-    context: &CommandContext<'_>,
-    reply: &mut Encoder<'_>,
-) -> Result<(), ErrorReply> {
-    let all = context.server.clients.staying();
-    let chosen: Vec<_> = match filter {
-        [] => all,
-        [name, kind] if name.eq_ignore_ascii_case(b"TYPE") => {
-            let kind = ClientType::named(kind)?;
-            all.into_iter().filter(|client| ClientType::of(client) == kind).collect()
-        }
-        [name, ids @ ..] if name.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
-            let ids: Option<Vec<u64>> = ids.iter().map(|id| client_id(id)).collect();
-            let ids = ids.ok_or(ErrorReply::Fixed("ERR Invalid client ID"))?;
-            all.into_iter().filter(|client| ids.contains(&client.id())).collect()
-        }
-        _ => return Err(SYNTAX),
-    };
-    let now = context.server.clock.now();
-    let lines: String = chosen.iter().map(|client| client.line(now) + "\n").collect();
-    reply.verbatim(*b"txt", lines);
-    Ok(())
-}
-
-/// The filter of `CLIENT KILL`.
-#[derive(Default)]
-struct KillFilter<'a> {
-    id: Option<u64>,
-    from: Option<&'a [u8]>,
-    to: Option<&'a [u8]>,
-    user: Option<&'a [u8]>,
-    kind: Option<ClientType>,
-    /// The minimum age of a matching connection.
-    age: Option<Duration>,
-    skip_me: bool,
-}
-
-impl KillFilter<'_> {
-    fn matches(&self, client: &Client, me: u64, now: Instant) -> bool {
-        let is = |address: &[u8], real: String| real.as_bytes() == address;
-        !(self.kind.is_some_and(|kind| kind != ClientType::of(client))
-            || self.skip_me && client.id() == me
-            || self.id.is_some_and(|id| id != client.id())
-            || self.age.is_some_and(|age| client.age(now) < age)
-            || self.user.is_some_and(|name| client.info().user_name().as_bytes() != name)
-            || self.from.is_some_and(|from| !is(from, client.from().to_string()))
-            || self.to.is_some_and(|to| !is(to, client.to().to_string())))
-    }
-}
-
-fn parse_max_age(seconds: &[u8]) -> Result<Duration, ErrorReply> {
-    match parse_integer(seconds) {
-        Ok(seconds @ 1..) => Ok(Duration::from_secs(seconds.unsigned_abs())),
-        Ok(_) => Err(ErrorReply::Fixed("ERR maxage should be greater than 0")),
-        Err(_) => Err(ErrorReply::Fixed("ERR maxage is not an integer or out of range")),
-    }
-}
-
-fn parse_kill_filter<'a>(filter: &[&'a [u8]], users: &Users) -> Result<KillFilter<'a>, ErrorReply> {
-    let mut victims = KillFilter { skip_me: true, ..KillFilter::default() };
-    for pair in filter.chunks(2) {
-        let [name, value] = pair else { return Err(SYNTAX) };
-        match name.to_ascii_lowercase().as_slice() {
-            b"id" => {
-                let id = client_id(value);
-                let refusal = ErrorReply::Fixed("ERR client-id should be greater than 0");
-                victims.id = Some(id.ok_or(refusal)?);
-            }
-            b"addr" => victims.from = Some(value),
-            b"laddr" => victims.to = Some(value),
-            b"type" => victims.kind = Some(ClientType::named(value)?),
-            b"user" => {
-                let known = str::from_utf8(value).is_ok_and(|name| users.get(name).is_some());
-                if !known {
-                    return Err(ErrorReply::Text(
-                        [&b"ERR No such user '"[..], value, b"'"].concat(),
-                    ));
-                }
-                victims.user = Some(value);
-            }
-            b"maxage" => victims.age = Some(parse_max_age(value)?),
-            b"skipme" => {
-                victims.skip_me = match value.to_ascii_lowercase().as_slice() {
-                    b"yes" => true,
-                    b"no" => false,
-                    _ => return Err(SYNTAX),
-                };
-            }
-            _ => return Err(SYNTAX),
-        }
-    }
-    Ok(victims)
-}
-
-fn kill(filter: &[&[u8]], context: &CommandContext<'_>, reply: &mut Encoder<'_>) -> HandlerResult {
-    let one = matches!(filter, [_]);
-    let victims = match filter {
-        [address] => KillFilter { from: Some(address), ..KillFilter::default() },
-        _ => parse_kill_filter(filter, &context.server.live().users)?,
-    };
-    let me = context.client.id();
-    let now = context.server.clock.now();
-    let mut killed = 0_usize;
-    let mut after = AfterCommand::Continue;
-    for client in context.server.clients.staying() {
-        if !victims.matches(&client, me, now) {
-            continue;
-        }
-        killed = killed.saturating_add(1);
-        if client.id() == me {
-            after = AfterCommand::Close;
-        } else {
-            client.close();
-        }
-    }
-    match (one, killed) {
-        (true, 0) => return Err(ErrorReply::Fixed("ERR No such client")),
-        (true, _) => reply.ok(),
-        (false, _) => reply.count(killed),
-    }
-    Ok(after)
 }

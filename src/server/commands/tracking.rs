@@ -10,9 +10,12 @@ use crate::command::number::parse_integer;
 use crate::limits::{PREFIX_MAX, PREFIXES_MAX};
 use crate::pubsub::InvalidationTarget;
 use crate::resp::Encoder;
+use crate::runtime::tasks::BoxFuture;
+use crate::server::clients::Client;
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
 use crate::server::session::tracking::{Redirect, Tracking, TrackingMode, TrackingOptions};
+use crate::server::{Backend, Server};
 use crate::types::WriterTag;
 
 const OTHER_BROADCAST: ErrorReply = ErrorReply::Fixed(
@@ -124,14 +127,28 @@ fn overlapping(what: &str, prefix: &[u8], other: &[u8]) -> ErrorReply {
 
 fn other_client(id: &[u8], context: &CommandContext<'_>) -> Result<Redirect, ErrorReply> {
     let id = u64::try_from(parse_integer(id)?).unwrap_or(0);
-    let all = context.server.clients.all();
-    let found = all.iter().find(|client| client.id() == id);
+    let mailbox = match context.server.clients.get(id) {
+        Some(found) => Some(Arc::downgrade(subscribe::mailbox_of(&found, context.server))),
+        None => context.client.take_remote_target(id),
+    };
     let text = "ERR The client ID you want redirect to does not exist";
-    let found = found.ok_or(ErrorReply::Fixed(text))?;
-    Ok(Redirect {
-        client: id,
-        mailbox: Arc::downgrade(subscribe::mailbox_of(found, context.server)),
-    })
+    Ok(Redirect { client: id, mailbox: mailbox.ok_or(ErrorReply::Fixed(text))? })
+}
+
+/// If a `CLIENT TRACKING` redirects to no client of this node, returns a future that looks for the
+/// recipient at the other nodes. Await it before the command runs.
+#[cold]
+pub(in crate::server) fn find_target(
+    args: &[&[u8]],
+    server: &Server,
+    backend: &dyn Backend,
+    client: &Arc<Client>,
+) -> Option<BoxFuture<'static, ()>> {
+    let named = args.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"redirect"));
+    let mut ids = named.filter_map(|pair| u64::try_from(parse_integer(pair[1]).ok()?).ok());
+    let id = ids.next().filter(|id| server.clients.get(*id).is_none())?;
+    let own = Arc::clone(subscribe::mailbox_of(client, server));
+    Some(Box::pin(Arc::clone(client).find_remote_target(backend.remote_clients()?, id, own)))
 }
 
 /// Runs `CLIENT TRACKING`.

@@ -14,7 +14,7 @@ use crate::server::backend::{KeyPlace, OperationContext};
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext};
 use crate::server::commands::{
-    cluster_wide, connection as connection_commands, node as node_commands,
+    cluster_wide, connection as connection_commands, node as node_commands, other_clients,
 };
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
@@ -144,18 +144,36 @@ impl<B: Backend> RequestContext<'_, B> {
         reply_limit: usize,
         out: &mut Vec<u8>,
     ) -> AfterCommand {
-        if matches!(row.id, Id::ClientInfo | Id::ClientList) {
-            // These commands show the client's own state, which is otherwise copied from `session`
-            // to `client` only at the end of the batch (the pipelined requests that run together).
-            self.client.record_command(self.server.clock.now(), row.id.wire());
-            self.session.publish(self.client);
-        }
+        self.show_own_state(row);
         let mut context = self.command_context(reply_limit);
         if row.runs == Runs::Connection {
             connection_commands::run(row, args, &mut context, out)
         } else {
             node_commands::run(row, args, &context, out)
         }
+    }
+
+    fn show_own_state(&mut self, row: &CommandSpec) {
+        if matches!(row.id, Id::ClientInfo | Id::ClientList) {
+            // These commands show the client's own state, which is otherwise copied from `session`
+            // to `client` only at the end of the batch (the pipelined requests that run together).
+            self.client.record_command(self.server.clock.now(), row.id.wire());
+            self.session.publish(self.client);
+        }
+    }
+
+    /// Starts a command about other clients at all nodes. Returns `false` if this node answers it
+    /// alone.
+    pub(super) fn start_on_all_clients(
+        &mut self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        wanted: bool,
+    ) -> bool {
+        self.show_own_state(row);
+        let limit = self.readings.reply_limit;
+        let reply = other_clients::start_everywhere(row, args, &self.command_context(limit));
+        reply.map(|reply| self.replies.push_pending(reply, wanted)).is_some()
     }
 
     /// Starts a command about the node that replies only after the other nodes have answered.

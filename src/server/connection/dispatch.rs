@@ -90,6 +90,11 @@ impl<B: Backend> RequestContext<'_, B> {
                 self.start_cluster_wide(row, args, wanted);
                 (Route::Local, AfterCommand::Continue)
             }
+            Runs::Connection
+                if row.waits_for_nodes() && self.start_on_all_clients(row, args, wanted) =>
+            {
+                (Route::Local, AfterCommand::Continue)
+            }
             Runs::Connection | Runs::Node => {
                 let mut out = mem::take(&mut self.replies.ready);
                 let after = self.run_local(row, args, limit, &mut out);

@@ -51,7 +51,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::SemaphorePermit;
 
 use crate::cluster::{OperationOutcome, outcome_of};
-use crate::command::{CommandSpec, Flags, Runs};
+use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::limits;
 use crate::metrics::GaugeGuard;
 use crate::pubsub::Mail;
@@ -60,6 +60,7 @@ use crate::runtime::tasks::{self, BoxFuture};
 use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
+use crate::server::commands::tracking::find_target;
 use crate::server::connection::barrier::Barrier;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
@@ -457,7 +458,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if ran != GroupProgress::All {
                 break;
             }
-            let room = self.wait_for_memory(request);
+            let room = self.prerequisite(request);
             let pauses = self.is_paused(request);
             let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
             if (room.is_some() || pauses || self.may_block(request)) && !is_first {
@@ -592,8 +593,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
-    /// available.
-    fn wait_for_memory(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+    /// available, or names a client of another node as the recipient of invalidations.
+    fn prerequisite(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+        if request.row?.id == Id::ClientTracking && self.port == Port::Client {
+            let args: Args<'_> = request.args(&self.io.input).collect();
+            self.admit(request, &args).ok()?;
+            return find_target(&args, self.server, self.backend, &self.client);
+        }
         request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
         self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
     }

@@ -15,6 +15,7 @@ const LAYERS: &[&str] = &[
     "observers",
     "roles",
     "peer_calls",
+    "remote_clients",
     "replication",
     "usage",
     "publisher",

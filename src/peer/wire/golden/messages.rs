@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::golden::{Golden, SampleNames, assert_all_variants};
+use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
 use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
@@ -173,6 +174,13 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         },
         Request::Handover { slots: slots(30) },
         Request::HandoverWithEvents { slots: slots(30), paused_at: WallMillis(420) },
+        Request::Clients(ClientRequest::List(vec!["id".into(), "1".into()])),
+        Request::Clients(ClientRequest::Kill(vec!["id".into(), "2".into()])),
+        Request::Clients(ClientRequest::Unblock(vec!["3".into()])),
+        Request::Clients(ClientRequest::Invalidate {
+            client: 424,
+            messages: vec![Some(vec!["key".into()]), None],
+        }),
         Request::Digests { slots: slots(40) },
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
@@ -285,6 +293,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Listeners(vec![367, 0]),
         Response::Names(names()),
         Response::Script(Some(Raw(b"return 1"))),
+        Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned() }),
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
