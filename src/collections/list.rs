@@ -94,12 +94,17 @@ impl<'b> ListMut<'b> {
     pub fn set(&mut self, position: usize, element: &[u8]) {
         let view = self.0.view();
         let location = view.locate(position);
-        let Some(old) = view.from(location).next().filter(|old| old.name != element) else {
+        let Some(old) = view.from(location).next() else {
             return;
         };
         let length = old.len;
         self.0.replace(location, length, &Layout::Text.item(element, &[]));
         self.0.grow();
+    }
+
+    /// Makes the list count as written, without changing it.
+    pub(crate) fn touch(&mut self) {
+        self.0.splice(0, 0, 0, &[]);
     }
 
     /// Removes the first or the last element, unless it has more than `longest` bytes.

@@ -68,7 +68,8 @@ impl Leaves<'_> {
             self.insert(location, &layout.item(name, payload));
             return true;
         };
-        if item.payload != payload {
+        // As in Redis, a field counts as written even if its value stays the same.
+        if layout == Layout::Pair || item.payload != payload {
             if item.payload.len() == payload.len() && layout != Layout::Ranked {
                 // Splice only the payload.
                 let at = location.at + item.len - payload.len();

@@ -12,6 +12,7 @@ use crate::command::number::{counted_keys, parse_count, parse_integer, parse_sig
 use crate::command::table::Id;
 use crate::command::table::spec::{CommandSpec, Flags};
 use crate::limits::REPLY_LIMIT_MIN;
+use crate::types::Kind;
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
 const OUT_OF_RANGE: CommandError = CommandError::Refused("ERR index out of range");
@@ -274,6 +275,9 @@ pub(super) fn trim(call: &mut Call<'_, '_>) -> CommandResult {
             list.remove(kept.end, length.saturating_sub(kept.end));
             list.remove(0, kept.start);
         })?;
+    } else if length > 0 {
+        // As in Redis, `WATCH` and key events notice a trim that removes nothing.
+        call.keyspace.change(key, Kind::List, &mut |blocks| ListMut::new(blocks).touch())?;
     }
     call.reply.ok();
     Ok(())

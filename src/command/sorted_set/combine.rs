@@ -199,8 +199,9 @@ fn combined(
             _ if at == 0 => all = operand.scores(weighted),
             SetOperation::Diff => all.retain(|member, _| operand.score(member).is_none()),
             SetOperation::Inter => all.retain(|member, score| {
-                let Some(other) = operand.score(member).map(weighted) else { return false };
-                *score = aggregate.join(*score, other);
+                let Some(other) = operand.score(member) else { return false };
+                // As in Redis, infinity times 0 stays NaN here, which makes a sum 0.
+                *score = aggregate.join(*score, other.mul_add(*weight, 0.0));
                 true
             }),
             SetOperation::Union => {

@@ -52,8 +52,8 @@ enum Operation {
 impl Field {
     fn parse(kind: &[u8], offset: &[u8], max_len: usize) -> Result<Self, CommandError> {
         let (is_signed, width) = match kind.split_first() {
-            Some((b'i' | b'I', width)) => (true, width),
-            Some((b'u' | b'U', width)) => (false, width),
+            Some((b'i', width)) => (true, width),
+            Some((b'u', width)) => (false, width),
             _ => return Err(NO_TYPE),
         };
         let width = parse_integer(width).ok().and_then(|width| u32::try_from(width).ok());
@@ -138,6 +138,7 @@ impl Operation {
         let old = field.get(value);
         // As in Redis, a write that fails with an overflow still extends the string.
         let padding = is_past_end.then_some(old);
+        let stored = |new: Option<i128>| new.filter(|new| *new != old).or(padding);
         match self {
             Self::Get => (None, Some(old)),
             Self::Set(number, overflow) => {
@@ -145,11 +146,11 @@ impl Operation {
                 let is_large = !field.is_signed && number < 0;
                 let number = if is_large { number.saturating_add(1 << 64) } else { number };
                 let new = field.fit(number, overflow);
-                (new.or(padding), new.map(|_| old))
+                (stored(new), new.map(|_| old))
             }
             Self::Add(by, overflow) => {
                 let new = field.fit(old.saturating_add(by), overflow);
-                (new.or(padding), new)
+                (stored(new), new)
             }
         }
     }

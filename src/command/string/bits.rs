@@ -29,11 +29,14 @@ pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let at = offset / 8;
     let mask = 0x80_u8 >> (offset % 8);
     let (old, expires_at) = match call.keyspace.peek_string(key)? {
-        Some(string) => (string.value.get(at).copied().unwrap_or(0), string.expires_at),
-        None => (0, None),
+        Some(string) => (string.value.get(at).copied(), string.expires_at),
+        None => (None, None),
     };
-    call.keyspace.overwrite(key, (at, &[old & !mask | bit & mask]), expires_at)?;
-    call.reply.integer(i64::from(old & mask != 0));
+    let new = old.unwrap_or(0) & !mask | bit & mask;
+    if old != Some(new) {
+        call.keyspace.overwrite(key, (at, &[new]), expires_at)?;
+    }
+    call.reply.integer(i64::from(old.unwrap_or(0) & mask != 0));
     Ok(())
 }
 

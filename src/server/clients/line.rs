@@ -62,7 +62,7 @@ impl Client {
         let subscribed = self.is_subscribed().then_some('P');
         let flags = [monitor, subscribed, multi, self.is_blocked().then_some('b')];
         let flags = flags.into_iter().chain(others).chain([self.is_no_evict().then_some('e')]);
-        let flags: String = flags.flatten().collect();
+        let flags: String = flags.chain([info.no_touch.then_some('T')]).flatten().collect();
         let text = String::from_utf8_lossy;
         format!(
             "id={id} addr={from} laddr={to} fd={descriptor} name={name} age={age} idle={idle} \

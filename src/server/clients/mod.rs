@@ -150,6 +150,8 @@ pub(super) struct ClientInfo {
     pub(super) proto: Proto,
     /// Its user, or `None` if it still has to log in.
     pub(super) user: Option<String>,
+    /// Whether it has sent `CLIENT NO-TOUCH ON`.
+    pub(super) no_touch: bool,
     pub(super) session: SessionSummary,
 }
 

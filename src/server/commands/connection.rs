@@ -270,6 +270,7 @@ fn reset(context: &mut CommandContext<'_>) {
     let user = context.session.authenticated.then(|| DEFAULT.to_owned());
     context.client.update_info(|shown| {
         shown.user = user;
+        shown.no_touch = false;
         shown.name = Vec::new();
         shown.db = Db::default();
         shown.proto = Proto::default();
@@ -370,7 +371,8 @@ fn set_client(
         (Id::ClientSetInfo, [field, value]) => set_info(field, value, context)?,
         (Id::ClientNoEvict, [switch]) => context.client.set_no_evict(on_or_off(switch)?),
         (Id::ClientNoTouch, [switch]) => {
-            on_or_off(switch)?;
+            let no_touch = on_or_off(switch)?;
+            context.client.update_info(|shown| shown.no_touch = no_touch);
         }
         (Id::ClientPause, [span, mode @ ..]) => {
             let (end, writes_only) = parse_pause(span, mode.first(), context.server.clock.now())?;
