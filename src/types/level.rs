@@ -43,6 +43,8 @@ pub(crate) enum Feature {
     ContinuousEvents,
     /// Requests about the clients of another node.
     ClientRequests,
+    /// Waits for a value of any type.
+    AbsenceWatches,
     /// `DUMP` payloads in the format of Redis.
     RedisDumps,
     /// Answers to Sentinel clients.
@@ -80,6 +82,7 @@ impl Feature {
             | Self::UseCounts
             | Self::ContinuousEvents
             | Self::ClientRequests
+            | Self::AbsenceWatches
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts

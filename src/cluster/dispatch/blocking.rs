@@ -1,7 +1,7 @@
 //! The coordinator's side of blocking commands.
 //!
-//! A blocking command first runs like any other. If it finds no data, it joins the wait queues at
-//! the primary of its keys (`observers::wait_queues`), and runs again when it is woken. A wake-up
+//! A blocking command first runs like any other. If it finds no data, it joins a group that waits
+//! at the primary of its keys (`observers::wait_groups`), and runs again when woken. A wake-up
 //! itself takes no item from the collection; only the repeated command does. So no item is taken
 //! for a client that has disconnected while waiting. If the primary moves or dies, the client has
 //! to join again but keeps its position, which depends on the command's arrival time.
@@ -10,44 +10,30 @@
 //! other, and waits at all their slots. A stream read does not stop at the first stream with
 //! entries, but merges all that fit in the reply.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::call::outcome::finish;
 use crate::cluster::call::owned_call::OwnedCall;
 use crate::cluster::call::plan::Port;
 use crate::cluster::call::{CommandCall, StartResult, null_reply};
 use crate::cluster::coordinator::watch::are_equal;
-use crate::cluster::observers::wait_queues::{WaitCondition, WaiterHandle, WakeReason};
+use crate::cluster::observers::wait_groups::{Awaited, Wakeup};
 use crate::command::table::parse::{keys, streams};
 use crate::command::{CommandSpec, Id, blocking};
-use crate::limits::{BLOCKED_MAX, BLOCKED_REMOTE_MAX};
-use crate::peer::ServerAnswer;
 use crate::peer::wire::legacy::outcome_of;
-use crate::peer::wire::message::{Request, Response, Ticket, WaitRequest};
+use crate::peer::wire::message::Ticket;
 use crate::peer::wire::operation::{OperationContext, OperationOutcome};
-use crate::peer::wire::raw::Args;
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
-use crate::runtime::tasks::BoxFuture;
-use crate::types::{BodyRef, Instant, Key, Kind, NodeId, Slot};
+use crate::runtime::tasks::{self, BoxFuture};
+use crate::types::{Instant, Key, Kind, Slot};
 
 use super::Dispatcher;
-
-/// How long a primary holds a peer's wait request before it answers that there is no data.
-const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause after a wake-up that found no data, or after a redirect to another primary.
-const RETRY_PAUSE: Duration = Duration::from_millis(2);
-/// The pause after `TRYAGAIN`, or when the primary is unknown or unreachable.
-const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);
-/// The pause before the next request to a primary that has too many waiters.
-const QUEUE_FULL_PAUSE: Duration = Duration::from_secs(1);
+use super::wait_request::{RETRY_PAUSE, UNAVAILABLE_PAUSE};
 
 /// The function that starts one attempt of a blocking command.
 type AttemptFn =
@@ -62,23 +48,6 @@ struct BlockingCommand {
     kind: Kind,
     ticket: Ticket,
     deadline: Option<Instant>,
-}
-
-/// The result of trying to join the wait queues at this node.
-enum JoinResult {
-    Queued(WaiterHandle),
-    /// There is no need to wait.
-    Ready(WakeReason),
-    /// Too many clients are waiting.
-    Full,
-}
-
-/// A guard that cancels a wait at a remote primary if it is dropped before the answer.
-struct RemoteWaitGuard<'b> {
-    blocked: &'b BlockingCommand,
-    node: NodeId,
-    slot: Slot,
-    has_answered: bool,
 }
 
 impl Dispatcher {
@@ -125,9 +94,7 @@ impl Dispatcher {
             }
         }
         call.order.reset_blocking();
-        let number = self.observers.waits.next_ticket_number();
-        let ticket =
-            Ticket { since: self.context.clock.wall(), node: self.context.options.me, number };
+        let ticket = self.next_ticket();
         let owned = OwnedCall::of(&call, context);
         let blocked = BlockingCommand {
             dispatcher: Arc::clone(self),
@@ -139,77 +106,6 @@ impl Dispatcher {
         };
         StartResult::Waiting(Box::pin(blocked.run(first)))
     }
-
-    /// Serves a peer's request to start or cancel the wait of one of its clients.
-    pub(in crate::cluster) fn serve_waiting(
-        self: &Arc<Self>,
-        request: &Request<'_>,
-    ) -> ServerAnswer {
-        let unsupported = ServerAnswer::Now(Response::Unsupported.encode());
-        let wait_request = match request {
-            Request::Await(wait_request) => wait_request,
-            Request::Leave(slot, ticket) => {
-                self.observers.waits.leave(*slot, *ticket);
-                return ServerAnswer::Now(Response::Present(true).encode());
-            }
-            _ => return unsupported,
-        };
-        let Some(kind) = Kind::numbered(wait_request.kind) else { return unsupported };
-        let keys: Vec<_> =
-            wait_request.keys.iter().copied().zip(wait_request.marks.iter().copied()).collect();
-        // Join before returning: the next request may cancel the wait.
-        let joined = self.join(wait_request.ticket, wait_request.slot, kind, &keys);
-        let dispatcher = Arc::clone(self);
-        let slot = wait_request.slot;
-        ServerAnswer::Later(Box::pin(async move {
-            dispatcher.wait(slot, joined, Some(LONG_POLL_TIMEOUT)).await
-        }))
-    }
-
-    /// Waits until there is data or this node is no longer the primary, and returns the response.
-    /// After `timeout` it answers that there is no data yet.
-    async fn wait(&self, slot: Slot, joined: JoinResult, timeout: Option<Duration>) -> Bytes {
-        let called = match joined {
-            JoinResult::Queued(mut waiting) => match timeout {
-                Some(time) => within(time, waiting.woken()).await,
-                None => Some(waiting.woken().await),
-            },
-            JoinResult::Ready(called) => Some(called),
-            JoinResult::Full => return Response::MemoryBusy.encode(),
-        };
-        let response = match called {
-            Some(WakeReason::DataReady) => Response::Present(true),
-            Some(WakeReason::NotPrimary) => Response::NotPrimary(self.roles.hint(slot)),
-            None => Response::Present(false),
-        };
-        response.encode()
-    }
-
-    /// Queues a waiter, unless one of the keys already has data that satisfies its *mark*, the
-    /// condition that the command waits for on that key.
-    fn join(&self, ticket: Ticket, slot: Slot, kind: Kind, keys: &[(&[u8], &[u8])]) -> JoinResult {
-        let limit =
-            if ticket.node == self.context.options.me { BLOCKED_MAX } else { BLOCKED_REMOTE_MAX };
-        let now = self.context.clock.wall();
-        let shard = self.context.store.lock(slot);
-        if !shard.header(slot).copy.is_primary() {
-            return JoinResult::Ready(WakeReason::NotPrimary);
-        }
-        let value_of = |key: &[u8]| {
-            let entry = shard.find(slot, key).filter(|entry| entry.is_live(now))?;
-            let BodyRef::Collection(kind, blocks) = entry.body() else { return None };
-            Some((kind, blocks))
-        };
-        if keys.iter().any(|(key, mark)| blocking::is_ready(kind, value_of(key), mark)) {
-            return JoinResult::Ready(WakeReason::DataReady);
-        }
-        let wanted = WaitCondition::new(slot, kind, keys.iter().copied());
-        // The shard is still locked, so no write can come between the check and the join.
-        self.observers
-            .waits
-            .join(ticket, wanted, limit)
-            .map_or(JoinResult::Full, JoinResult::Queued)
-    }
 }
 
 impl BlockingCommand {
@@ -219,12 +115,20 @@ impl BlockingCommand {
         if let Some(error) = self.resolve_last_ids().await {
             return error;
         }
+        let awaited = self.awaited();
+        let mut wakeup = None;
         let is_unblocked = || self.owned.order.is_unblock_requested();
         loop {
             let reply = match first.take() {
                 Some(reply) => reply.await,
-                None => self.attempt(has_waited).await,
+                None => match self.skipped_slots(&awaited, wakeup.as_ref()) {
+                    skipped if !skipped.is_empty() && skipped.len() == awaited.len() => {
+                        null_reply(self.owned.proto)
+                    }
+                    skipped => self.attempt(has_waited, &skipped).await,
+                },
             };
+            wakeup = None;
             let is_over = self.time_left().is_some_and(|left| left.is_zero()) || is_unblocked();
             if is_null(&reply) {
                 if is_over {
@@ -235,7 +139,7 @@ impl BlockingCommand {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 self.owned.order.set_blocked();
-                self.wait_for_data().await;
+                wakeup = self.wait_for_data(&awaited).await;
                 has_waited = true;
             } else if outcome_of(&reply) == OperationOutcome::NotExecuted && !is_over {
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;
@@ -291,8 +195,8 @@ impl BlockingCommand {
     }
 
     /// Runs the command once. If it `has_waited`, it skips keys that now have another type, unless
-    /// it is `XREADGROUP` or a list move.
-    async fn attempt(&self, has_waited: bool) -> Bytes {
+    /// it is `XREADGROUP` or a list move. It does not try the keys of the `skipped` slots.
+    async fn attempt(&self, has_waited: bool, skipped: &[Slot]) -> Bytes {
         let args = self.owned.command.borrowed_args();
         let row = self.owned.command.row;
         let proto = self.owned.proto;
@@ -305,6 +209,9 @@ impl BlockingCommand {
         let mut of_streams = Vec::new();
         let mut room = self.owned.reply_limit;
         for args in parts {
+            if keys(row, &args).any(|key| skipped.binary_search(&slot_of(key)).is_ok()) {
+                continue;
+            }
             let reply = self.reply_to(row, &args, room).await;
             // These errors are not skipped: a group consumer must learn that its stream is gone,
             // and a list move must learn that its destination is not a list.
@@ -336,122 +243,61 @@ impl BlockingCommand {
         }
     }
 
-    /// Waits until there may be data, the deadline passes, or the client is unblocked.
-    async fn wait_for_data(&self) {
+    /// Returns what the command waits for in each slot, in the order of the slots.
+    fn awaited(&self) -> Vec<Awaited> {
         let args = self.owned.command.borrowed_args();
         let row = self.owned.command.row;
         let args = blocking::without_repeated_options(row, &args);
         let sources = if blocking::may_split(row) { usize::MAX } else { 1 };
-        let mut of_slots: BTreeMap<Slot, Vec<(Key, Vec<u8>)>> = BTreeMap::new();
         let ids = streams(row, &args).map_or(&[][..], |(_, ids)| ids);
-        let mut seen = BTreeSet::new();
-        for (at, key) in keys(row, &args).take(sources).enumerate() {
-            // Each marker holds a copy of the group's name, which may be long.
-            if ids.get(at).is_some_and(|id| !seen.insert((key, *id))) {
-                continue;
-            }
-            let mark =
-                ids.get(at).map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
-            let key_at = (Key::new(self.owned.command.db, key), mark);
-            of_slots.entry(slot_of(key)).or_default().push(key_at);
+        let names = keys(row, &args).take(sources).enumerate();
+        let mut names: Vec<_> = names.map(|(at, key)| (slot_of(key), key, ids.get(at))).collect();
+        names.sort_unstable();
+        // Each marker holds a copy of the group's name, which may be long.
+        names.dedup();
+        let of_slots = names.chunk_by(|one, other| one.0 == other.0).map(|names| {
+            let keys = names.iter().map(|(_, key, id)| {
+                let mark = id.map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
+                (Key::new(self.owned.command.db, key), mark)
+            });
+            Awaited { slot: names[0].0, kind: self.kind, keys: keys.collect() }
+        });
+        of_slots.collect()
+    }
+
+    /// Returns the slots that an attempt can skip, in order.
+    fn skipped_slots(&self, awaited: &[Awaited], wakeup: Option<&Wakeup>) -> Vec<Slot> {
+        // A stream exists even without new entries.
+        if awaited.len() < 2 || self.kind == Kind::Stream {
+            return Vec::new();
         }
-        let mut places: FuturesUnordered<_> =
-            of_slots.into_iter().map(|(slot, keys)| self.wait_at_primary(slot, keys)).collect();
-        let called = async {
+        let mut slots = self.dispatcher.observers.blocked.absent_slots(awaited);
+        // The options of `BLMPOP` and `BZMPOP` are checked by running them on their first key.
+        let command = &self.owned.command;
+        let checked =
+            command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
+        let tried = [wakeup.map(|wakeup| wakeup.slot), checked.map(|key| slot_of(key))];
+        slots.retain(|slot| !tried.contains(&Some(*slot)));
+        slots
+    }
+
+    /// Waits until there may be data, the deadline passes, or the client is unblocked.
+    async fn wait_for_data(&self, awaited: &[Awaited]) -> Option<Wakeup> {
+        let (mut membership, created) =
+            self.dispatcher.observers.blocked.join(self.ticket, awaited);
+        for group in created {
+            tasks::spawn("wait for keys", Arc::clone(&self.dispatcher).represent(group));
+        }
+        let woken = async {
             tokio::select! {
                 biased;
-                () = self.owned.order.until_unblock_requested() => {}
-                _ = places.next() => {}
+                () = self.owned.order.until_unblock_requested() => None,
+                wakeup = &mut membership.wakeup => wakeup.ok(),
             }
         };
         match self.time_left() {
-            Some(left) => {
-                let _its_time_may_be_over = within(left, called).await;
-            }
-            None => called.await,
-        }
-    }
-
-    /// Waits at the primary of a slot until one of the keys has data.
-    async fn wait_at_primary(&self, slot: Slot, keys: Vec<(Key, Vec<u8>)>) {
-        let keys: Vec<(&[u8], &[u8])> =
-            keys.iter().map(|(key, mark)| (key.stored(), &mark[..])).collect();
-        loop {
-            let Some(node) =
-                self.dispatcher.roles.route_to_primary(&self.dispatcher.context.view(), slot).node
-            else {
-                tokio::time::sleep(UNAVAILABLE_PAUSE).await;
-                continue;
-            };
-            let answer = if node == self.dispatcher.context.options.me {
-                self.dispatcher
-                    .wait(slot, self.dispatcher.join(self.ticket, slot, self.kind, &keys), None)
-                    .await
-            } else {
-                self.wait_remotely(node, slot, &keys).await
-            };
-            let pause = match Response::decode(&answer) {
-                Some(Response::Present(true)) => return,
-                Some(Response::Present(false)) => continue,
-                Some(Response::NotPrimary(Some(hint))) if hint.node != node => {
-                    self.dispatcher.roles.hints().set(slot, hint.node, hint.term);
-                    RETRY_PAUSE
-                }
-                Some(Response::MemoryBusy) => QUEUE_FULL_PAUSE,
-                _ => {
-                    self.dispatcher.roles.hints().clear_if(slot, node);
-                    UNAVAILABLE_PAUSE
-                }
-            };
-            tokio::time::sleep(pause).await;
-        }
-    }
-
-    /// Asks another node to answer when there is data. Returns no bytes if the call fails, or if
-    /// after a change of the view this node routes the slot to a node other than `node`.
-    async fn wait_remotely(&self, node: NodeId, slot: Slot, keys: &[(&[u8], &[u8])]) -> Bytes {
-        let dispatcher = &self.dispatcher;
-        let options = &self.dispatcher.context.options;
-        let mut views = dispatcher.roles.view_changes();
-        let (keys, marks) = keys.iter().copied().unzip();
-        let ticket = self.ticket;
-        let kind = self.kind.number();
-        let keys = Args::Own(keys);
-        let marks = Args::Own(marks);
-        let request = Request::Await(WaitRequest { ticket, slot, kind, keys, marks }).encode();
-        let answers = dispatcher.links.answers_of(node);
-        let mut afar = RemoteWaitGuard { blocked: self, node, slot, has_answered: false };
-        let mut call =
-            dispatcher.calls.peers.call(node, request, LONG_POLL_TIMEOUT + options.call_timeout);
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut call => {
-                    afar.has_answered = true;
-                    dispatcher.calls.note_call(node, answers, &answer);
-                    return answer.unwrap_or_default();
-                }
-                _ = views.changed() => {
-                    if dispatcher.roles.route_to_primary(&dispatcher.context.view(), slot).node != Some(node) {
-                        return Bytes::new();
-                    }
-                }
-            }
-        }
-    }
-}
-
-impl Drop for RemoteWaitGuard<'_> {
-    fn drop(&mut self) {
-        if !self.has_answered {
-            let BlockingCommand { dispatcher, ticket, .. } = self.blocked;
-            let request = Request::Leave(self.slot, *ticket).encode();
-            // Starting the call sends the request. The answer is not needed.
-            drop(dispatcher.calls.peers.call(
-                self.node,
-                request,
-                dispatcher.context.options.call_timeout,
-            ));
+            Some(left) => within(left, woken).await.flatten(),
+            None => woken.await,
         }
     }
 }

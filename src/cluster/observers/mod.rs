@@ -3,6 +3,7 @@
 //! - `event_log`: keyspace events, until the nodes have collected them.
 //! - `event_handover`: the expiry events of a slot that changes its primary.
 //! - `wait_queues`: the clients that are blocked on a key.
+//! - `wait_groups`: this node's own blocked clients, grouped by what they wait for.
 //! - `field_expiry`: the deadlines of hash fields.
 //! - `removals`: the counts of expired and evicted entries.
 
@@ -10,6 +11,7 @@ pub(super) mod event_handover;
 pub(super) mod event_log;
 pub(super) mod field_expiry;
 mod removals;
+pub(super) mod wait_groups;
 pub(super) mod wait_queues;
 
 use std::sync::{Arc, OnceLock};
@@ -23,6 +25,7 @@ use event_handover::ExpiryPauses;
 use event_log::EventLog;
 use field_expiry::FieldExpiryIndex;
 use removals::RemovalCounts;
+use wait_groups::WaitGroups;
 use wait_queues::WaitQueues;
 
 /// A function that receives the arguments of a command, and the time for which it ran.
@@ -38,6 +41,8 @@ pub(super) struct Observers {
     pub(super) expiry_pauses: ExpiryPauses,
     /// The clients that are blocked on keys of which this node is the primary.
     pub(super) waits: Arc<WaitQueues>,
+    /// The blocked clients of this node.
+    pub(super) blocked: WaitGroups,
     /// The keys of type hash that have fields with an expiry time.
     pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
@@ -55,6 +60,7 @@ impl Observers {
             events: EventLog::new(context.options.generation, context.clock.now()),
             expiry_pauses: ExpiryPauses::default(),
             waits: WaitQueues::new(Arc::clone(&context.clock)),
+            blocked: WaitGroups::default(),
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
             channels: Arc::default(),

@@ -10,6 +10,9 @@
 //! non-blocking pop waits, so that it does not take the waiter's item. It waits in the slot's queue
 //! for key locks. At cluster level 1 it does not wait.
 //!
+//! A coordinator queues only the first of its clients that wait for the same keys (see
+//! `wait_groups`), and queues the next one during the turn of the first.
+//!
 //! Stream readers without a consumer group do not consume entries, so they are woken together. The
 //! consumers of a group are woken one at a time. When this node loses a primary role, it wakes all
 //! waiters of that slot, and they move to the next primary.
@@ -51,7 +54,7 @@ type WaiterId = (Slot, Ticket);
 #[derive(Debug)]
 pub(in crate::cluster) struct WaitCondition {
     slot: Slot,
-    kind: Kind,
+    kind: Option<Kind>,
     queues: Vec<QueueName>,
 }
 
@@ -60,10 +63,17 @@ pub(in crate::cluster) struct WaitCondition {
 struct QueueName {
     /// The stored key: the number of the database, then the name.
     key: Arc<[u8]>,
-    /// The type that its waiters need.
-    kind: Kind,
+    /// The type that its waiters need; `None` if any change wakes them.
+    kind: Option<Kind>,
     /// The consumer group of its waiters; empty if there is none.
     group: Arc<[u8]>,
+}
+
+impl QueueName {
+    /// Returns whether the waiters consume the data, and so are woken one at a time.
+    fn takes_turns(&self) -> bool {
+        self.kind.is_some_and(|kind| kind != Kind::Stream || !self.group.is_empty())
+    }
 }
 
 impl WaitCondition {
@@ -72,7 +82,7 @@ impl WaitCondition {
     /// id after which entries are awaited.
     pub(in crate::cluster) fn new<'k>(
         slot: Slot,
-        kind: Kind,
+        kind: Option<Kind>,
         keys: impl Iterator<Item = (&'k [u8], &'k [u8])>,
     ) -> Self {
         let name = |(key, mark)| QueueName {
@@ -154,12 +164,15 @@ impl WaitQueues {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Queues a waiter. Call this under the slot's shard lock, when none of the keys has data.
-    /// Returns `None` if the same coordinator already has `limit` other waiters.
+    /// Queues a waiter. Call this under the slot's shard lock. `has_data` says for each key whether
+    /// it has data for the waiter already. If so, it is woken as soon as no other has its turn.
+    /// Returns `None` if the same coordinator already has `limit` other waiters, and there is no
+    /// data.
     pub(in crate::cluster) fn join(
         self: &Arc<Self>,
         ticket: Ticket,
         wanted: WaitCondition,
+        has_data: &[bool],
         limit: usize,
     ) -> Option<WaiterHandle> {
         let mut queues = lock(&self.queues);
@@ -169,20 +182,27 @@ impl WaitQueues {
             earlier.queues.iter().for_each(|name| queues.remove_if_empty(name));
         }
         let of_node = queues.per_node.entry(ticket.node).or_default();
-        if *of_node >= limit {
+        if *of_node >= limit && !has_data.contains(&true) {
             return None;
         }
         *of_node += 1;
         let (sender, call) = oneshot::channel();
-        for name in &wanted.queues {
+        let mut ready = Vec::new();
+        for (name, has_data) in wanted.queues.iter().zip(has_data) {
             let queue = queues.by_name.entry(name.clone()).or_default();
             queue.waiting.insert(ticket);
-            if queue.woken.take_if(|turn| turn.ticket == ticket).is_some() {
-                // The waiter was woken, but found no data.
-                queue.has_data = false;
-            }
+            queue.woken.take_if(|turn| turn.ticket == ticket);
+            queue.has_data = *has_data;
+            ready.extend(has_data.then(|| name.clone()));
         }
         queues.waiters.insert(place, (wanted, sender));
+        for name in ready {
+            if name.takes_turns() {
+                queues.wake_next(&name, self.clock.now());
+            } else {
+                queues.wake(place, WakeReason::DataReady);
+            }
+        }
         self.update_count(&queues);
         drop(queues);
         Some(WaiterHandle { waits: Arc::clone(self), id: place, wakeup: call, is_woken: false })
@@ -198,8 +218,7 @@ impl WaitQueues {
     ) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
-        let [kind, ..] = Kind::ALL;
-        let first = QueueName { key: key.into(), kind, group: Arc::default() };
+        let first = QueueName { key: key.into(), kind: None, group: Arc::default() };
         let about = queues.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
         let mut names: SmallVec<[QueueName; 1]> = SmallVec::new();
         let mut orphaned: SmallVec<[Ticket; 1]> = SmallVec::new();
@@ -207,7 +226,8 @@ impl WaitQueues {
             if is_taken {
                 queue.woken = None;
             }
-            queue.has_data = current == Some(name.kind) && !Rule::WakeBlocked.is_broken();
+            queue.has_data =
+                (name.kind.is_none() || current == name.kind) && !Rule::WakeBlocked.is_broken();
             if !name.group.is_empty() && !queue.has_data {
                 // All waiters of this queue must learn that their group is gone.
                 orphaned.extend(queue.waiting.iter().copied());
@@ -253,7 +273,8 @@ impl WaitQueues {
             return;
         }
         let mut queues = lock(&self.queues);
-        let readers = queues.waiters.iter().filter(|(_, (wanted, _))| wanted.kind == Kind::Stream);
+        let readers =
+            queues.waiters.iter().filter(|(_, (wanted, _))| wanted.kind == Some(Kind::Stream));
         for place in readers.map(|(place, _)| *place).collect::<Vec<_>>() {
             queues.wake(place, WakeReason::DataReady);
         }
@@ -314,8 +335,7 @@ impl Queues {
     /// Returns the turn of a woken waiter at a stored key, if the key has data of the type that the
     /// waiter needs.
     fn turn_at(&mut self, key: &[u8]) -> Option<&mut Turn> {
-        let [kind, ..] = Kind::ALL;
-        let first = QueueName { key: key.into(), kind, group: Arc::default() };
+        let first = QueueName { key: key.into(), kind: None, group: Arc::default() };
         let about = self.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
         about.filter(|(_, queue)| queue.has_data).find_map(|(_, queue)| queue.woken.as_mut())
     }
@@ -345,12 +365,11 @@ impl Queues {
     /// Wakes all waiters if they only read and do not consume the data.
     fn wake_next(&mut self, name: &QueueName, now: Instant) {
         let slot = slot_of(name.key.get(1..).unwrap_or_default());
-        let takes_turns = name.kind != Kind::Stream || !name.group.is_empty();
         let is_due = |queue: &&Queue| queue.has_data && queue.woken.is_none();
         while let Some(queue) = self.by_name.get(name).filter(is_due)
             && let Some(ticket) = queue.waiting.first().copied()
         {
-            if self.wake((slot, ticket), WakeReason::DataReady) && takes_turns {
+            if self.wake((slot, ticket), WakeReason::DataReady) && name.takes_turns() {
                 let queue = self.by_name.entry(name.clone()).or_default();
                 queue.woken = Some(Turn { ticket, end: None });
                 queue.has_data = true;
@@ -427,9 +446,10 @@ mod tests {
         keys: &[Vec<u8>],
         mark: &[u8],
     ) -> WaiterHandle {
+        let has_data = vec![false; keys.len()];
         let keys = keys.iter().map(|key| (&key[..], mark));
-        let wanted = WaitCondition::new(slot_of(b"x"), kind, keys);
-        waits.join(ticket(since), wanted, 9).expect("there is room")
+        let wanted = WaitCondition::new(slot_of(b"x"), Some(kind), keys);
+        waits.join(ticket(since), wanted, &has_data, 9).expect("there is room")
     }
 
     fn is_woken(waiting: &mut WaiterHandle) -> bool {
@@ -476,6 +496,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_waiter_that_joins_during_a_turn_gets_its_place() {
+        let waits = waits();
+        let [mut first, mut third] = [1, 3].map(|at| join(&waits, at, &["a"]));
+        let key = stored("a");
+        waits.key_changed(&key, LIST, false);
+        let wanted = WaitCondition::new(slot_of(b"x"), LIST, [(&key[..], &b""[..])].into_iter());
+        let mut second = waits.join(ticket(2), wanted, &[true], 9).unwrap();
+        assert!(is_woken(&mut first) && !is_woken(&mut second));
+        waits.key_changed(&key, LIST, true);
+        assert!(is_woken(&mut second) && !is_woken(&mut third));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_dropped_waiter_is_skipped() {
         let waits = waits();
         let first = join(&waits, 1, &["a"]);
@@ -495,8 +528,8 @@ mod tests {
         let join = |key: &str| {
             let slot = slot_of(key.as_bytes());
             let key = [b"\0", key.as_bytes()].concat();
-            let wanted = WaitCondition::new(slot, Kind::List, [(&key[..], &b""[..])].into_iter());
-            waits.join(ticket(1), wanted, 9).expect("there is room")
+            let wanted = WaitCondition::new(slot, LIST, [(&key[..], &b""[..])].into_iter());
+            waits.join(ticket(1), wanted, &[false], 9).expect("there is room")
         };
         let mut one = join("a");
         let mut other = join("b");

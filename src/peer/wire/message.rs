@@ -368,7 +368,8 @@ pub struct WaitRequest<'a> {
     pub ticket: Ticket,
     /// The slot of the keys.
     pub slot: Slot,
-    /// The value type that the command consumes, as its `Kind::number`.
+    /// The value type that the command consumes, as its `Kind::number`. From cluster level 3, 0
+    /// waits for a value of any type, and consumes nothing.
     pub kind: u8,
     /// The stored keys.
     #[serde(borrow)]

@@ -1,0 +1,150 @@
+//! The task that represents a group of blocked clients at the primary of their keys.
+//!
+//! It waits under the ticket of the oldest client, and does not tell the primary when that client
+//! leaves. If it is then woken, another node may have an older client than the group's. So it
+//! *passes*: it joins the queue under the right ticket, and gives up the turn.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join;
+use tokio::sync::oneshot;
+
+use crate::cluster::call::ReplyOptions;
+use crate::cluster::call::plan::Port;
+use crate::cluster::observers::wait_groups::{Awaited, WaitGroup, Wakeup};
+use crate::command::{Id, blocking};
+use crate::peer::wire::message::Ticket;
+use crate::resp::Proto;
+use crate::types::Kind;
+use crate::types::level::Feature;
+
+use super::Dispatcher;
+use super::wait_request::{QueuePlace, WaitResult};
+
+/// The most clients that may have left the front of a group since its last turn, for the group to
+/// pass. Where clients come and go all the time, every node would pass again and again.
+const DEPARTURES_MAX: u64 = 8;
+
+/// A turn that the group has received, and the clients that get it. None do if the group passes.
+struct Turn {
+    place: Option<QueuePlace>,
+    clients: Vec<oneshot::Sender<Wakeup>>,
+}
+
+impl Dispatcher {
+    /// Wakes the clients of a group when their keys have data, until no client is left.
+    pub(super) async fn represent(self: Arc<Self>, group: Arc<WaitGroup>) {
+        tokio::select! {
+            biased;
+            () = self.watch_absence(&group) => {}
+            () = self.wake_clients(&group) => {}
+        }
+    }
+
+    async fn wake_clients(self: &Arc<Self>, group: &WaitGroup) {
+        let awaited = &group.awaited;
+        let only_read = awaited.kind == Kind::Stream
+            && awaited.keys.iter().all(|(_, mark)| blocking::group_of(mark).is_empty());
+        let at_once = if only_read { usize::MAX } else { 1 };
+        let mut turn = None;
+        let mut departures_at_turn = 0;
+        while let Some(ticket) = self.observers.blocked.first_or_remove(group) {
+            // The next client joins the queue before the turn is used, so that it keeps its place.
+            let grant = async { Turn::grant(turn.take(), awaited) };
+            let (Some(place), ()) = join(self.wait_for_turn(group, ticket), grant).await else {
+                continue;
+            };
+            let has_churn = group.departures() - departures_at_turn > DEPARTURES_MAX;
+            let mut clients = Vec::new();
+            if only_read || has_churn || group.first() <= Some(ticket) {
+                departures_at_turn = group.departures();
+                clients.extend(std::iter::from_fn(|| group.take_first()).take(at_once));
+            }
+            turn = Some(Turn { place: Some(place), clients });
+        }
+        Turn::grant(turn, awaited);
+    }
+
+    /// Waits once under `ticket`. Gives up if the group becomes empty, or gets an older client.
+    async fn wait_for_turn(
+        self: &Arc<Self>,
+        group: &WaitGroup,
+        ticket: Ticket,
+    ) -> Option<QueuePlace> {
+        let outdated = async {
+            while group.first() >= Some(ticket) {
+                group.changed.notified().await;
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = self.wait_at_primary(&group.awaited, Some(group.awaited.kind), ticket) => result,
+            () = outdated => return None,
+        };
+        match result {
+            WaitResult::Woken(place) => return Some(place),
+            WaitResult::TimedOut => {}
+            WaitResult::Failed(pause) => tokio::time::sleep(pause).await,
+        }
+        None
+    }
+
+    /// Keeps track of whether the group's keys are absent, so that commands on several slots can
+    /// skip them. A place in the queue does not show that: others may be having their turns.
+    async fn watch_absence(self: &Arc<Self>, group: &WaitGroup) {
+        loop {
+            group.absence_wanted.notified().await;
+            if Feature::AbsenceWatches.is_at(self.context.level()) {
+                Box::pin(self.wait_for_creation(group)).await;
+                group.set_absent(false);
+            }
+        }
+    }
+
+    /// Marks the group's keys as absent if they are, and waits until one may exist.
+    async fn wait_for_creation(self: &Arc<Self>, group: &WaitGroup) {
+        let Awaited { slot, keys, .. } = &group.awaited;
+        let Some((first, _)) = keys.first() else { return };
+        let ticket = self.next_ticket();
+        let created = async {
+            while matches!(
+                self.wait_at_primary(&group.awaited, None, ticket).await,
+                WaitResult::TimedOut
+            ) {}
+        };
+        let checked = async {
+            let names = keys.iter().map(|(key, _)| Bytes::copy_from_slice(key.name()));
+            let args: Vec<Bytes> = std::iter::once("exists".into()).chain(names).collect();
+            let options = ReplyOptions { proto: Proto::Resp2, port: Port::Client, reply_limit: 0 };
+            let reply =
+                self.coordinator.run_at(Id::Exists, *slot, first.db(), &args, options).await;
+            if reply == ":0\r\n" {
+                group.set_absent(true);
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = created => {}
+            () = checked => {}
+        }
+    }
+
+    /// Returns the ticket for a wait that begins now.
+    pub(super) fn next_ticket(&self) -> Ticket {
+        let number = self.observers.waits.next_ticket_number();
+        Ticket { since: self.context.clock.wall(), node: self.context.options.me, number }
+    }
+}
+
+impl Turn {
+    /// Wakes the clients. The turn ends when they have run their commands, or have gone.
+    fn grant(turn: Option<Self>, awaited: &Awaited) {
+        let Some(Self { mut place, clients }) = turn else { return };
+        for client in clients {
+            drop(client.send(Wakeup { slot: awaited.slot, _turn: Box::new(place.take()) }));
+        }
+    }
+}
