@@ -481,3 +481,27 @@ fn many_elements_are_removed_at_once() {
     assert!(left.iter().copied().eq((0..5_000).step_by(2)));
     assert!(blocks.check(&[]) > 0);
 }
+
+#[test]
+fn a_scan_returns_each_member_once_while_members_are_removed() {
+    for (count, kept_every) in [(3_000_u32, 2), (3_000, 9), (200, 50)] {
+        let mut blocks = OwnBlocks::default();
+        let mut set = SortedMut::new(&mut blocks, SEED);
+        for member in 0..count {
+            set.put(&member.to_be_bytes(), 1.0);
+        }
+        let (mut cursor, mut seen) = (0, 0);
+        while cursor != 0 || seen == 0 {
+            let page = set.view().scan(cursor, 10);
+            cursor = page.cursor;
+            let names: Vec<_> = page.items.iter().map(|(name, _)| name.to_vec()).collect();
+            for name in names {
+                seen += 1;
+                if seen % kept_every != 0 {
+                    set.remove(&name);
+                }
+            }
+        }
+        assert_eq!(seen, count);
+    }
+}

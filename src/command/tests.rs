@@ -334,7 +334,7 @@ fn commands_take_several_keys() {
 fn a_key_that_expired_is_absent_to_every_command() {
     let mut memory = Memory::at(1000);
     memory.script("psetex k 100 v => +OK");
-    memory.now = WallMillis(1100);
+    memory.now = WallMillis(1_101);
     memory.script(
         "get k => $-1
          exists k => :0

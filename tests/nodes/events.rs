@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
-use crate::support::{Cluster, wait_for};
+use crate::support::{Cluster, pause, wait_for};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -13,12 +13,7 @@ fn words(line: &str) -> Vec<&str> {
 /// Returns a tracking client and the connection that receives its invalidations. Waits until their
 /// node receives the key events of all nodes.
 fn tracking_clients(cluster: &Cluster, node: usize, options: &str) -> (Client, Client) {
-    let mut reader = cluster.client(node);
-    let mut listener = cluster.client(node);
-    let id = listener.run(&words("CLIENT ID")).int().expect("`CLIENT ID` returns an integer");
-    listener.run(&words("SUBSCRIBE __redis__:invalidate"));
-    let switch = format!("CLIENT TRACKING ON REDIRECT {id}{options}");
-    assert_eq!(reader.run(&words(&switch)), ok());
+    let (mut reader, mut listener) = new_tracker(cluster, [node; 2], options);
     let mut unheard: Vec<String> = (0..64).map(|number| format!("first{number}")).collect();
     wait_for("invalidations arrive from all nodes", || {
         for name in &unheard {
@@ -132,7 +127,7 @@ fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
 }
 
 #[test]
-fn all_keys_are_invalidated_when_a_node_dies() {
+fn the_death_of_a_node_names_the_tracked_keys_and_closes_broadcasts() {
     let mut cluster = Cluster::started(3, &[]);
     let (mut reader, mut listener) = tracking_clients(&cluster, 0, "");
     let mut writer = cluster.client(1);
@@ -143,8 +138,109 @@ fn all_keys_are_invalidated_when_a_node_dies() {
     }
     writer.run(&["SET", "0", "new"]);
     expect_invalidation(&mut listener, Some("0"));
+    reader.run(&["GET", "unchanged"]);
+    let (mut broadcast, _) = tracking_clients(&cluster, 0, " BCAST");
     cluster.nodes[2].kill();
+    expect_invalidation(&mut listener, Some("unchanged"));
+    assert_eq!(broadcast.rest(), "");
+}
+
+/// Returns a tracking client and the recipient of its invalidations, at these two nodes.
+fn new_tracker(cluster: &Cluster, nodes: [usize; 2], options: &str) -> (Client, Client) {
+    let [mut reader, mut listener] = nodes.map(|node| cluster.client(node));
+    let id = listener.run(&words("CLIENT ID")).int().expect("`CLIENT ID` returns an integer");
+    listener.run(&words("SUBSCRIBE __redis__:invalidate"));
+    assert_eq!(reader.run(&words(&format!("CLIENT TRACKING ON REDIRECT {id}{options}"))), ok());
+    (reader, listener)
+}
+
+#[test]
+fn planned_changes_invalidate_nothing_and_lose_no_expiry() {
+    let mut cluster = Cluster::started(3, &["client.notify_keyspace_events=Ex"]);
+    let (mut reader, mut invalidations) = new_tracker(&cluster, [0, 0], "");
+    reader.run(&["GET", "unchanged"]);
+    let (mut writer, mut listener) = (cluster.client(0), cluster.client(0));
+    listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
+    let mut unheard = BTreeSet::new();
+    std::thread::scope(|scope| {
+        let changes = scope.spawn(|| {
+            cluster.add(&[]);
+            cluster.wait_settled(4);
+            assert_eq!(cluster.nodes[2].terminate(), Some(0));
+            cluster.nodes[2].start();
+            cluster.wait_settled(4);
+        });
+        while !changes.is_finished() {
+            for _ in 0..10 {
+                let name = unheard.len().to_string();
+                assert_eq!(writer.run(&["SET", &name, "v", "PX", "200"]), ok());
+                unheard.insert(name);
+            }
+            pause();
+        }
+    });
+    assert_eq!(received_messages(&mut invalidations), []);
+    while !unheard.is_empty() {
+        let Ok(Reply::Array(Some(parts))) = listener.receive() else { panic!("lost {unheard:?}") };
+        unheard.remove(&parts[2].text().unwrap());
+    }
+}
+
+#[test]
+fn a_flush_tells_a_client_that_has_read_nothing() {
+    let cluster = Cluster::started(2, &[]);
+    let (_reader, mut listener) = new_tracker(&cluster, [0, 0], "");
+    for _ in 0..2 {
+        assert_eq!(cluster.client(1).run(&["FLUSHALL"]), ok());
+        assert_eq!(listener.receive().unwrap(), invalidation(NIL));
+    }
+}
+
+#[test]
+fn noloop_covers_scripts_and_writes_to_several_slots() {
+    let cluster = Cluster::started(1, &[]);
+    let (mut reader, mut listener) = new_tracker(&cluster, [0, 0], " BCAST NOLOOP");
+    let script = "for _, key in ipairs(KEYS) do redis.call('incr', key) end return 1";
+    assert_eq!(reader.run(&["EVAL", script, "1", "a"]), Reply::Int(1));
+    assert_eq!(reader.run(&["EVAL", script, "2", "a", "b"]), Reply::Int(1));
+    assert_eq!(reader.run(&words("RENAME a b")), ok());
+    cluster.client(0).run(&["EVAL", script, "1", "other"]);
+    let only_other = invalidation(Reply::Array(Some(vec![bulk("other")])));
+    assert_eq!(listener.receive().unwrap(), only_other);
+}
+
+#[test]
+fn invalidations_reach_a_client_of_another_node() {
+    let cluster = Cluster::started(2, &[]);
+    let (mut reader, mut listener) = new_tracker(&cluster, [0, 1], "");
+    track_key(&mut cluster.client(1), &mut reader, &mut listener, "key", "v");
+    reader.run(&["FLUSHALL"]);
     expect_invalidation(&mut listener, None);
+    assert!(reader.run(&words("CLIENT TRACKING ON REDIRECT 1")).is_error());
+}
+
+#[test]
+fn an_expired_field_is_reported_whatever_removes_it() {
+    let cluster = Cluster::started(1, &["client.notify_keyspace_events=Kgh"]);
+    let (mut writer, _reads_the_log) = new_tracker(&cluster, [0, 0], "");
+    let mut listener = cluster.client(0);
+    listener.run(&words("SUBSCRIBE __keyspace@0__:h"));
+    writer.run(&words("HSET h a 1 b 1 c 1 d 1"));
+    listener.receive().unwrap();
+    for (field, command, events) in [
+        ("a", "PING", "hexpire hexpired"),
+        ("b", "HSET h d 2", "hexpire hexpired hset"),
+        ("c", "EVAL redis.call('hset','h','d',3) 1 h", "hexpire hexpired hset"),
+        ("d", "PING", "hexpire hexpired del"),
+    ] {
+        writer.run(&["HPEXPIRE", "h", "1", "FIELDS", "1", field]);
+        wait_for("it expires", || (writer.run(&["HGET", "h", field]) == NIL).then_some(()));
+        writer.run(&words(command));
+        for event in words(events) {
+            let Ok(Reply::Array(Some(parts))) = listener.receive() else { panic!("no {event}") };
+            assert_eq!(parts[2], bulk(event), "{field}");
+        }
+    }
 }
 
 #[test]

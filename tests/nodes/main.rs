@@ -43,3 +43,4 @@ mod tls;
 mod transactions;
 mod usage;
 mod users;
+mod workers;

@@ -276,7 +276,7 @@ fn run(store: &Store, of: Slot, model: &mut Model, step: &Step) {
             });
             for key in gone {
                 let record = model.records.values_mut().find(|r| r.key.stored() == key).unwrap();
-                assert!(record.expires_at.is_some_and(|at| at <= WallMillis(*now)));
+                assert!(record.expires_at.is_some_and(|at| at < WallMillis(*now)));
                 if *leaves {
                     *record = tombstone(&record.key, record.version);
                 } else {
@@ -475,11 +475,11 @@ fn get_returns_only_live_values() {
     let mut shard = store.lock(of);
     shard.put(of, value(&live, version(1), Some(100)).as_ref());
     shard.put(of, tombstone(&dead, version(1)).as_ref());
-    assert_eq!(shard.read(of, &live, WallMillis(99)).unwrap().version(), version(1));
-    assert!(shard.read(of, &live, WallMillis(100)).is_none());
+    assert_eq!(shard.read(of, &live, WallMillis(100)).unwrap().version(), version(1));
+    assert!(shard.read(of, &live, WallMillis(101)).is_none());
     assert!(shard.read(of, &dead, WallMillis(0)).is_none());
     assert!(shard.find(of, dead.stored()).unwrap().is_tombstone());
-    assert!(!shard.find(of, live.stored()).unwrap().is_live(WallMillis(100)));
+    assert!(!shard.find(of, live.stored()).unwrap().is_live(WallMillis(101)));
     assert!(shard.read(of, &key(0, "absent"), WallMillis(0)).is_none());
 }
 

@@ -57,6 +57,22 @@ fn compare(pair: &Pair, scenario: &str) {
 }
 
 #[test]
+fn writes_that_change_nothing_abort_the_same_transactions() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    for (setup, writes) in [
+        ("hset #k a 1", "hset #k a 1,hincrby #k a 0,hsetnx #k a 1,hdel #k b"),
+        ("rpush #k a", "lset #k 0 a,ltrim #k 0 -1,lrem #k 0 b"),
+        ("set #k 1", "setbit #k 0 0,setbit #k 9 0,bitfield #k incrby u8 0 0,bitfield #k get I8 0"),
+        ("zadd #k inf a", "zadd #k inf a,zinter 2 #k #k weights 1 0 withscores"),
+    ] {
+        for write in writes.split(',') {
+            let watched = format!("a: del #k; a: {setup}; a: watch #k");
+            compare(&pair, &format!("{watched}; b: {write}; a: multi; a: type #k; a: exec"));
+        }
+    }
+}
+
+#[test]
 fn a_watched_key_that_stays_missing_has_not_changed() {
     let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
     for change in [

@@ -76,7 +76,7 @@ fn a_hash_whose_fields_have_all_expired_restores_as_a_missing_key() {
     let mut body = vec![dialect.hash_type()];
     dialect.put_hash_head(&mut body);
     put_length(&mut body, 1);
-    dialect.put_field(&mut body, b"a", b"1", Some(NOW));
+    dialect.put_field(&mut body, b"a", b"1", Some(WallMillis(NOW.0 - 1)));
     seal_payload(&mut body, dialect.version());
     let mut entries = OwnedEntries::new();
     run(&mut entries, &[b"set", b"k", b"old"]);
