@@ -64,6 +64,12 @@ pub trait Keyspace {
         false
     }
 
+    /// Returns whether a key is known to have had no write that `WATCH` counts between the versions
+    /// `before` and `after`.
+    fn stayed_unchanged(&self, name: &[u8], before: Version, after: Version) -> bool {
+        self.stayed_missing(name, before, after)
+    }
+
     /// Returns whether the commands so far have written more bytes than one operation may write. At
     /// a primary, that limit is the size of the transient memory.
     fn is_full(&self) -> bool {

@@ -150,30 +150,33 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
 ///
 /// If the `WATCH` is an operation of its own, and not a comparison inside `EXEC`, the key may be
-/// followed by an earlier state in which it was missing. The reply is then the current state if the
-/// key has stayed missing, meaning that only deletions and flushes have affected it since the
-/// earlier state. Otherwise the reply is null.
+/// followed by an earlier state. The reply is then the current state if the key counts as
+/// unchanged since, and otherwise null.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
     let now = call.keyspace.seen(key);
     if !now.is_live {
         call.keyspace.watch_missing(key);
     }
-    let has_stayed_missing = |earlier: WatchedState| {
-        !earlier.is_live
-            && !now.is_live
-            && (now == earlier
-                || now.version == Version::ZERO
-                || call.keyspace.stayed_missing(key, earlier.version, now.version))
+    let is_renewable = |earlier: WatchedState| {
+        // A flush removes the tombstone of a missing key.
+        !earlier.is_live && now == WatchedState::default() || is_unchanged(call, key, earlier)
     };
     match earlier {
         [] => call.reply.bulk(now.to_bytes()),
-        [earlier] if WatchedState::from_bytes(earlier).is_some_and(has_stayed_missing) => {
+        [earlier] if WatchedState::from_bytes(earlier).is_some_and(is_renewable) => {
             call.reply.bulk(now.to_bytes());
         }
         _ => call.reply.null(),
     }
     Ok(())
+}
+
+fn is_unchanged(call: &Call<'_, '_>, name: &[u8], earlier: WatchedState) -> bool {
+    let now = call.keyspace.seen(name);
+    now == earlier
+        || now.is_live == earlier.is_live
+            && call.keyspace.stayed_unchanged(name, earlier.version, now.version)
 }
 
 /// Runs `EXEC` at a slot: executes the commands in order, or none of them if a watched key has
@@ -189,7 +192,7 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> CommandResult {
             continue;
         };
         call.keyspace.select(step.db);
-        if WatchedState::from_bytes(seen) != Some(call.keyspace.seen(name)) {
+        if !WatchedState::from_bytes(seen).is_some_and(|seen| is_unchanged(call, name, seen)) {
             call.reply.null_array();
             return Ok(());
         }

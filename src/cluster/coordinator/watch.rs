@@ -68,20 +68,18 @@ impl Coordinator {
         })
     }
 
-    /// Updates `seen` for the watched keys that were missing and have stayed missing. A deletion or
-    /// flush can change the version of a missing key, which fails the `WATCH` check although the
-    /// client could observe no change.
+    /// Updates `seen` for the watched keys whose version has changed without a write that counts
+    /// for `WATCH`: through a flush of a missing key, or as in `primary::silent_writes`.
     ///
-    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: all watched
-    /// keys that were missing have stayed missing, and the version of at least one of them has
-    /// changed.
-    pub(in crate::cluster) async fn renew_missing(
+    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: no key has
+    /// changed otherwise, and at least one was updated.
+    pub(in crate::cluster) async fn renew_watched(
         self: &Arc<Self>,
         watched: &mut [WatchedKey],
         port: Port,
     ) -> bool {
         let mut is_renewed = false;
-        for WatchedKey { db, key, seen } in watched.iter_mut().filter(|it| !it.seen.is_live) {
+        for WatchedKey { db, key, seen } in watched {
             let earlier = Bytes::copy_from_slice(&seen.to_bytes());
             let args = [Bytes::from_static(b"watch"), key.clone(), earlier];
             let options = ReplyOptions { proto: Proto::Resp2, port, reply_limit: 0 };

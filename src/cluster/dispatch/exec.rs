@@ -36,7 +36,7 @@ use super::Dispatcher;
 const WORKSPACE_PART: usize = 4;
 
 /// The maximum number of times that a piece is sent again because a deletion changed the version of
-/// a watched key that did not exist.
+/// a watched key.
 const RENEWALS_MAX: usize = 3;
 
 /// Commands that run as one.
@@ -244,10 +244,12 @@ impl Execution {
     }
 
     /// Like [`Self::reply_of`], but repeats a piece whose `WATCH` check failed although a watched
-    /// key was missing and has stayed missing. A deletion or a flush can change the version of such
-    /// a key, which the check takes for a change.
+    /// key has only had writes that do not count, but have changed its version.
     async fn reply_with_renewals(&self, piece: &mut Piece) -> OperationReply {
-        if piece.watched.iter().any(|watched| !watched.seen.is_live) {
+        // Without a draft, the primary's own check allows for such writes to live keys.
+        let has_draft =
+            !matches!(piece.span, KeySpan::OneSlot(_)) || !piece.context.rights.is_empty();
+        if piece.watched.iter().any(|watched| has_draft || !watched.seen.is_live) {
             let commands = piece.args[watches(&piece.watched).len()..].to_vec();
             for _ in 0..RENEWALS_MAX {
                 let reply = self.reply_of(piece).await;
@@ -255,7 +257,7 @@ impl Execution {
                     || !self
                         .dispatcher
                         .coordinator
-                        .renew_missing(&mut piece.watched, self.port)
+                        .renew_watched(&mut piece.watched, self.port)
                         .await
                 {
                     return reply;

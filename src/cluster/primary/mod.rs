@@ -19,9 +19,9 @@
 pub(super) mod eviction;
 pub(super) mod execute;
 pub(super) mod keyspace;
-mod missed_deletions;
 mod nomination;
 mod peer_operations;
+mod silent_writes;
 
 use std::sync::Arc;
 
@@ -34,8 +34,8 @@ use crate::cluster::replication::{Replication, Replicator};
 use crate::cluster::roles::Roles;
 use crate::cluster::usage::Usage;
 
-use missed_deletions::MissedDeletions;
 use peer_operations::PeerOperations;
+use silent_writes::SilentWrites;
 
 /// Executes reads and writes on the slots of which this node is the primary.
 pub(super) struct Primary {
@@ -46,7 +46,7 @@ pub(super) struct Primary {
     usage: Arc<Usage>,
     key_locks: Arc<KeyLocks>,
 
-    missed_deletions: MissedDeletions,
+    silent_writes: SilentWrites,
     /// The count of operations received from other nodes.
     pub(super) peer_operations: PeerOperations,
 }
@@ -67,7 +67,7 @@ impl Primary {
             replication: Arc::clone(replication),
             usage: Arc::clone(usage),
             key_locks: Arc::clone(key_locks),
-            missed_deletions: MissedDeletions::default(),
+            silent_writes: SilentWrites::default(),
             peer_operations: PeerOperations::default(),
         })
     }

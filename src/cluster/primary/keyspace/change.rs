@@ -1,6 +1,7 @@
 //! Edits a collection in place, and records the edits for the replicas.
 
 use crate::cluster::observers::field_expiry::is_visible;
+use crate::cluster::primary::silent_writes::is_silent;
 use crate::collections;
 use crate::command::CommandError;
 use crate::peer::wire::replication::ReplicationOp;
@@ -99,7 +100,13 @@ impl SlotKeyspace<'_> {
         let takes = || !command.row().needs_memory();
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
-        match self.shard.change(place, expires_at, &mut noting, make_room, stamp) {
+        let outcome = self.shard.change(place, expires_at, &mut noting, make_room, stamp);
+        if is_silent(command)
+            && let EditOutcome::Done(base, version) = outcome
+        {
+            self.primary.silent_writes.record(place.hash(), base, version);
+        }
+        match outcome {
             EditOutcome::Absent => return Ok(ChangeOutcome::Absent),
             EditOutcome::Short(bytes) => return Err(self.out_of_memory(bytes)),
             EditOutcome::Done(base, version) if base == version => {

@@ -540,8 +540,8 @@ impl Keyspace for SlotKeyspace<'_> {
         self.shard.pin_tombstone(&self.place(name));
     }
 
-    fn stayed_missing(&self, name: &[u8], before: Version, after: Version) -> bool {
-        self.primary.missed_deletions.explain(self.place(name).hash(), before, after)
+    fn stayed_unchanged(&self, name: &[u8], before: Version, after: Version) -> bool {
+        self.primary.silent_writes.explain(self.place(name).hash(), before, after)
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -699,7 +699,7 @@ impl Keyspace for SlotKeyspace<'_> {
             self.write(name, BodyRef::Tombstone, None);
             if !was_live && self.shortage.is_none() {
                 let after = self.seen(name).version;
-                self.primary.missed_deletions.record(self.place(name).hash(), before, after);
+                self.primary.silent_writes.record(self.place(name).hash(), before, after);
             }
         } else if is_kept {
             self.notify_if_expired(name);
