@@ -21,6 +21,15 @@ pub(crate) struct Lookups {
     pub(crate) misses: u64,
 }
 
+impl Lookups {
+    /// On request, the byte after the reply of a read that found its key. No reply ends with it.
+    /// It is part of the reply's bytes, so that such a read stays on the fast path of replies
+    /// without details.
+    pub(crate) const HIT: u8 = 1;
+    /// The same for a read that did not find its key.
+    pub(crate) const MISS: u8 = 0;
+}
+
 /// What one run of a script has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScriptTrace {

@@ -11,6 +11,7 @@ use crate::cluster::{
     StartResult, Transaction, View, WatchedKey,
 };
 use crate::command::table::parse::first_key;
+use crate::peer::Directory;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
 use crate::persist::machine::{processor_time, resident_memory};
 use crate::pubsub::Channels;
@@ -237,7 +238,7 @@ impl Backend for FrontEnd {
     }
 
     fn level(&self) -> u16 {
-        self.node.shared.view().table.level.current
+        Directory::level(&*self.node.shared)
     }
 
     fn acked_replicas(&self) -> usize {

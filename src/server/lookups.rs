@@ -1,11 +1,11 @@
-//! Counts hits and misses from the replies that clients get.
+//! Counts the hits and misses of this node's clients.
 //!
-//! The primary of a key knows whether a read found it, but only the reply reaches the
-//! coordinator, which does the counting. So a read counts as a miss if its reply suggests a missing
-//! key, as a null or an empty array does. Some replies, such as the 0 of `GETBIT`, count as hits
-//! even if the key is missing.
+//! The reply to a command such as `GET` shows whether the key exists. The null of `HGET` and the 0
+//! of `SISMEMBER` do not, so for such reads the executing node appends the result of its lookup.
+//! Without that result, a read counts as a miss if its reply suggests a missing key.
 
 use crate::command::script_trace::Lookups;
+use crate::command::table::spec::Group;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 
 /// The most digits that always fit into a `u64`.
@@ -31,9 +31,34 @@ impl Read {
             .then_some(Self { command: row.id, args })
     }
 
-    /// Adds the hits and misses that the reply shows.
+    /// Returns whether a command reads one key, and its reply may not show whether that exists.
     #[inline]
-    pub(super) fn count(self, reply: &[u8], lookups: &mut Lookups) {
+    pub(super) fn needs_lookup(row: &CommandSpec) -> bool {
+        row.flags.has(Flags::READONLY)
+            && !matches!(row.id, Id::Get | Id::HGetAll | Id::SMembers)
+            && !row.flags.has(Flags::BLOCKING)
+            && row.runs == Runs::Slot
+            && row.group != Group::Generic
+            && row.keys.first == 1
+            && row.keys.last == 1
+    }
+
+    /// Adds the hits and misses of a reply. Returns its length without the result of a lookup.
+    #[inline]
+    pub(super) fn count(self, reply: &[u8], lookups: &mut Lookups) -> usize {
+        match reply.last() {
+            Some(&Lookups::HIT) => lookups.hits += 1,
+            Some(&Lookups::MISS) => lookups.misses += 1,
+            _ => {
+                self.infer(reply, lookups);
+                return reply.len();
+            }
+        }
+        reply.len() - 1
+    }
+
+    #[inline]
+    fn infer(self, reply: &[u8], lookups: &mut Lookups) {
         let (keys, hits) = match (reply, self.command) {
             ([] | [b'-', ..], _) => return,
             ([b'_', ..] | [b'$' | b'*', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..], _)

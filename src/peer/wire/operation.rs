@@ -21,6 +21,9 @@ use super::raw::Raw;
 pub struct OperationContext {
     /// The tag for the key events of the writes, if the client uses client-side caching.
     pub(crate) writer: Option<WriterTag>,
+    /// Asks for a byte after the reply of a read, which says whether it found its key. See
+    /// `Lookups::HIT`.
+    pub(crate) wants_lookup: bool,
     /// The encoded rights for each script of the operation, in order; `None` for a script that is
     /// unrestricted. The list may be empty if all are. The scripts of one `MULTI` can differ,
     /// because it can select another database or user.
@@ -47,6 +50,7 @@ pub(crate) struct ReceiptRequest {
 /// The context of most operations.
 pub(crate) static NO_CONTEXT: OperationContext = OperationContext {
     writer: None,
+    wants_lookup: false,
     rights: Vec::new(),
     trace: None,
     wants_ledger_age: false,
@@ -58,8 +62,17 @@ impl OperationContext {
     /// Returns whether no field is set.
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
-        let Self { writer, rights, trace, wants_ledger_age, accepts_replica, receipt } = self;
+        let Self {
+            writer,
+            wants_lookup,
+            rights,
+            trace,
+            wants_ledger_age,
+            accepts_replica,
+            receipt,
+        } = self;
         writer.is_none()
+            && !*wants_lookup
             && rights.is_empty()
             && trace.is_none()
             && !*wants_ledger_age
@@ -99,15 +112,25 @@ enum ContextField<'a> {
     LedgerAge,
     Receipt(ReceiptRequest),
     AcceptsReplica,
+    Lookup,
 }
 
 impl Serialize for OperationContext {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { writer, rights, trace, wants_ledger_age, accepts_replica, receipt } = self;
+        let Self {
+            writer,
+            wants_lookup,
+            rights,
+            trace,
+            wants_ledger_age,
+            accepts_replica,
+            receipt,
+        } = self;
         let fields = || {
             let writer = writer.iter().map(|tag| ContextField::Writer(tag.0));
             writer
                 .chain(rights.iter().map(|rights| ContextField::Rights(rights.as_deref().map(Raw))))
+                .chain(wants_lookup.then_some(ContextField::Lookup))
                 .chain(trace.map(ContextField::Trace))
                 .chain(wants_ledger_age.then_some(ContextField::LedgerAge))
                 .chain(receipt.map(ContextField::Receipt))
@@ -134,6 +157,7 @@ impl<'de> Deserialize<'de> for OperationContext {
                 while let Some(field) = list.next_element()? {
                     match field {
                         ContextField::Writer(tag) => context.writer = Some(WriterTag(tag)),
+                        ContextField::Lookup => context.wants_lookup = true,
                         ContextField::Rights(rights) => {
                             context.rights.push(rights.map(|it| Bytes::copy_from_slice(it.0)));
                         }

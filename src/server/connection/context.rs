@@ -18,6 +18,7 @@ use crate::server::commands::{
 };
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
+use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
@@ -109,6 +110,14 @@ impl<B: Backend> RequestContext<'_, B> {
         let writer = Some(self.session.tracking.as_ref()?.tag_for(row)?);
         let is_understood = Feature::Annotations.is_at(self.backend.level());
         is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
+    }
+
+    /// Returns the context of a read whose reply may not show whether it found its key.
+    #[inline]
+    pub(super) fn lookup_context(&self, row: &CommandSpec) -> Option<OperationContext> {
+        let wants_lookup =
+            Read::needs_lookup(row) && Feature::TypedOperations.is_at(self.backend.level());
+        wants_lookup.then(|| OperationContext { wants_lookup, ..OperationContext::default() })
     }
 
     /// Returns the context of a script, if its user has limited rights or its writes need a tag.

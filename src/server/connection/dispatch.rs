@@ -154,7 +154,7 @@ impl<B: Backend> RequestContext<'_, B> {
         {
             tracking.record(row, args);
         }
-        let started = match self.writer_context(row) {
+        let started = match self.writer_context(row).or_else(|| self.lookup_context(row)) {
             Some(context) => self.backend.start_with(&call, &context, &mut self.replies.ready),
             None => self.backend.start(&call, &mut self.replies.ready),
         };

@@ -167,15 +167,18 @@ impl Replies {
         lookups: &mut Lookups,
     ) {
         match route {
-            Route::Local => read.count(self.ready.get(from..).unwrap_or_default(), lookups),
+            Route::Local => {
+                let length = read.count(self.ready.get(from..).unwrap_or_default(), lookups);
+                self.ready.truncate(from + length);
+            }
             Route::Proxied => self.review_last(Review::Read(read)),
         }
     }
 
     /// Returns the replies that were marked for review and have arrived. Each is returned only
     /// once.
-    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &Bytes)> {
-        self.waiting.iter_mut().filter_map(|waiting| match &waiting.state {
+    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
+        self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
             ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
             ReplyState::Pending(..) | ReplyState::Script(..) | ReplyState::InBundle(_) => None,
         })

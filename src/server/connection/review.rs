@@ -22,13 +22,16 @@ impl Review {
     /// Examines a reply that has arrived.
     pub(super) fn apply(
         self,
-        reply: &Bytes,
+        reply: &mut Bytes,
         server: &Server,
         session: &Session,
         lookups: &mut Lookups,
     ) {
         match self {
-            Self::Read(read) => read.count(reply, lookups),
+            Self::Read(read) => {
+                let length = read.count(reply, lookups);
+                reply.truncate(length);
+            }
             Self::Transaction(reads) => {
                 let replies = elements(reply).unwrap_or_default();
                 for (position, read) in reads {

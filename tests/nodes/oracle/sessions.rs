@@ -194,6 +194,7 @@ fn statistics_cover_the_clients_of_the_node() {
     compare(
         &pair,
         "a: set #k 1; a: get #k; a: get #none; a: mget #k #none other; a: exists #k #none
+         a: hset #h f v; a: hget #h none; a: hmget #h x; a: sismember #none x
          a: hgetall #none; a: multi; a: get #k; a: incr #k; a: ttl #none; a: exec
          a: eval return(redis.call('mget',KEYS[1],KEYS[2])) 2 #k #none
          a: xadd #s 1 f v; a: xgroup setid #s g 0; a? eval return(redis.error_reply('MINE\\32x')) 0",

@@ -21,6 +21,8 @@ use crate::cluster::roles::watermarks;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
+use crate::command::script_trace::Lookups;
+use crate::command::table::parse::first_key;
 use crate::command::{
     self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
     blocking,
@@ -69,6 +71,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     /// The tag of the client that sent the command, if that client uses client-side caching. The
     /// command's key events carry the tag.
     writer: Option<WriterTag>,
+    /// The key whose presence is reported after the reply, if the context asks for that.
+    reported_key: Option<&'a [u8]>,
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
@@ -104,7 +108,15 @@ impl<'a> SlotKeyspace<'a> {
         let Operation { run, now, place, .. } = operation;
         let db = run.db;
         let command = operation.row.id;
-        Self { first_key: place, db, command, ..Self::of_slot(primary, shard, run.slot, now) }
+        let reported_key =
+            if operation.context.wants_lookup { first_key(operation.row, &run.args) } else { None };
+        Self {
+            first_key: place,
+            reported_key,
+            db,
+            command,
+            ..Self::of_slot(primary, shard, run.slot, now)
+        }
     }
 
     /// Creates the keyspace for the writes of a committed transaction. `now` is the transaction's
@@ -129,6 +141,7 @@ impl<'a> SlotKeyspace<'a> {
             db: Db::default(),
             command: Id::Exec,
             writer: None,
+            reported_key: None,
             now,
             term: shard.header(slot).copy.term(),
             is_committed: false,
@@ -178,6 +191,11 @@ impl<'a> SlotKeyspace<'a> {
             reply = reply.asking(grows);
         }
         command::execute(row, &run.args, self, &mut reply);
+        if let Some(name) = self.reported_key {
+            // The buffer of a large reply must not double for one byte.
+            out.reserve_exact(1);
+            out.push(if self.live(name).is_some() { Lookups::HIT } else { Lookups::MISS });
+        }
     }
 
     /// Returns the writes for replication, or `None` if nothing was written.

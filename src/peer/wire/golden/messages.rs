@@ -7,6 +7,7 @@ use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
 use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
+use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
@@ -181,6 +182,11 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             client: 424,
             messages: vec![Some(vec!["key".into()]), None],
         }),
+        Request::Execute {
+            context: OperationContext { wants_lookup: true, ..OperationContext::default() },
+            is_long: false,
+            run: run(true),
+        },
         Request::Digests { slots: slots(40) },
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },

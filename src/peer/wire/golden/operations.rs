@@ -18,6 +18,7 @@ use super::db;
 pub(super) fn full_context() -> OperationContext {
     OperationContext {
         writer: Some(WriterTag(7)),
+        wants_lookup: false,
         rights: vec![Some("r".into()), None],
         trace: Some(256),
         wants_ledger_age: true,
