@@ -334,7 +334,9 @@ fn commands_take_several_keys() {
 fn a_key_that_expired_is_absent_to_every_command() {
     let mut memory = Memory::at(1000);
     memory.script("psetex k 100 v => +OK");
-    memory.now = WallMillis(1_101);
+    memory.now = WallMillis(1100);
+    memory.script("set k w keepttl => +OK\npttl k => :0");
+    memory.now = WallMillis(1101);
     memory.script(
         "get k => $-1
          exists k => :0

@@ -30,7 +30,7 @@ use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::types::{Instant, Key, Kind, Slot};
+use crate::types::{Instant, Key, Kind};
 
 use super::Dispatcher;
 use super::wait_request::{RETRY_PAUSE, UNAVAILABLE_PAUSE};
@@ -121,12 +121,7 @@ impl BlockingCommand {
         loop {
             let reply = match first.take() {
                 Some(reply) => reply.await,
-                None => match self.skipped_slots(&awaited, wakeup.as_ref()) {
-                    skipped if !skipped.is_empty() && skipped.len() == awaited.len() => {
-                        null_reply(self.owned.proto)
-                    }
-                    skipped => self.attempt(has_waited, &skipped).await,
-                },
+                None => self.attempt(has_waited, &awaited, wakeup.as_ref()).await,
             };
             wakeup = None;
             let is_over = self.time_left().is_some_and(|left| left.is_zero()) || is_unblocked();
@@ -195,8 +190,20 @@ impl BlockingCommand {
     }
 
     /// Runs the command once. If it `has_waited`, it skips keys that now have another type, unless
-    /// it is `XREADGROUP` or a list move. It does not try the keys of the `skipped` slots.
-    async fn attempt(&self, has_waited: bool, skipped: &[Slot]) -> Bytes {
+    /// it is `XREADGROUP` or a list move.
+    async fn attempt(
+        &self,
+        has_waited: bool,
+        awaited: &[Awaited],
+        wakeup: Option<&Wakeup>,
+    ) -> Bytes {
+        let can_skip = |keys: &Awaited| awaited.len() > 1 && self.can_skip(keys, wakeup);
+        if !awaited.is_empty() && awaited.iter().all(can_skip) {
+            return null_reply(self.owned.proto);
+        }
+        let of_key = |key: &[u8]| {
+            awaited.get(awaited.binary_search_by_key(&slot_of(key), |it| it.slot).ok()?)
+        };
         let args = self.owned.command.borrowed_args();
         let row = self.owned.command.row;
         let proto = self.owned.proto;
@@ -209,7 +216,7 @@ impl BlockingCommand {
         let mut of_streams = Vec::new();
         let mut room = self.owned.reply_limit;
         for args in parts {
-            if keys(row, &args).any(|key| skipped.binary_search(&slot_of(key)).is_ok()) {
+            if keys(row, &args).any(|key| of_key(key).is_some_and(can_skip)) {
                 continue;
             }
             let reply = self.reply_to(row, &args, room).await;
@@ -265,20 +272,17 @@ impl BlockingCommand {
         of_slots.collect()
     }
 
-    /// Returns the slots that an attempt can skip, in order.
-    fn skipped_slots(&self, awaited: &[Awaited], wakeup: Option<&Wakeup>) -> Vec<Slot> {
-        // A stream exists even without new entries.
-        if awaited.len() < 2 || self.kind == Kind::Stream {
-            return Vec::new();
-        }
-        let mut slots = self.dispatcher.observers.blocked.absent_slots(awaited);
+    /// Returns whether an attempt can skip the keys of one slot.
+    fn can_skip(&self, keys: &Awaited, wakeup: Option<&Wakeup>) -> bool {
         // The options of `BLMPOP` and `BZMPOP` are checked by running them on their first key.
         let command = &self.owned.command;
         let checked =
             command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
         let tried = [wakeup.map(|wakeup| wakeup.slot), checked.map(|key| slot_of(key))];
-        slots.retain(|slot| !tried.contains(&Some(*slot)));
-        slots
+        // A stream exists even without new entries.
+        self.kind != Kind::Stream
+            && !tried.contains(&Some(keys.slot))
+            && self.dispatcher.observers.blocked.is_absent(keys)
     }
 
     /// Waits until there may be data, the deadline passes, or the client is unblocked.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use crate::peer::wire::message::EventCursor;
 use crate::types::{Generation, Instant, Phase};
 
+/// How long after its last answer a member may be silent. A failed poll only delays events.
+const SILENCE_GRACE: Duration = Duration::from_secs(1);
 /// The time between two reports of a gap while a member does not answer. A member that has just
 /// started gets as long for its first answer.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -57,10 +59,10 @@ impl Source {
     }
 
     /// Handles an answer. `has_ended` says whether the log now ends with an orderly stop.
-    pub(super) const fn handle_answer(&mut self, next: EventCursor, has_ended: bool, now: Instant) {
+    pub(super) fn handle_answer(&mut self, next: EventCursor, has_ended: bool, now: Instant) {
         self.next = next;
         self.state = if has_ended { State::Ended } else { State::Reading };
-        self.gap_due = now;
+        self.gap_due = now + SILENCE_GRACE;
     }
 
     /// Handles a poll that failed, and returns whether to report a gap.
@@ -89,10 +91,12 @@ mod tests {
         let mut source = Source::new(Generation(7), true, now);
         assert!(!source.handle_silence(active, now), "it has just started");
         source.handle_answer(source.next(), false, now);
+        assert!(!source.handle_silence(active, now), "it has just answered");
+        let now = now + SILENCE_GRACE;
         assert!(source.handle_silence(active, now) && source.is_open());
         assert!(!source.handle_silence(active, now), "the gap has just been reported");
         assert!(source.handle_silence(active, now + SILENCE_MAX));
         source.handle_answer(source.next(), true, now);
-        assert!(!source.handle_silence(active, now) && !source.is_open());
+        assert!(!source.handle_silence(active, now + SILENCE_MAX) && !source.is_open());
     }
 }

@@ -87,20 +87,18 @@ impl WaitGroups {
         (Membership { ticket, groups, wakeup }, created)
     }
 
-    /// Returns the slots of those `awaited` that a command need not try: other clients are blocked
-    /// on the keys, and the primary has reported no value.
-    pub(in crate::cluster) fn absent_slots(&self, awaited: &[Awaited]) -> Vec<Slot> {
+    /// Returns whether a command need not try some keys: other clients are blocked on them, and the
+    /// primary has reported no value.
+    pub(in crate::cluster) fn is_absent(&self, awaited: &Awaited) -> bool {
         let all = lock(&self.0);
-        let groups = awaited.iter().filter_map(|awaited| all.get(awaited));
-        let mut slots = Vec::new();
-        for group in groups.filter(|group| !lock(&group.clients).is_empty()) {
-            if group.is_absent.load(Ordering::Acquire) {
-                slots.push(group.awaited.slot);
-            } else {
-                group.absence_wanted.notify_waiters();
-            }
+        let Some(group) = all.get(awaited).filter(|it| !lock(&it.clients).is_empty()) else {
+            return false;
+        };
+        let is_absent = group.is_absent.load(Ordering::Acquire);
+        if !is_absent {
+            group.absence_wanted.notify_waiters();
         }
-        slots
+        is_absent
     }
 
     /// Returns the oldest ticket of a group. If there is none, removes the group.
@@ -180,11 +178,11 @@ mod tests {
         let (second, none) = groups.join(Ticket { number: 1, ..Ticket::FIRST }, &awaited);
         assert_eq!((created.len(), none.len()), (2, 0));
         created[1].set_absent(true);
-        assert_eq!(groups.absent_slots(&awaited), [slot_of(b"b")]);
+        assert!(!groups.is_absent(&awaited[0]) && groups.is_absent(&awaited[1]));
         assert!(created[0].take_first().is_some() && created[1].take_first().is_some());
         assert!(created[0].take_first().is_none(), "both are woken");
         drop((first, second));
-        assert!(groups.absent_slots(&awaited).is_empty(), "nobody is blocked");
+        assert!(!groups.is_absent(&awaited[1]), "nobody is blocked");
         assert!(created.iter().all(|group| groups.first_or_remove(group).is_none()));
         assert!(lock(&groups.0).is_empty());
     }
