@@ -35,8 +35,8 @@ use super::Dispatcher;
 /// reaches the transient memory limit divided by this number.
 const WORKSPACE_PART: usize = 4;
 
-/// The maximum number of times that a piece is sent again because a silent write changed the version
-/// of a watched key.
+/// The maximum number of times that a piece is sent again because a silent write changed the
+/// version of a watched key.
 const RENEWALS_MAX: usize = 3;
 
 /// Commands that run as one.

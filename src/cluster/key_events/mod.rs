@@ -154,7 +154,7 @@ impl EventReader {
                 }
                 let has_gap = self.deliver(events.0, &mut reading.flush_due).await;
                 let last = parts(events.0).last().map(Marker::decode);
-                let has_ended = last.map_or(source.has_ended(), |last| last == Marker::End);
+                let has_ended = last.map_or_else(|| source.has_ended(), |last| last == Marker::End);
                 source.handle_answer(next, has_ended, now);
                 (true, has_gap || !is_whole)
             }

@@ -63,6 +63,11 @@ impl SilentWrites {
         });
     }
 
+    /// Records that the last write of a key was not silent after all.
+    pub(super) fn forget(&self, key_hash: u64) {
+        lock(self.cell(key_hash)).take_if(|it| it.key_hash == key_hash);
+    }
+
     /// Returns whether the key's version is known to have risen from `before` to `after` only
     /// through silent writes.
     pub(super) fn explain(&self, key_hash: u64, before: Version, after: Version) -> bool {

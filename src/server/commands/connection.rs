@@ -337,7 +337,7 @@ fn client(
         }
         (Id::ClientInfo, _) => reply.verbatim(*b"txt", context.client.line(now) + "\n"),
         (Id::ClientList, filter) => {
-            reply.verbatim(*b"txt", other_clients::list(filter, context.server)?.lines)
+            reply.verbatim(*b"txt", other_clients::list(filter, context.server)?.lines);
         }
         (Id::ClientKill, filter) => return other_clients::kill(filter, context, reply),
         (Id::ClientReply, [mode]) => return set_reply_mode(mode, context, reply),

@@ -64,6 +64,7 @@ fn writes_that_change_nothing_abort_the_same_transactions() {
         ("rpush #k a", "lset #k 0 a,ltrim #k 0 -1,lrem #k 0 b"),
         ("set #k 1", "setbit #k 0 0,setbit #k 9 0,bitfield #k incrby u8 0 0,bitfield #k get I8 0"),
         ("xgroup create #k g 0 mkstream", "xgroup createconsumer #k g c,xsetid #k 5,xadd #k 1 a b"),
+        ("xadd #k 1 a b", "xdelex #k ids 1 1,xdelex #k ids 1 2"),
         ("zadd #k inf a", "zadd #k inf a,zinter 2 #k #k weights 1 0 withscores"),
     ] {
         for write in writes.split(',') {

@@ -84,8 +84,7 @@ impl SlotKeyspace<'_> {
         let mut causes = Causes::default();
         let notes = self.is_replicated && !sends_whole;
         let mut noting = |blocks: &mut dyn BlocksMut| {
-            let splices = notes.then_some(&mut splices);
-            let mut noting = SpliceRecorder::new(blocks, splices);
+            let mut noting = SpliceRecorder::new(blocks, notes.then_some(&mut splices));
             change(&mut noting);
             causes = noting.causes;
             let is_changed = causes != Causes::default();
@@ -121,8 +120,7 @@ impl SlotKeyspace<'_> {
                 let length = self.shard.look(place).map_or(0, EntryRef::value_len);
                 let is_small = splices.len() <= length / 2;
                 if notes && is_small && length >= DELTA_VALUE_MIN {
-                    let key = place.stored();
-                    let part = &splices[..];
+                    let (key, part) = (place.stored(), &splices[..]);
                     let change = ChangeRef { key, base, version, expires_at, at: 0, part };
                     self.record_write(ReplicationOp::Changed(change), part.len());
                     self.items.add_changed_bytes(length);

@@ -525,6 +525,10 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn announce(&mut self, name: &[u8]) {
+        // `XDELEX` and `XACKDEL` write as `XACK`, and announce a deletion afterwards.
+        if self.command == Id::XDel {
+            self.primary.silent_writes.forget(self.place(name).hash());
+        }
         if self.primary.observers.events.are_wanted()
             && let Some(event) = event::of_write(self.command)
         {
