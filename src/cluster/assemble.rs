@@ -116,6 +116,7 @@ impl ClusterState {
             replication,
             usage,
             summaries,
+            outbox: Arc::default(),
             snapshot_requests,
             key_locks,
             primary,
@@ -148,6 +149,7 @@ impl ClusterHandle {
             roles: Arc::clone(&shared.roles),
             calls: Arc::clone(&calls),
             summaries: Arc::clone(&shared.summaries),
+            outbox: Arc::clone(&shared.outbox),
         });
         let snapshot_requester = Arc::new(SnapshotRequester {
             context: Arc::clone(&shared.context),

@@ -532,7 +532,7 @@ impl ClusterHandle {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        self.services.dispatcher.start_with(call, context, out)
+        self.services.dispatcher.start_in_order(call, context, out)
     }
 
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
@@ -544,7 +544,7 @@ impl ClusterHandle {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        self.services.dispatcher.start_script(call, context, out, details)
+        self.services.dispatcher.start_script_in_order(call, context, out, details)
     }
 
     /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has

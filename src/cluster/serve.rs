@@ -226,7 +226,10 @@ impl Serve for PeerService {
                 respond_now(&Response::Terms(ownership.describe_copies(&slots, claims.as_deref())))
             }
             Request::Present => respond_now(&Response::Present(true)),
-            Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
+            Request::Publish { .. }
+            | Request::ChannelNames { .. }
+            | Request::Listeners { .. }
+            | Request::Receivers { .. } => {
                 ServerAnswer::Now(serve_channels(&context.metrics, &observers.channels, &decoded))
             }
             Request::Summary { known } => {

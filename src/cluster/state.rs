@@ -16,6 +16,7 @@ use crate::cluster::locks::KeyLocks;
 use crate::cluster::maintenance::Maintenance;
 use crate::cluster::observers::Observers;
 use crate::cluster::ownership::{Ownership, Reconciler};
+use crate::cluster::publisher::outbox::MessageOutbox;
 
 use crate::cluster::primary::{Evictor, Primary};
 use crate::cluster::program::Programs;
@@ -44,6 +45,7 @@ pub struct ClusterState {
     pub(super) replication: Arc<Replication>,
     pub(super) usage: Arc<Usage>,
     pub(super) summaries: Arc<Summaries>,
+    pub(super) outbox: Arc<MessageOutbox>,
     pub(super) snapshot_requests: Arc<SnapshotRequests>,
     pub(super) key_locks: Arc<KeyLocks>,
     pub(super) primary: Arc<Primary>,

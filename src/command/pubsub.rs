@@ -91,6 +91,11 @@ pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
     if channel.len() > CHANNEL_MAX { Err(CommandError::ChannelTooLong) } else { Ok(()) }
 }
 
+/// Returns whether a command publishes a message.
+pub(crate) const fn is_message(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::Publish | Id::SPublish)
+}
+
 /// Returns whether a command adds subscriptions.
 pub(crate) const fn subscribes(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe)

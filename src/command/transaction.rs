@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::execute;
+use crate::command::pubsub::is_message;
 use crate::command::table::parse;
 use crate::command::table::spec::{CommandSpec, Runs};
 use crate::command::table::{self, Id};
@@ -140,8 +141,9 @@ pub(crate) fn steps<'s, 'a>(
 fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [row_low, row_high, db, count @ ..] = *<&[u8; HEADER_LEN]>::try_from(header).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;
-    let runs_here =
-        matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script) || row.id == Id::Watch;
+    let runs_here = matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script)
+        || row.id == Id::Watch
+        || is_message(row);
     let count = usize::try_from(u32::from_le_bytes(count)).ok()?;
     let (args, rest) = args.split_at_checked(count)?;
     Some((Step { row, db: Db::new(db).filter(|_| runs_here)?, args }, rest))
@@ -217,12 +219,14 @@ pub(crate) fn writes(row: &CommandSpec, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
-/// Returns whether an operation is a script, or a transaction that contains one.
+/// Returns whether an operation runs as a script does: it is one, or it is a transaction that
+/// contains a script or a message.
 #[inline]
 pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let is_script = |row: &CommandSpec| row.runs == Runs::Script;
     is_script(row)
-        || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
+        || row.id == Id::Exec
+            && steps(row, Db::default(), args).any(|it| is_script(it.row) || is_message(it.row))
 }
 
 /// Returns whether an unanswered transaction may be sent again. This is safe if the transaction has

@@ -584,6 +584,10 @@ family! {
             failed [result = "failed"] "Not committed.";
             unknown [result = "unknown"] "The outcome is unknown.";
         }
+        Counter "chickadee_transactions_grouped_total" {
+            "Transactions and pipelined commands that committed as part of a group."
+            grouped;
+        }
         Counter "chickadee_transaction_retries_total" {
             "Attempts that lost a lock or a primary, and were repeated."
             retries;

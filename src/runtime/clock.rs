@@ -17,6 +17,10 @@ pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Instant;
     /// Returns the wall-clock time.
     fn wall(&self) -> WallMillis;
+    /// Returns the wall-clock time in microseconds since the Unix epoch.
+    fn wall_micros(&self) -> u64 {
+        self.wall().0.saturating_mul(1_000)
+    }
     /// Returns the time since an arbitrary fixed moment, accurate to a few milliseconds. It costs a
     /// fifth of [`Clock::now`], and is meant for measurements taken on every command.
     fn roughly(&self) -> Duration {
@@ -70,10 +74,14 @@ impl Clock for SystemClock {
         Instant::from_origin(tokio::time::Instant::now().duration_since(self.origin))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     fn wall(&self) -> WallMillis {
+        WallMillis(self.wall_micros() / 1_000)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
+    fn wall_micros(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        WallMillis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 
     #[cfg(target_os = "linux")]
@@ -167,16 +175,17 @@ impl Clock for SimulatedClock {
 /// system's time and advances with the runtime's clock. Only [`Self::shift`] adjusts it.
 pub struct SteadyClock {
     system: SharedClock,
-    /// The wall-clock time at the origin of the runtime's clock, in milliseconds since the Unix
+    /// The wall-clock time at the origin of the runtime's clock, in microseconds since the Unix
     /// epoch.
-    origin_millis: AtomicI64,
+    origin_micros: AtomicI64,
 }
 
 impl SteadyClock {
     /// Creates a clock that starts at the current time of `system`.
     pub fn new(system: SharedClock) -> Self {
-        let clock = Self { system, origin_millis: AtomicI64::new(0) };
-        clock.shift(clock.lead());
+        let clock = Self { system, origin_micros: AtomicI64::new(0) };
+        let origin = clock.system.wall_micros().cast_signed() - clock.wall_micros().cast_signed();
+        clock.origin_micros.store(origin, Ordering::Relaxed);
         clock
     }
 
@@ -187,7 +196,7 @@ impl SteadyClock {
 
     /// Adjusts the wall-clock time by `millis`.
     pub fn shift(&self, millis: i64) {
-        self.origin_millis.fetch_add(millis, Ordering::Relaxed);
+        self.origin_micros.fetch_add(millis.saturating_mul(1_000), Ordering::Relaxed);
     }
 }
 
@@ -201,12 +210,16 @@ impl Clock for SteadyClock {
     }
 
     fn wall(&self) -> WallMillis {
+        WallMillis(self.wall_micros() / 1_000)
+    }
+
+    fn wall_micros(&self) -> u64 {
         // Measure with the runtime's timer clock rather than `now`. `SimulatedClock::skip` advances
         // `now`, but must not advance the wall-clock time.
         let began = self.system.timer(Instant::ORIGIN);
-        let passed = self.system.timer(self.system.now()).duration_since(began).as_millis();
+        let passed = self.system.timer(self.system.now()).duration_since(began).as_micros();
         let passed = u64::try_from(passed).unwrap_or(u64::MAX);
-        WallMillis(passed.saturating_add_signed(self.origin_millis.load(Ordering::Relaxed)))
+        passed.saturating_add_signed(self.origin_micros.load(Ordering::Relaxed))
     }
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {

@@ -102,6 +102,19 @@ pub trait Commands {
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop>;
 
+    /// Like [`Self::run`], for a command whose reply matters only if it is an error.
+    ///
+    /// # Errors
+    /// Returns the reason why the script must stop.
+    fn run_for_effect(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        self.run(row, args, reply)
+    }
+
     /// Returns the reading of a monotonic clock, for `os.clock`.
     fn clock(&self) -> Duration {
         Duration::ZERO
@@ -378,7 +391,7 @@ impl Host for Session<'_> {
         self.commands.charge_work(work)
     }
 
-    fn command(&mut self, words: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop> {
+    fn command(&mut self, words: &[&[u8]], is_used: bool, reply: &mut Vec<u8>) -> Result<(), Stop> {
         let out = reply;
         let mut reply = Encoder::new(out, self.proto);
         let refusal = match parse::resolve(words) {
@@ -394,7 +407,11 @@ impl Host for Session<'_> {
                 "ERR Write commands are not allowed from read-only scripts."
             }
             Ok(row) => {
-                self.commands.run(row, words, &mut reply)?;
+                if is_used {
+                    self.commands.run(row, words, &mut reply)?;
+                } else {
+                    self.commands.run_for_effect(row, words, &mut reply)?;
+                }
                 if let Some(rights) = &mut self.rights {
                     rights.follow_select(words, out);
                 }

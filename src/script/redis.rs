@@ -149,7 +149,7 @@ fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     vm.charge(COMMAND_WORK + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
     let mut reply = Vec::new();
-    vm.host().command(&words, &mut reply).map_err(Error::Stopped)?;
+    vm.host().command(&words, arguments.is_used, &mut reply).map_err(Error::Stopped)?;
     vm.reserve(reply.len())?;
     match Reply::decode(&reply) {
         Ok(Some((reply, _))) => Ok(value_of(vm, reply)),

@@ -55,6 +55,10 @@ pub(crate) enum Feature {
     LivenessChecks,
     /// Ids and receipts of writes, and inquiries about them.
     Receipts,
+    /// `PUBLISH` as a step of an `EXEC`, and requests for the number of its receivers.
+    MessagesInPrograms,
+    /// Longer leases at a node with locks in many slots, which need fewer renewals.
+    GrowingLeases,
     /// A replica stores a ledger only after the large values that its intents change.
     LedgerAfterParts,
     /// Reads at replicas, under leases.
@@ -87,6 +91,8 @@ impl Feature {
             | Self::LivenessChecks
             | Self::Receipts
             | Self::ReadLeases
+            | Self::GrowingLeases
+            | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
         }
     }

@@ -29,6 +29,7 @@ mod minority;
 mod oracle;
 mod parameters;
 mod peer_certificates;
+mod queues;
 mod reads;
 mod saved_users;
 mod scripts;

@@ -130,7 +130,8 @@ impl Cluster {
         Self::with_program(Path::new(PROGRAM), settings)
     }
 
-    fn with_program(program: &Path, settings: &[&str]) -> Self {
+    /// Like [`Self::new`], for nodes that run `program`.
+    pub(crate) fn with_program(program: &Path, settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let secret = folder.path().join("secret");
         let made = program_at(program).args(["keygen", "--out"]).arg(&secret).output();

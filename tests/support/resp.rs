@@ -128,14 +128,14 @@ impl Client {
 
     /// Sends one command without waiting for the reply.
     pub(crate) fn send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> std::io::Result<()> {
-        let mut request = format!("*{}\r\n", args.len()).into_bytes();
-        for arg in args {
-            let arg = arg.as_ref();
-            request.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            request.extend_from_slice(arg);
-            request.extend_from_slice(b"\r\n");
-        }
-        self.send_raw(&request)
+        self.send_raw(&encode(args))
+    }
+
+    /// Sends commands in one write, and returns their replies.
+    pub(crate) fn pipeline<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> Vec<Reply> {
+        let requests: Vec<u8> = commands.iter().flat_map(|args| encode(args)).collect();
+        self.send_raw(&requests).expect("the server reads");
+        commands.iter().map(|_| self.receive().expect("the server answers")).collect()
     }
 
     /// Sends bytes as they are.
@@ -182,4 +182,20 @@ impl Client {
         let _however_it_ended = self.stream.read_to_end(&mut rest);
         String::from_utf8_lossy(&rest).into_owned()
     }
+}
+
+fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
+    let mut request = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        let arg = arg.as_ref();
+        request.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        request.extend_from_slice(arg);
+        request.extend_from_slice(b"\r\n");
+    }
+    request
+}
+
+/// Splits a text into commands at each `;`, and those into arguments at each `|`.
+pub(crate) fn commands(text: &str) -> Vec<Vec<String>> {
+    text.split(';').map(|command| command.split('|').map(str::to_owned).collect()).collect()
 }

@@ -1,5 +1,6 @@
 //! A client's command as the cluster layer receives it, and the result of starting it.
 
+pub(super) mod backlog;
 pub(super) mod bundle;
 pub(super) mod identity;
 pub(super) mod operation;
@@ -7,6 +8,7 @@ pub(super) mod ordering;
 pub(super) mod outcome;
 pub(super) mod owned_call;
 pub(super) mod plan;
+pub(super) mod program;
 pub(super) mod standalone;
 
 use std::sync::Arc;

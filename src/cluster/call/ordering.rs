@@ -26,6 +26,8 @@ use crate::command::{CommandSpec, Id, Runs};
 use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
+use super::backlog::Backlog;
+
 /// A destination to which commands can be pipelined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Route {
@@ -103,6 +105,7 @@ const UNCHAINED_READS_MIN: u8 = 64;
 #[derive(Debug, Default)]
 pub struct CommandOrder {
     entries: Mutex<OrderEntries>,
+    pub(in crate::cluster) backlog: Backlog,
     /// The number of unfinished entries. It is written under the lock, and every command reads it
     /// without the lock.
     open: AtomicUsize,
@@ -200,6 +203,13 @@ impl CommandOrder {
     /// Returns the number of commands, or parts of commands, in flight.
     pub fn len(&self) -> usize {
         self.open.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a script, an `EXEC` or a message is in flight, and new commands on keys
+    /// would be queued behind it.
+    #[inline]
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.backlog.is_open()
     }
 
     /// Records whether the connection watches keys. If so, only primaries answer its reads: a

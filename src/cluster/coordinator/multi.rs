@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::plan::{KeySpan, Port};
+use crate::command::pubsub::is_message;
 use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Id, Runs};
+use crate::command::{CommandSpec, Runs};
 use crate::resp::Proto;
 use crate::types::Db;
 
@@ -66,12 +67,6 @@ impl Transaction {
             span.with_keys(keys(row, &args))
         })
     }
-}
-
-/// Returns whether a command publishes a message. A transaction may run as several consecutive
-/// parts (see `splits`). A message is deferred until the commands on keys in its own part have run.
-pub(in crate::cluster) const fn is_message(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::Publish | Id::SPublish)
 }
 
 /// Returns whether a command splits a transaction into parts: it runs alone, after all earlier

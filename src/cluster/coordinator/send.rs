@@ -132,7 +132,8 @@ impl Coordinator {
         let mut goes_now = before == Predecessors::Nothing;
         let mut envelope = Envelope::new(row, run, context, || self.context.level());
         // The connection pipelines nothing behind a script.
-        let is_chained = call.bundles.is_some() && row.runs != Runs::Script;
+        let is_chained = (call.bundles.is_some() || call.order.has_backlog())
+            && !matches!(row.runs, Runs::Script | Runs::Transaction);
         let needs_receipt = row.is_write() || before != Predecessors::Nothing;
         let receiver = target.node.filter(|_| !target.failover && needs_receipt);
         let identity = identify(

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::cluster::call::ordering::{CommandOutcome, Effect};
+use crate::cluster::call::program::Program;
 use crate::cluster::call::{CommandCall, StartResult, operation_of};
-use crate::cluster::program::steps::Program;
 use crate::command::Runs;
 use crate::command::table::parse::keys;
 use crate::peer::wire::operation::{OperationContext, ReplyForm};
@@ -15,7 +15,7 @@ use super::Coordinator;
 
 impl Coordinator {
     /// Starts a program as a transaction. A single command runs after the earlier commands of its
-    /// connection on the same slots, and before the later ones. The connection itself orders
+    /// connection on the same slots, and before the later ones. The backlog orders
     /// scripts and `EXEC`.
     pub(in crate::cluster) fn start_transaction<R: ReplyForm>(
         self: &Arc<Self>,

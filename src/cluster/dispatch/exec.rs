@@ -13,14 +13,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::cluster::call::backlog::RequestKind;
 use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::outcome::run_to_reply;
 use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
+use crate::cluster::call::program::Program;
 use crate::cluster::call::standalone::run_standalone;
 use crate::cluster::call::{CommandCall, ReplyOptions, args_len, error_reply};
-use crate::cluster::coordinator::multi::{Queued, Transaction, is_message, splits};
+use crate::cluster::coordinator::multi::{Queued, Transaction, splits};
 use crate::cluster::coordinator::watch::{WatchedKey, watches};
+use crate::cluster::publisher::audience::ChannelQuery;
 use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::command::pubsub::is_message;
 use crate::command::table::parse::{keys, reads_other_keys};
 use crate::command::{Id, OwnedCommand, Runs, transaction};
 use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
@@ -28,8 +32,11 @@ use crate::peer::wire::operation::{OperationContext, OperationOutcome, Operation
 use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::runtime::tasks::BoxFuture;
 use crate::script::Sha;
+use crate::types::Db;
+use crate::types::level::Feature;
 
 use super::Dispatcher;
+use super::pipeline::BacklogGuard;
 
 /// In a `MULTI` without `WATCH`, a piece over several slots ends once the size of its arguments
 /// reaches the transient memory limit divided by this number.
@@ -38,6 +45,10 @@ const WORKSPACE_PART: usize = 4;
 /// The maximum number of times that a piece is sent again because a silent write changed the
 /// version of a watched key.
 const RENEWALS_MAX: usize = 3;
+
+/// The size in bytes up to which a `MULTI` publishes its messages as part of its commit. It then
+/// runs as a script does, and has to stay well within a script's limits.
+const PUBLISHING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Commands that run as one.
 struct Piece {
@@ -54,7 +65,9 @@ struct Piece {
     bytes: usize,
     /// The scripts whose full source is already among the arguments.
     spelled: BTreeSet<Sha>,
-    /// The commands that publish, with their positions. They run after the piece.
+    /// The channels of the messages among its commands, with their positions.
+    channels: Vec<(usize, ChannelQuery)>,
+    /// The messages that are published after the piece instead, with their positions.
     messages: Vec<(usize, OwnedCommand)>,
 }
 
@@ -65,6 +78,9 @@ struct Execution {
     port: Port,
     reply_limit: usize,
     order: Arc<CommandOrder>,
+    guard: BacklogGuard,
+    /// Whether the earlier requests of the connection have ended.
+    has_turn: bool,
     /// The contexts of the commands that have one, by position.
     contexts: BTreeMap<usize, OperationContext>,
     /// Whether each script runs alone, outside any piece.
@@ -110,6 +126,8 @@ impl Dispatcher {
             proto,
             port,
             reply_limit,
+            guard: self.join_backlog(&order, RequestKind::Exclusive),
+            has_turn: false,
             order,
             contexts,
             scripts_split,
@@ -136,6 +154,7 @@ impl Piece {
             keys: watched.len(),
             bytes: 0,
             spelled: BTreeSet::new(),
+            channels: Vec::new(),
             messages: Vec::new(),
         }
     }
@@ -148,7 +167,10 @@ impl Piece {
             self.context.rights.push(rights.map(Bytes::copy_from_slice));
         }
         let borrowed: smallvec::SmallVec<[&[u8]; 8]> = args.iter().map(|arg| &**arg).collect();
-        for name in keys(row, &borrowed) {
+        if is_message(row) {
+            self.channels.push((position, ChannelQuery::new(row, &borrowed)));
+        }
+        for name in keys(row, &borrowed).filter(|_| !is_message(row)) {
             self.span = self.span.with_keys([name]);
             self.keys += 1;
         }
@@ -167,6 +189,7 @@ impl Execution {
     /// replies. It is returned only if no earlier piece has run.
     async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
         let bytes_max = self.dispatcher.context.transient_memory.limit() / WORKSPACE_PART;
+        let defers_messages = self.defers_messages(&commands);
         let mut piece = Piece::new(watched);
         for (position, command) in commands.into_iter().enumerate() {
             let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
@@ -177,7 +200,7 @@ impl Execution {
             let context = self.contexts.get(&position);
             match command {
                 Queued::Done(reply) => self.replies[position] = reply,
-                Queued::Command { row, db, args } if is_message(row) => {
+                Queued::Command { row, db, args } if is_message(row) && defers_messages => {
                     piece.messages.push((position, OwnedCommand { row, db, args }));
                 }
                 Queued::Command { row, db, mut args }
@@ -206,7 +229,42 @@ impl Execution {
                 tokio::task::yield_now().await;
             }
         }
+        if !self.has_turn && watched.is_empty() && piece.messages.is_empty() {
+            self.dispatcher
+                .offer(&self.guard, self.port, piece.span, || Some(self.program_of(&piece)));
+        }
         self.run_piece(piece).await
+    }
+
+    /// Returns whether messages are published after their piece, and not as part of its commit.
+    fn defers_messages(&self, commands: &[Queued]) -> bool {
+        let size = |command: &Queued| match command {
+            Queued::Command { args, .. } => args.iter().map(Bytes::len).sum(),
+            Queued::Done(_) => 0_usize,
+        };
+        !Feature::MessagesInPrograms.is_at(self.dispatcher.context.level())
+            || commands.len() > ATOMIC_KEYS_MAX
+            || commands.iter().map(size).sum::<usize>() > PUBLISHING_BYTES_MAX
+    }
+
+    fn program_of(&self, piece: &Piece) -> Program {
+        let Self { proto, reply_limit, .. } = *self;
+        let command =
+            OwnedCommand { row: Id::Exec.row(), db: Db::default(), args: piece.args.clone() };
+        Program { command, context: piece.context.clone(), proto, reply_limit }
+    }
+
+    /// Runs a piece after the connection's earlier requests. Returns `None` if it is empty.
+    async fn reply_in_turn(&mut self, piece: &mut Piece) -> Option<OperationReply> {
+        if !std::mem::replace(&mut self.has_turn, true)
+            && let Some(reply) = self.dispatcher.await_turn(&self.guard, self.proto).await
+        {
+            return Some(reply);
+        }
+        if piece.keys == 0 && piece.positions.is_empty() {
+            return None;
+        }
+        Some(self.reply_with_renewals(piece).await)
     }
 
     /// Returns whether a piece has keys, and they make it a transaction under key locks.
@@ -216,13 +274,21 @@ impl Execution {
     }
 
     async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
-        if piece.keys > 0 || !piece.positions.is_empty() {
-            let reply = self.reply_with_renewals(&mut piece).await;
+        let publisher = Arc::clone(&self.dispatcher.publisher);
+        let queries = piece.channels.iter().map(|(_, query)| query.clone()).collect();
+        let (audience, reply) =
+            tokio::join!(biased; publisher.audience(queries), self.reply_in_turn(&mut piece));
+        if let Some(reply) = reply {
             match elements(&reply.bytes).filter(|_| !is_null(&reply.bytes)) {
                 Some(replies) => {
                     self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
                     for (position, reply) in piece.positions.iter().zip(replies) {
                         self.replies[*position] = reply;
+                    }
+                    for (position, query) in &piece.channels {
+                        if let Some(count) = audience.get(query).and_then(|it| it.counts.first()) {
+                            self.replies[*position] = format!(":{count}\r\n").into();
+                        }
                     }
                 }
                 None if !self.has_begun => return Err(reply.bytes),
@@ -247,8 +313,9 @@ impl Execution {
     /// key has only had writes that do not count, but have changed its version.
     async fn reply_with_renewals(&self, piece: &mut Piece) -> OperationReply {
         // Without a draft, the primary's own check allows for such writes to live keys.
-        let has_draft =
-            !matches!(piece.span, KeySpan::OneSlot(_)) || !piece.context.rights.is_empty();
+        let has_draft = !matches!(piece.span, KeySpan::OneSlot(_))
+            || !piece.context.rights.is_empty()
+            || !piece.channels.is_empty();
         if piece.watched.iter().any(|watched| has_draft || !watched.seen.is_live) {
             let commands = piece.args[watches(&piece.watched).len()..].to_vec();
             for _ in 0..RENEWALS_MAX {

@@ -2,11 +2,13 @@
 //!
 //! `start` dispatches by the command table, and carries out the plan of `call::plan`. `exec` runs a
 //! `MULTI`, and `blocking` a command such as `BLPOP`. For blocked commands, `group_wait` sends
-//! the requests of `wait_request` to the primaries.
+//! the requests of `wait_request` to the primaries. `pipeline` orders the requests behind a script,
+//! an `EXEC` or a message.
 
 mod blocking;
 mod exec;
 mod group_wait;
+mod pipeline;
 mod start;
 mod wait_request;
 

@@ -317,6 +317,13 @@ impl Dispatcher {
             ScriptProbe::Ended(reply) if self.must_widen(&reply.details, call.port) => {
                 KeySpan::ManySlots
             }
+            ScriptProbe::Publishing(reply, messages) => {
+                let publisher = Arc::clone(&self.publisher);
+                return StartResult::Waiting(Box::pin(async move {
+                    publisher.publish_all(&messages).await;
+                    reply
+                }));
+            }
             ScriptProbe::Ended(reply) => {
                 ReplyTo::detailed(out, details).put(reply);
                 return StartResult::Done;

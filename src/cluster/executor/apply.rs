@@ -9,7 +9,7 @@ use crate::cluster::locks::table::Access;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::view::View;
-use crate::command::{CommandError, Keyspace, WatchedState, table};
+use crate::command::{CommandError, Keyspace, OwnedCommand, WatchedState, table};
 use crate::types::level::Feature;
 
 use crate::peer::wire::raw::Raw;
@@ -253,9 +253,10 @@ impl SlotExecutor {
         reads: &[(Key, WatchedState)],
         writes: Option<&Writes<'_>>,
         receipt: Option<Receipt<'_>>,
+        messages: Vec<OwnedCommand>,
     ) -> Option<Result<ExecutionResult, &'static str>> {
         let mut to_drive = ToDrive::new();
-        let mut commit = || {
+        let commit = || {
             let slot = run.slot;
             if let Some(Err(error)) = writes.map(|it| self.admit(slot, it, &mut to_drive)) {
                 return Some(Err(error));
@@ -293,6 +294,9 @@ impl SlotExecutor {
                     self.replication.queue_receipt(&mut shard, slot, it, &mut to_drive)
                 })
             };
+            if !messages.is_empty() {
+                self.publisher.enqueue(slot, messages, self.replication.held_write(slot));
+            }
             Some(Ok(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)))
         };
         let executed = commit();

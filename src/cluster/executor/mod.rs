@@ -30,7 +30,6 @@ use crate::cluster::roles::Roles;
 use crate::cluster::usage::Usage;
 
 /// Executes the operations and transaction requests that reach this node as a primary.
-#[derive(Clone)]
 pub(super) struct SlotExecutor {
     pub(super) context: Arc<NodeContext>,
     pub(super) observers: Arc<Observers>,

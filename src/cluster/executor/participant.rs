@@ -27,6 +27,7 @@ use crate::peer::wire::transaction::{
     WrittenKey, encode_ledger,
 };
 use crate::resp::errors;
+use crate::runtime::tasks::BoxFuture;
 use crate::store::{EntryRef, Shard};
 use crate::types::{Blocks, Db, Receipt, Slot};
 
@@ -40,6 +41,8 @@ pub(in crate::cluster) struct PendingRound {
     awaited: Vec<PendingWrite>,
     /// For each write in `awaited`: the position of its response, and its slot.
     positions: Vec<(usize, Slot)>,
+    /// The delivery of the slots' earlier messages, which the transaction's must not overtake.
+    delivery: Option<BoxFuture<'static, ()>>,
 }
 
 /// One request that is being executed.
@@ -82,6 +85,8 @@ impl SlotExecutor {
         if !to_drive.is_empty() {
             self.replicator.drive(to_drive);
         }
+        pending.delivery =
+            self.publisher.delivery(|slot| requests.iter().any(|(it, _)| *it == slot));
         for slot in woken {
             self.drain(slot);
         }
@@ -94,6 +99,9 @@ impl SlotExecutor {
         mut pending: PendingRound,
     ) -> Vec<SlotResponse> {
         acknowledgements(&pending.awaited).await;
+        if let Some(delivery) = pending.delivery {
+            delivery.await;
+        }
         for (awaited, (position, slot)) in pending.awaited.iter().zip(pending.positions) {
             if awaited.verdict() != Some(Verdict::Enough) {
                 self.key_locks.unacknowledged.insert(slot);
@@ -108,7 +116,7 @@ impl SlotExecutor {
     /// Answers the round of another node.
     pub(in crate::cluster) fn serve_round(self: &Arc<Self>, round: &Round) -> ServerAnswer {
         let pending = self.execute_round(round);
-        if pending.awaited.is_empty() {
+        if pending.awaited.is_empty() && pending.delivery.is_none() {
             return ServerAnswer::Now(Response::Round(pending.responses).encode());
         }
         let executor = Arc::clone(self);

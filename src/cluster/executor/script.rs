@@ -5,20 +5,18 @@
 use std::sync::Arc;
 
 use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::{CommandCall, StartResult, error_reply, proto_of};
-use crate::cluster::link::quorum::acknowledgements;
+use crate::cluster::call::{error_reply, proto_of};
 use crate::cluster::locks::table::Access;
 use crate::cluster::program::base::BaseValue;
 use crate::cluster::program::draft::Source;
 use crate::cluster::program::history::History;
 use crate::cluster::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
+use crate::command::CommandSpec;
 use crate::command::transaction::Step;
-use crate::command::{CommandSpec, OwnedCommand};
 use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::operation::OperationContext;
-use crate::runtime::tasks;
-use crate::types::{Key, Slot, WallMillis};
+use crate::types::{Key, WallMillis};
 
 use super::SlotExecutor;
 
@@ -56,11 +54,10 @@ impl SlotExecutor {
     /// cannot run here now.
     pub(in crate::cluster) fn run_unlocked(
         &self,
-        row: &CommandSpec,
-        run: &SlotOperation<'_>,
-        context: &OperationContext,
+        Operation { row, run, context, .. }: Operation<'_, '_>,
         scope: Scope,
         pace: Pace,
+        history: &History,
     ) -> Result<RunResult, ExecutionResult> {
         let now = self.context.clock.wall();
         let mut source = StoreSource { executor: self, row, run, now, obstacle: None };
@@ -71,7 +68,7 @@ impl SlotExecutor {
             scope,
             context,
             speculates: false,
-            history: &History::default(),
+            history,
             proto: proto_of(run),
             reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
         };
@@ -88,11 +85,17 @@ impl SlotExecutor {
     /// conflicts `CONFLICTS_MAX` times.
     pub(in crate::cluster) fn run_script(
         &self,
-        Operation { row, run, context, .. }: Operation<'_, '_>,
+        operation: Operation<'_, '_>,
         mut out: ReplyTo<'_>,
     ) -> ExecutionResult {
+        let Operation { row, run, context, .. } = operation;
         for _ in 0..CONFLICTS_MAX {
-            let result = self.run_unlocked(row, run, context, Scope::Slot(run.slot), Pace::Brief);
+            let result = self.run_unlocked(
+                operation,
+                Scope::Slot(run.slot),
+                Pace::Brief,
+                &History::default(),
+            );
             if let Some(executed) = self.conclude(row, run, context, result, &mut out) {
                 return executed;
             }
@@ -118,8 +121,8 @@ impl SlotExecutor {
             Ok(RunResult::Complete(completion)) => completion,
             // The blocks of a large value are loaded on demand, and the value changed before the
             // script had read all that it needed. This counts as a conflict.
-            Ok(RunResult::Incomplete(_)) => return None,
-            Ok(RunResult::Long) => return Some(ExecutionResult::Long),
+            Ok(RunResult::Incomplete(missing)) if missing.queries.is_empty() => return None,
+            Ok(RunResult::Long | RunResult::Incomplete(_)) => return Some(ExecutionResult::Long),
             Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
                 out.put(needs_many_slots());
                 return Some(ExecutionResult::Done);
@@ -128,51 +131,27 @@ impl SlotExecutor {
             Err(obstacle) => return Some(obstacle),
         };
         let writes = writes.get(&run.slot).map(|writes| writes.view(now));
-        let receipt =
-            context.receipt_for(&reply).filter(|_| writes.is_some() || !messages.is_empty());
+        let publishes = !messages.is_empty();
+        let receipt = context.receipt_for(&reply).filter(|_| writes.is_some() || publishes);
         // A script that wrote nothing and read at most one key needs no check for conflicts.
-        let executed = if writes.is_none() && reads.len() <= 1 && receipt.is_none() {
+        let executed = if writes.is_none() && reads.len() <= 1 && !publishes {
             ExecutionResult::Done
         } else {
             let operation = Operation { row, run, context, now, place: None };
-            match self.commit_unlocked(operation, &reads, writes.as_ref(), receipt)? {
+            match self.commit_unlocked(operation, &reads, writes.as_ref(), receipt, messages)? {
                 Ok(executed) => executed,
                 Err(error) => return fail(error),
             }
         };
-        if matches!(executed, ExecutionResult::Done | ExecutionResult::Waiting(_)) {
-            out.append(&reply, details);
-            self.publish_when_readable(run.slot, messages);
-        }
-        Some(executed)
-    }
-
-    /// Publishes a script's messages once a subscriber would read the slot's new values.
-    fn publish_when_readable(&self, slot: Slot, messages: Vec<OwnedCommand>) {
-        let Some(held) = messages.first().and_then(|_| self.replication.held_write(slot)) else {
-            return self.publish(messages);
+        let mut awaited = match executed {
+            ExecutionResult::Done => None,
+            ExecutionResult::Waiting(awaited) => Some(awaited),
+            refusal => return Some(refusal),
         };
-        let executor = self.clone();
-        tasks::spawn("publish", async move {
-            acknowledgements(&[held]).await;
-            executor.publish(messages);
-        });
-    }
-
-    /// Publishes the Pub/Sub messages of a script, in their order. The answers of the nodes that
-    /// receive them are discarded.
-    pub(in crate::cluster) fn publish(&self, messages: Vec<OwnedCommand>) {
-        for message in messages {
-            let args = message.borrowed_args();
-            let turns = &Arc::default();
-            let now = self.context.clock.wall();
-            let alone = CommandCall::standalone(message.row, &args, turns, now);
-            let call = CommandCall { reply_limit: 64, ..alone };
-            if let StartResult::Waiting(answers) =
-                self.publisher.start_on_all_nodes(&call, &mut Vec::new())
-            {
-                tasks::spawn("publish", async move { drop(answers.await) });
-            }
+        out.append(&reply, details);
+        if publishes {
+            awaited = self.publisher.send_outbox(run.slot, awaited);
         }
+        Some(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting))
     }
 }

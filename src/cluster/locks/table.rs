@@ -24,6 +24,19 @@ use super::{KeyLocks, ledger};
 /// How long locks stay without a message from their coordinator.
 pub(in crate::cluster) const LEASE: Duration = Duration::from_millis(500);
 
+/// The time that a lease gains for each slot with locks at its node, and the most that it gains.
+const LEASE_PER_SLOT: Duration = Duration::from_millis(1);
+const LEASE_GAIN_MAX: Duration = Duration::from_secs(5);
+/// The number of slots with locks that add nothing to a lease.
+const FEW_SLOTS: usize = 64;
+
+/// Returns the lease at a node that has locks in this many slots. A step of a wide transaction
+/// takes long, and renewals queue behind it.
+pub(in crate::cluster) fn lease_for(slots: usize) -> Duration {
+    let slots = u32::try_from(slots.saturating_sub(FEW_SLOTS)).unwrap_or(u32::MAX);
+    LEASE + (LEASE_PER_SLOT * slots).min(LEASE_GAIN_MAX)
+}
+
 /// The way in which a command outside a transaction accesses a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Access {
@@ -163,9 +176,9 @@ impl<W> SlotLocks<W> {
     }
 
     /// Releases the locks whose lease is over. Returns the number of their transactions.
-    pub(in crate::cluster) fn release_expired(&mut self, now: Instant) -> usize {
+    pub(in crate::cluster) fn release_expired(&mut self, now: Instant, lease: Duration) -> usize {
         let count = self.holders.len();
-        self.holders.retain(|holder| now.saturating_since(holder.renewed_at) < LEASE);
+        self.holders.retain(|holder| now.saturating_since(holder.renewed_at) < lease);
         count - self.holders.len()
     }
 
@@ -323,7 +336,7 @@ mod tests {
         assert!(!locks.conflicts(Some(id(2)), LockMode::Exclusive, 9), "it is its own lock");
 
         assert!(locks.renew(id(1), start + LEASE / 2));
-        assert_eq!(locks.release_expired(start + LEASE), 1);
+        assert_eq!(locks.release_expired(start + LEASE, LEASE), 1);
         assert!(!locks.renew(id(2), start + LEASE));
         assert!(locks.release(id(1)) && locks.is_unused());
     }

@@ -9,13 +9,14 @@
 //! the draft is *incomplete*: it serves only to collect the other keys and blocks that the program
 //! needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
+use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
 use crate::command::script_trace::Lookups;
 use crate::command::{
@@ -136,6 +137,8 @@ pub(in crate::cluster) struct Missing {
     pub(in crate::cluster) keys: Vec<(Key, bool)>,
     /// Keys with missing blocks, and the commands that needed those blocks.
     pub(in crate::cluster) blocks: Vec<(Key, Vec<Bytes>)>,
+    /// Questions about the subscribers of other nodes.
+    pub(in crate::cluster) queries: BTreeSet<ChannelQuery>,
 }
 
 impl SlotWrites {
@@ -234,9 +237,28 @@ impl<'d> Draft<'d> {
         self.entries.len()
     }
 
-    /// Returns the numbers of keys that read commands have found, and not found.
-    pub(super) const fn lookups(&self) -> Lookups {
-        self.lookups
+    /// Returns the numbers of keys that read commands have found, and not found, since the last
+    /// call.
+    pub(super) fn take_lookups(&mut self) -> Lookups {
+        std::mem::take(&mut self.lookups)
+    }
+
+    /// Returns the keys that the source could not supply, after the first `count` touched keys.
+    pub(super) fn missing_after(&self, count: usize) -> impl Iterator<Item = &Key> {
+        self.entries.iter().skip(count).filter(|entry| entry.base.is_none()).map(|entry| &entry.key)
+    }
+
+    /// Returns the written keys that begin with `prefix`, and whether each exists now.
+    pub(super) fn written_under<'k>(
+        &'k self,
+        prefix: &'k Key,
+    ) -> impl Iterator<Item = (&'k [u8], bool)> {
+        let onward = self.positions.range::<Key, _>(prefix..);
+        onward
+            .take_while(|(key, _)| key.stored().starts_with(prefix.stored()))
+            .map(|(_, position)| &self.entries[*position])
+            .filter(|entry| entry.written.is_some())
+            .map(|entry| (entry.key.name(), !matches!(entry.content, Content::Absent)))
     }
 
     /// Returns the number of recorded effects.
@@ -254,6 +276,10 @@ impl<'d> Draft<'d> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
         entry.is_read = true;
+        if entry.written.is_some() {
+            // An earlier program of the group has written the key.
+            return Some(WatchedState { version: Version::MAX, is_live: true });
+        }
         entry.base.as_deref().map(BaseValue::seen)
     }
 

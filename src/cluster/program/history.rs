@@ -4,16 +4,22 @@
 //! reaches such a command, and continues in a new transaction. The Lua machine cannot be suspended,
 //! so the script starts again from its beginning. Its *history* lists the commands that it has
 //! already committed. These are not executed again, and get their recorded replies.
+//!
+//! The history also keeps other inputs that stay the same from one run to the next.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::cluster::publisher::audience::{Audience, ChannelQuery};
 use crate::command::key::scan::Scan;
 use crate::command::{CommandSpec, KeyspaceCommand};
 use crate::limits::SCAN_COUNT_MAX;
+use crate::pubsub::PubSubResult;
 use crate::resp::{Encoder, Reply};
 use crate::store::{Cursor, Store};
 use crate::types::Db;
+
+use super::listing::KeyListing;
 
 /// The bytes that are charged for a recorded command in addition to its reply.
 const RECORD_OVERHEAD: usize = 48;
@@ -29,6 +35,10 @@ pub(in crate::cluster) struct History {
     /// history, so other scripts avoid the cost.
     is_recording: bool,
     page: Option<ScanPage>,
+    pub(in crate::cluster) listing: KeyListing,
+    audience: Audience,
+    /// The first reading of `TIME`, for a script that may derive the names of keys from it.
+    pinned_time: Option<u64>,
 }
 
 /// One command of a history.
@@ -87,6 +97,23 @@ impl Record {
 }
 
 impl History {
+    pub(super) fn audience(&self, query: &ChannelQuery) -> Option<&PubSubResult> {
+        self.audience.get(query).map(|result| &**result)
+    }
+
+    pub(in crate::cluster) fn add_audience(&mut self, mut audience: Audience) {
+        self.bytes += audience.values().flat_map(|it| &it.names).map(Bytes::len).sum::<usize>();
+        self.audience.append(&mut audience);
+    }
+
+    pub(super) const fn pinned_time(&self) -> Option<u64> {
+        self.pinned_time
+    }
+
+    pub(in crate::cluster) const fn pin_time(&mut self, micros: Option<u64>) {
+        self.pinned_time = micros;
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.records.is_empty()
     }

@@ -3,17 +3,24 @@
 //! - `steps`, `runner`: the commands of a program, and one run of them.
 //! - `draft`, `base`: the buffered writes, and the values that they apply to.
 //! - `history`: the replies of the parts of a script that are already committed.
+//! - `group`: one run of several programs on a common draft.
+//! - `listing`, `undeclared`, `time`: repeated `KEYS`, the keys that a script will probably use,
+//!   and its `TIME`.
 //! - `scripts`, `running`, `info`: the threads, limits and sources of scripts, the functions in
 //!   progress, and a script's `INFO`.
 
 pub(super) mod base;
 pub(super) mod draft;
+pub(super) mod group;
 pub(super) mod history;
 mod info;
+pub(super) mod listing;
 pub(super) mod runner;
 mod running;
 pub(super) mod scripts;
 pub(super) mod steps;
+mod time;
+mod undeclared;
 
 use std::sync::Arc;
 
@@ -22,6 +29,8 @@ use crate::cluster::observers::Observers;
 use crate::cluster::replication::Replication;
 
 use scripts::Scripts;
+use time::ScriptClock;
+use undeclared::UndeclaredKeys;
 
 /// Runs programs on drafts, within the limits for scripts.
 pub(super) struct Programs {
@@ -30,6 +39,8 @@ pub(super) struct Programs {
     replication: Arc<Replication>,
 
     pub(super) scripts: Scripts,
+    pub(super) undeclared: UndeclaredKeys,
+    script_clock: ScriptClock,
 }
 
 impl Programs {
@@ -44,6 +55,8 @@ impl Programs {
             observers: Arc::clone(observers),
             replication: Arc::clone(replication),
             scripts,
+            undeclared: UndeclaredKeys::default(),
+            script_clock: ScriptClock::default(),
         })
     }
 }

@@ -9,28 +9,34 @@
 //! A script may commit before its end, at a `Checkpoint`. It then runs again from the start. The
 //! commands that it has already committed are its *history*, and get their recorded replies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::call::args_len;
+use crate::cluster::call::program::Program;
+use crate::cluster::publisher::audience::{ChannelQuery, local_audience};
+use crate::command::glob::{self, GlobMatcher};
+use crate::command::key::scan::keys_reply;
 use crate::command::number::parse_integer;
-use crate::command::pubsub::check_name;
+use crate::command::pubsub::is_message;
 use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse;
+use crate::command::table::spec::Group;
 use crate::command::transaction::{Step, steps};
-use crate::command::{self, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState};
+use crate::command::{
+    self, ChannelCommand, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState,
+};
 use crate::limits::{
     ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
     SLOT_REPLY_MAX,
 };
-use crate::peer::wire::operation::{OperationContext, ReplyDetails};
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::script::{self, Commands, Stop};
-use crate::types::channel::ChannelKind;
 use crate::types::{Db, Instant, Key, Slot, WallMillis};
 
 use super::base::BaseValue;
@@ -38,14 +44,20 @@ use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
 use super::history::{History, Record, as_scan};
 use super::info::info;
 use super::scripts::{ScriptLimits, stop_error};
+use super::time::write_time;
 use super::{Programs, steps as program};
 
 /// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
-const BRIEF_WORK: usize = 100_000;
+pub(super) const BRIEF_WORK: usize = 100_000;
 /// The memory limit of a brief run, in bytes.
-const BRIEF_MEMORY: usize = 1024 * 1024;
+pub(super) const BRIEF_MEMORY: usize = 1024 * 1024;
 /// The bytes that are charged for a published message in addition to its channel and payload.
 const MESSAGE_OVERHEAD: usize = 256;
+/// The most readings of `TIME` that are pinned. Later ones follow the clock, so that a script can
+/// wait for it.
+const PINNED_READINGS_MAX: u64 = 1_024;
+/// The units of work that are charged for each name of a listing, apart from matching it.
+const LISTED_NAME_WORK: usize = 10;
 /// The error of a script whose commands differ from those of its history.
 const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs once more";
 
@@ -123,7 +135,7 @@ pub(in crate::cluster) struct Checkpoint {
     pub(in crate::cluster) records: Vec<Record>,
     /// The command over the whole keyspace that comes next. `None` if the script commits because it
     /// already has a history and the draft has reached `ATOMIC_KEYS_MAX` keys.
-    pub(in crate::cluster) next: Option<Box<program::Program>>,
+    pub(in crate::cluster) next: Option<Box<Program>>,
 }
 
 /// Executes the commands of a program on a draft.
@@ -141,6 +153,17 @@ pub(super) struct Runner<'r> {
     position: usize,
     scripts: u64,
     messages: Vec<OwnedCommand>,
+    /// The questions about subscribers that this run has answered for this node alone. They make
+    /// the run invalid.
+    queries: BTreeSet<ChannelQuery>,
+    /// Whether the reply of the current command is used.
+    is_reply_used: bool,
+    /// The number of readings of `TIME` so far.
+    readings: u64,
+    /// The first reading of `TIME` in the current script.
+    first_reading: Option<u64>,
+    /// The size of the draft before this program, which earlier programs of its group have filled.
+    inherited_bytes: usize,
     records: Vec<Record>,
     /// The commands so far, if the request asks for a trace of the script along with the reply.
     script_trace: Option<ScriptTrace>,
@@ -148,13 +171,41 @@ pub(super) struct Runner<'r> {
     interruption: Option<Interruption>,
 }
 
+/// The result of one program of a group.
+pub(super) struct MemberRun<'r> {
+    pub(super) draft: Draft<'r>,
+    /// The reply; `None` if the program did not reach its end.
+    pub(super) reply: Option<OperationReply>,
+    pub(super) messages: Vec<OwnedCommand>,
+    pub(super) queries: BTreeSet<ChannelQuery>,
+    pub(super) work: usize,
+    /// The size of the reply and the messages.
+    pub(super) bytes: usize,
+}
+
 enum Interruption {
     Result(RunResult),
-    Checkpoint(Option<Box<program::Program>>),
+    Checkpoint(Option<Box<Program>>),
 }
 
 impl Programs {
-    fn draft_options(&self, now: WallMillis, random_seed: u64, scope: Scope) -> DraftOptions {
+    /// Returns a reading of `TIME` that no other script on the same keys gets.
+    pub(in crate::cluster) fn unique_time(&self, scope: Scope) -> u64 {
+        let now = self.context.clock.wall_micros();
+        if scope != Scope::Cluster {
+            return self.script_clock.next(now, 0, 1);
+        }
+        let view = self.context.view.load();
+        let rank = view.peers().filter(|peer| *peer < view.me).count();
+        self.script_clock.next(now, rank, view.peers().count() + 1)
+    }
+
+    pub(super) fn draft_options(
+        &self,
+        now: WallMillis,
+        random_seed: u64,
+        scope: Scope,
+    ) -> DraftOptions {
         DraftOptions {
             now,
             max_value_size: self.context.options.max_value(),
@@ -173,11 +224,40 @@ impl Programs {
         options: RunOptions<'_>,
     ) -> RunResult {
         let draft = self.draft_options(options.now, options.random_seed, options.scope);
+        let mut runner = self.runner(whole.row, Draft::new(source, draft), options);
+        let (ended, reply) = runner.run_whole(whole);
+        runner.end(ended, reply)
+    }
+
+    /// Runs a program on the draft of its group.
+    pub(super) fn run_member<'r>(
+        &'r self,
+        whole: Step<'_, '_>,
+        draft: Draft<'r>,
+        options: RunOptions<'r>,
+    ) -> MemberRun<'r> {
+        let mut runner = self.runner(whole.row, draft, options);
+        let (ended, reply) = runner.run_whole(whole);
+        let details = runner.take_details();
+        let reply = reply.filter(|_| ended.is_ok() && runner.interruption.is_none());
+        let bytes = runner.bytes + reply.as_ref().map_or(0, Vec::len);
+        let reply = reply.map(|reply| OperationReply { bytes: reply.into(), details });
+        let Runner { draft, messages, queries, work, .. } = runner;
+        MemberRun { draft, reply, messages, queries, work, bytes }
+    }
+
+    fn runner<'r>(
+        &'r self,
+        row: &CommandSpec,
+        draft: Draft<'r>,
+        options: RunOptions<'r>,
+    ) -> Runner<'r> {
         let is_brief = matches!(options.pace, Pace::Brief);
-        let mut runner = Runner {
+        Runner {
             programs: self,
             options,
-            draft: Draft::new(source, draft),
+            inherited_bytes: draft.bytes(),
+            draft,
             memory: match options.pace {
                 Pace::Brief => BRIEF_MEMORY,
                 Pace::Long(limits) => {
@@ -191,23 +271,18 @@ impl Programs {
             position: 0,
             scripts: 0,
             messages: Vec::new(),
+            queries: BTreeSet::new(),
+            is_reply_used: true,
+            readings: 0,
+            first_reading: None,
             records: Vec::new(),
             script_trace: options
                 .context
                 .trace
-                .filter(|_| whole.row.runs == Runs::Script)
+                .filter(|_| row.runs == Runs::Script)
                 .map(ScriptTrace::with_limit),
             interruption: None,
-        };
-        runner.draft.tag_events(options.context.writer);
-        let longest =
-            self.context.options.max_value().saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
-        let mut reply = Vec::new();
-        let mut encoder =
-            Encoder::within(&mut reply, options.proto, options.reply_limit.min(longest));
-        let ended = program::run(&mut runner, whole, options.context, &mut encoder);
-        let is_too_long = encoder.take_back();
-        runner.end(ended, (!is_too_long).then_some(reply))
+        }
     }
 
     /// Runs commands on one value and discards the results. As a side effect, the blocks that the
@@ -244,6 +319,25 @@ impl Programs {
 }
 
 impl Runner<'_> {
+    /// Runs the program. Returns how it has ended, and its reply unless that is too long.
+    fn run_whole(&mut self, whole: Step<'_, '_>) -> (Result<(), Stop>, Option<Vec<u8>>) {
+        let RunOptions { proto, reply_limit, context, .. } = self.options;
+        self.draft.tag_events(context.writer);
+        let max_value = self.programs.context.options.max_value();
+        let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
+        let mut reply = Vec::new();
+        let mut encoder = Encoder::within(&mut reply, proto, reply_limit.min(longest));
+        let ended = program::run(self, whole, context, &mut encoder);
+        let is_too_long = encoder.take_back();
+        (ended, (!is_too_long).then_some(reply))
+    }
+
+    fn take_details(&mut self) -> ReplyDetails {
+        let lookups = self.draft.take_lookups();
+        let Some(trace) = self.script_trace.take() else { return ReplyDetails::default() };
+        ReplyDetails { lookups, trace: Some(Box::new(trace)), ..ReplyDetails::default() }
+    }
+
     pub(super) fn select(&mut self, db: Db) {
         self.draft.select(db);
     }
@@ -269,6 +363,7 @@ impl Runner<'_> {
             return self.interrupt(RunResult::Long);
         }
         self.scripts += 1;
+        self.first_reading = None;
         Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
     }
 
@@ -291,7 +386,7 @@ impl Runner<'_> {
         Err(Stop::Restart)
     }
 
-    fn checkpoint(&mut self, next: Option<Box<program::Program>>) -> Result<(), Stop> {
+    fn checkpoint(&mut self, next: Option<Box<Program>>) -> Result<(), Stop> {
         self.interruption.get_or_insert(Interruption::Checkpoint(next));
         Err(Stop::Restart)
     }
@@ -310,30 +405,28 @@ impl Runner<'_> {
     }
 
     fn check_memory(&self, more: usize) -> Result<(), Stop> {
-        let bytes = (self.bytes + self.draft.bytes()).saturating_add(more);
+        let bytes = (self.bytes + self.draft.bytes() - self.inherited_bytes).saturating_add(more);
         let is_too_much = !matches!(self.options.pace, Pace::Plain)
             && (self.draft.key_count() + self.draft.change_count() > SCRIPT_CHANGES_MAX
                 || self.messages.len() > SCRIPT_MESSAGES_MAX);
         if bytes > self.memory || is_too_much { Err(Stop::Memory) } else { Ok(()) }
     }
 
-    fn end(self, ended: Result<(), Stop>, reply: Option<Vec<u8>>) -> RunResult {
-        if self.draft.misses() > 0 && !matches!(ended, Err(Stop::Killed | Stop::Time)) {
-            return RunResult::Incomplete(self.draft.into_missing());
+    fn end(mut self, ended: Result<(), Stop>, reply: Option<Vec<u8>>) -> RunResult {
+        let is_invalid = self.draft.misses() > 0 || !self.queries.is_empty();
+        if is_invalid && !matches!(ended, Err(Stop::Killed | Stop::Time)) {
+            return RunResult::Incomplete(Missing {
+                queries: self.queries,
+                ..self.draft.into_missing()
+            });
         }
-        let mut details = ReplyDetails::default();
+        let details = self.take_details();
         let (reply, checkpoint) = match (ended, self.interruption, reply) {
             (_, Some(Interruption::Result(result)), _) => return result,
             (_, Some(Interruption::Checkpoint(next)), _) => {
                 (Vec::new(), Some(Checkpoint { records: self.records, next }))
             }
-            (Ok(()), None, Some(reply)) => {
-                if let Some(trace) = self.script_trace {
-                    details.lookups = self.draft.lookups();
-                    details.trace = Some(Box::new(trace));
-                }
-                (reply, None)
-            }
+            (Ok(()), None, Some(reply)) => (reply, None),
             (Ok(()), None, None) => return RunResult::Failed(errors::REPLY_TOO_LONG),
             (Err(Stop::Memory), None, _) => {
                 return match self.options.pace {
@@ -408,16 +501,46 @@ impl Runner<'_> {
         if as_scan(row, args).is_some_and(|scan| history.continue_page(db, &scan, reply)) {
             return Ok(());
         }
+        if let (Id::Keys, [_, pattern]) = (row.id, args)
+            && glob::check_length(&[pattern]).is_ok()
+            && let Some(names) = history.listing.candidates(db, pattern, &self.draft)
+        {
+            keys_reply(&self.matching(pattern, names)?, reply);
+            return Ok(());
+        }
         let proto = reply.proto();
         let room = self.programs.context.transient_memory.limit();
         let command = OwnedCommand::copy(row, db, args);
         let context = OperationContext::default();
-        self.checkpoint(Some(Box::new(program::Program {
-            command,
-            context,
-            proto,
-            reply_limit: room,
-        })))
+        self.checkpoint(Some(Box::new(Program { command, context, proto, reply_limit: room })))
+    }
+
+    /// Returns the names that match a pattern, and charges the work.
+    fn matching(&mut self, pattern: &[u8], names: BTreeSet<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
+        let mut found = Vec::new();
+        for name in names {
+            let mut matcher = GlobMatcher::new(pattern, &name);
+            let mut is_match = None;
+            while is_match.is_none() {
+                let mut steps = BRIEF_WORK;
+                is_match = matcher.resume(&mut steps);
+                self.charge_work(LISTED_NAME_WORK + BRIEF_WORK - steps)?;
+            }
+            if is_match == Some(true) {
+                found.push(name);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the next reading of `TIME`.
+    fn read_time(&mut self) -> u64 {
+        self.readings += 1;
+        match (self.options.history.pinned_time(), self.first_reading) {
+            (Some(pinned), _) if self.readings <= PINNED_READINGS_MAX => pinned + self.readings - 1,
+            (_, Some(first)) => first.max(self.programs.context.clock.wall_micros()),
+            (_, None) => *self.first_reading.insert(self.programs.unique_time(self.options.scope)),
+        }
     }
 
     /// Runs one of the few commands without keys.
@@ -427,23 +550,46 @@ impl Runner<'_> {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) {
-        let (Id::Publish | Id::SPublish, [_, channel, message]) = (row.id, args) else {
-            return answer_plainly(self.programs, row, args, reply);
-        };
-        if let Err(error) = check_name(channel) {
-            return error.encode(reply);
+        if row.id == Id::Time {
+            return write_time(self.read_time(), reply);
         }
-        let kind = if row.id == Id::Publish { ChannelKind::Plain } else { ChannelKind::Shard };
-        // Count only the subscribers of this node, as a Redis Cluster does.
-        reply.count(self.programs.observers.channels.hearers(kind, channel));
-        self.bytes += MESSAGE_OVERHEAD + channel.len() + message.len();
-        self.messages.push(OwnedCommand::copy(row, self.draft.db(), args));
+        if (row.group, row.runs) != (Group::PubSub, Runs::Nodes) {
+            return answer_plainly(self.programs, row, args, reply);
+        }
+        let command = match ChannelCommand::parse(row, args) {
+            Ok(command) => command,
+            Err(error) => return error.encode(reply),
+        };
+        self.bytes += MESSAGE_OVERHEAD + args_len(args);
+        if is_message(row) {
+            self.messages.push(OwnedCommand::copy(row, self.draft.db(), args));
+        }
+        if self.is_reply_used && self.programs.context.view.load().peers().next().is_some() {
+            let query = ChannelQuery::new(row, args);
+            if let Some(result) = self.options.history.audience(&query) {
+                return result.write(&command, reply);
+            }
+            self.queries.insert(query);
+        }
+        local_audience(&self.programs.observers.channels, &command).write(&command, reply);
     }
 }
 
 impl Commands for Runner<'_> {
     fn clock(&self) -> Duration {
         self.programs.context.clock.now().saturating_since(Instant::default())
+    }
+
+    fn run_for_effect(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        self.is_reply_used = false;
+        let result = self.run(row, args, reply);
+        self.is_reply_used = true;
+        result
     }
 
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
@@ -531,12 +677,7 @@ pub(in crate::cluster) fn answer_plainly(
     match (row.id, args) {
         (Id::Ping, [_]) => reply.simple("PONG"),
         (Id::Ping | Id::Echo, [_, message]) => reply.bulk(message),
-        (Id::Time, _) => {
-            let millis = programs.context.clock.wall().0;
-            reply.array(2);
-            reply.bulk((millis / 1_000).to_string());
-            reply.bulk((millis % 1_000 * 1_000).to_string());
-        }
+        (Id::Time, _) => write_time(programs.unique_time(Scope::Cluster), reply),
         (Id::Info, [_, sections @ ..]) => {
             reply.verbatim(*b"txt", info(&programs.context.store, sections));
         }

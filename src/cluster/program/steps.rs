@@ -1,15 +1,14 @@
-//! A program: a command, a script, or the commands of a `MULTI` with its watched keys.
+//! The keys and the commands of a program.
 
 use std::collections::BTreeMap;
 
-use crate::cluster::call::proto_of;
+use crate::command::pubsub::is_message;
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{CommandSpec, Flags, Id, OwnedCommand, Runs, WatchedState};
-use crate::peer::wire::message::SlotOperation;
+use crate::command::{CommandSpec, Flags, Id, Runs, WatchedState};
 use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::transaction::LockMode;
-use crate::resp::{Encoder, Proto, errors};
+use crate::resp::{Encoder, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
 use crate::types::Key;
 
@@ -20,46 +19,11 @@ use super::scripts::{EvalArgs, is_by_hash, is_read_only};
 /// the same count of work as a script.
 const STEP_WORK: usize = 200;
 
-/// A program that owns its arguments, so that it can outlive its request. They are encoded like
-/// the arguments of a `SlotOperation`, and contain the full source of each of its scripts. Only a
-/// later use of the same script in a `MULTI` may refer to it by its hash.
-#[derive(Debug)]
-pub(in crate::cluster) struct Program {
-    pub(in crate::cluster) command: OwnedCommand,
-    pub(in crate::cluster) context: OperationContext,
-    pub(in crate::cluster) proto: Proto,
-    /// The maximum size of the reply, in bytes.
-    pub(in crate::cluster) reply_limit: usize,
-}
-
-impl Program {
-    /// Copies the program of an operation.
-    pub(in crate::cluster) fn of(
-        row: &'static CommandSpec,
-        run: &SlotOperation<'_>,
-        context: &OperationContext,
-    ) -> Self {
-        Self {
-            command: OwnedCommand::copy(row, run.db, &run.args),
-            context: context.clone(),
-            proto: proto_of(run),
-            reply_limit: usize::try_from(run.reply_limit).unwrap_or(usize::MAX),
-        }
-    }
-
-    /// Calls `visit` with the whole program as a single `Step`, that is, as one command. For a
-    /// `MULTI`, that command is `EXEC`, with the queued commands encoded in its arguments.
-    pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
-        let args = self.command.borrowed_args();
-        visit(Step { row: self.command.row, db: self.command.db, args: &args })
-    }
-}
-
 /// Returns the keys that a program names, and the mode in which it locks them.
 pub(in crate::cluster) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
     let mut keys = WantedKeys::new();
     let mut mode = LockMode::Shared;
-    for step in steps(whole.row, whole.db, whole.args) {
+    for step in steps(whole.row, whole.db, whole.args).filter(|step| !is_message(step.row)) {
         if let Some((name, _)) = step.compared() {
             keys.entry(Key::new(step.db, name)).or_insert(false);
             continue;
@@ -132,6 +96,10 @@ pub(super) fn run(
         runner.select(step.db);
         runner.charge_work(STEP_WORK)?;
         reply.part(|reply| {
+            if is_message(row) {
+                // The coordinator of the `MULTI` counts the receivers.
+                return runner.run_for_effect(row, step.args, reply);
+            }
             if row.runs != Runs::Script {
                 return runner.run(row, step.args, reply);
             }

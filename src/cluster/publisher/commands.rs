@@ -1,9 +1,9 @@
 //! Pub/sub commands: sends a message to the nodes where someone may listen, or queries the
 //! subscribers of every node.
 //!
-//! The messages of one connection arrive in order, because each is published only after the
-//! responsive peers have answered the previous one. A message is never resent. If a node misses it,
-//! so do its clients, as with a disconnected replica in Redis.
+//! The messages of one connection arrive in order, because small ones share a lane, and a large
+//! one is in flight alone. A message is never resent. If a node misses it, so do its clients, as
+//! with a disconnected replica in Redis.
 
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use bytes::Bytes;
 use crate::cluster::call::plan::Port;
 use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
 use crate::cluster::context::transfer_time;
-use crate::command::ChannelCommand;
-use crate::limits::CHANNEL_NAMES_BYTES;
+use crate::command::pubsub::check_name;
+use crate::command::{ChannelCommand, OwnedCommand};
+use crate::limits::{CHANNEL_NAMES_BYTES, LANE_PAYLOAD_MAX};
 use crate::metrics::Metrics;
 use crate::peer::Call;
 use crate::peer::wire::message::{Request, Response};
@@ -25,7 +26,34 @@ use crate::types::channel::ChannelKind;
 
 use super::Publisher;
 
+/// The most messages or queries of one sequence that are in flight, so that they fit in a lane.
+pub(super) const IN_FLIGHT_MAX: usize = 256;
+
+/// Returns whether a message is small enough to be in flight together with others.
+pub(in crate::cluster) fn keeps_order(args: &[&[u8]]) -> bool {
+    args_len(args) <= LANE_PAYLOAD_MAX / 8
+}
+
 impl Publisher {
+    /// Publishes messages in their order, and waits until the responsive peers have them.
+    pub(in crate::cluster) async fn publish_all(self: &Arc<Self>, messages: &[OwnedCommand]) {
+        let is_small = |message: &OwnedCommand| keeps_order(&message.borrowed_args());
+        let runs = messages.chunk_by(|first, second| is_small(first) && is_small(second));
+        let batches: Vec<_> = runs.flat_map(|run| run.chunks(IN_FLIGHT_MAX)).collect();
+        for batch in batches {
+            let mut calls = Vec::new();
+            for message in batch {
+                let args = message.borrowed_args();
+                // The program that published the message has checked its arguments.
+                if let Ok(command) = ChannelCommand::parse(message.row, &args) {
+                    answer_locally(&self.context.metrics, &self.observers.channels, &command);
+                    calls.extend(self.ask_peers(&command, &request(&command)));
+                }
+            }
+            self.gather(PubSubResult::default(), calls).await;
+        }
+    }
+
     /// Starts a pub/sub command, on this node and on the peers that it concerns.
     pub(in crate::cluster) fn start_on_all_nodes(
         self: &Arc<Self>,
@@ -46,7 +74,7 @@ impl Publisher {
         // node themselves.
         let is_publish = matches!(command, ChannelCommand::Publish { .. });
         let calls = if is_publish || call.port == Port::Client {
-            self.ask_peers(&command)
+            self.ask_peers(&command, &request(&command))
         } else {
             Vec::new()
         };
@@ -81,7 +109,11 @@ impl Publisher {
 
     /// Sends a command to the peers that it concerns. Returns only the calls to the responsive
     /// peers: the others get the command too, but their answers are not awaited.
-    fn ask_peers(self: &Arc<Self>, command: &ChannelCommand<'_, '_>) -> Vec<(NodeId, Call)> {
+    pub(super) fn ask_peers(
+        self: &Arc<Self>,
+        command: &ChannelCommand<'_, '_>,
+        request: &Request<'_>,
+    ) -> Vec<(NodeId, Call)> {
         let view = self.context.view();
         if view.is_alone() {
             return Vec::new();
@@ -93,13 +125,17 @@ impl Publisher {
         if peers.is_empty() {
             return Vec::new();
         }
-        let request = request(command).encode();
+        let request = request.encode();
         let timeout = self.context.options.call_timeout + transfer_time(request.len());
         let calls = self.calls.call_each(peers.into_iter(), &request, timeout);
         calls.into_iter().filter(|(node, _)| self.links.is_answering(&view, *node)).collect()
     }
 
-    async fn gather(&self, mut all: PubSubResult, calls: Vec<(NodeId, Call)>) -> PubSubResult {
+    pub(super) async fn gather(
+        &self,
+        mut all: PubSubResult,
+        calls: Vec<(NodeId, Call)>,
+    ) -> PubSubResult {
         for (node, call) in calls {
             let answer = call.await;
             self.roles.note_answer(node, &answer);
@@ -148,6 +184,9 @@ pub(in crate::cluster) fn serve_channels(
             ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }
         }
         Request::Listeners { kind, names } => ChannelCommand::Listeners { kind: *kind, names },
+        Request::Receivers { kind, channel: Raw(channel) } if check_name(channel).is_ok() => {
+            return Response::Listeners(vec![channels.hearers(*kind, channel) as u64]).encode();
+        }
         _ => return Response::Unsupported.encode(),
     };
     if !command.is_bounded() {
@@ -164,7 +203,7 @@ pub(in crate::cluster) fn serve_channels(
 }
 
 /// Returns the peer request for a pub/sub command.
-fn request<'a>(command: &ChannelCommand<'_, 'a>) -> Request<'a> {
+pub(super) fn request<'a>(command: &ChannelCommand<'_, 'a>) -> Request<'a> {
     match *command {
         ChannelCommand::Publish { kind, channel, message } => {
             Request::Publish { kind, channel: Raw(channel), message: Raw(message) }

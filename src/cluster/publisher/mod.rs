@@ -1,7 +1,10 @@
 //! Pub/sub between nodes: `commands` sends messages and queries, and `summaries` tells which nodes
-//! have subscribers.
+//! have subscribers. For scripts and transactions, `outbox` keeps messages in the order of their
+//! commits, and `audience` counts subscribers in advance.
 
+pub(super) mod audience;
 pub(super) mod commands;
+pub(super) mod outbox;
 pub(super) mod summaries;
 
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use crate::cluster::observers::Observers;
 use crate::cluster::peer_calls::PeerCalls;
 use crate::cluster::roles::Roles;
 
+use outbox::MessageOutbox;
 use summaries::Summaries;
 
 /// Carries messages and subscriptions between this node and the others.
@@ -22,4 +26,5 @@ pub(super) struct Publisher {
     pub(super) roles: Arc<Roles>,
     pub(super) calls: Arc<PeerCalls>,
     pub(super) summaries: Arc<Summaries>,
+    pub(super) outbox: Arc<MessageOutbox>,
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::cluster::call::operation::Operation;
 use crate::cluster::call::owned_call::OwnedCall;
 use crate::cluster::call::plan::KeySpan;
 use crate::cluster::call::{CommandCall, error_reply, operation_of};
+use crate::cluster::program::history::History;
 use crate::cluster::program::runner::{Pace, RunResult, Scope};
 use crate::cluster::program::scripts::{EvalArgs, SCRIPTS_BUSY, is_by_hash};
 use crate::cluster::program::steps::is_function_call;
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Id, OwnedCommand};
 use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::operation::{OperationContext, OperationReply};
 use crate::resp::{Proto, errors};
@@ -35,6 +37,8 @@ pub(in crate::cluster) enum ScriptProbe {
     Keys(KeySpan),
     /// The script has ended before it touched a key.
     Ended(OperationReply),
+    /// The same, and these messages have to be published before the reply.
+    Publishing(OperationReply, Vec<OwnedCommand>),
 }
 
 impl ScriptCatalog {
@@ -124,9 +128,10 @@ impl ScriptCatalog {
             return Some(ScriptProbe::Keys(KeySpan::Unbound.with_keys(declared.iter().copied())));
         }
         let run = operation_of(call, slot_of(b""));
+        let operation = Operation { row: call.row, run: &run, context, now: call.now, place: None };
         let result =
-            self.executor.run_unlocked(call.row, &run, context, Scope::NoKeys, Pace::Brief);
-        self.end_without_keys(result.ok()?, call.proto)
+            self.executor.run_unlocked(operation, Scope::NoKeys, Pace::Brief, &History::default());
+        Self::end_without_keys(result.ok()?, call.proto)
     }
 
     /// Uses a script thread to run a script that declares no keys, until it touches a key.
@@ -136,17 +141,21 @@ impl ScriptCatalog {
         let run = operation_of(&call, slot_of(b""));
         let result =
             self.transactor.run_on_thread(call.row, &run, &owned.context, Scope::NoKeys).await;
-        let probe = result.ok().and_then(|result| self.end_without_keys(result, call.proto));
+        let probe = result.ok().and_then(|result| Self::end_without_keys(result, call.proto));
         probe.unwrap_or_else(|| ScriptProbe::Ended(error_reply(call.proto, SCRIPTS_BUSY).into()))
     }
 
     /// Interprets the result of a script that declares no keys. Returns `None` if the script needs
     /// more time.
-    fn end_without_keys(&self, result: RunResult, proto: Proto) -> Option<ScriptProbe> {
+    fn end_without_keys(result: RunResult, proto: Proto) -> Option<ScriptProbe> {
         Some(ScriptProbe::Ended(match result {
             RunResult::Complete(completion) => {
-                self.executor.publish(completion.messages);
-                OperationReply { bytes: completion.reply.into(), details: completion.details }
+                let reply =
+                    OperationReply { bytes: completion.reply.into(), details: completion.details };
+                if !completion.messages.is_empty() {
+                    return Some(ScriptProbe::Publishing(reply, completion.messages));
+                }
+                reply
             }
             RunResult::OutOfScope(Some(slot)) => {
                 return Some(ScriptProbe::Keys(KeySpan::OneSlot(slot)));

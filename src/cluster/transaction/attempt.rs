@@ -6,7 +6,7 @@
 //! all higher ones, waits for the busy slot, and requests the rest again. So a transaction never
 //! waits for a slot while it holds locks in a higher one, which rules out deadlocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::cluster::context::transfer_time;
 use crate::cluster::executor::queue::LOCKED;
 use crate::cluster::fault_injection::Rule;
-use crate::cluster::locks::table::LEASE;
+use crate::cluster::locks::table::{LEASE, lease_for};
 use crate::cluster::program::base::BaseValue;
 use crate::cluster::program::steps::WantedKeys;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
@@ -27,7 +27,8 @@ use crate::peer::wire::transaction::{
 use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::runtime::tasks::lock;
-use crate::types::{Blocks, Key, NodeId, Slot, WallMillis};
+use crate::types::level::Feature;
+use crate::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
 
 use super::Transactor;
 use super::rounds::{Envelope, Messenger};
@@ -54,6 +55,11 @@ pub(super) enum Interruption {
 /// The error if the primaries keep changing, or do not answer.
 pub(super) const NO_PRIMARY: &str = "a slot of the transaction has no primary at the moment";
 
+/// The number of slots after which a wide step lets renewals and other clients run.
+const SLOTS_PER_YIELD: usize = 512;
+/// The age up to which a lock may count as confirmed.
+const FRESH_LOCK: Duration = Duration::from_millis(2);
+
 /// The slots in which an attempt may hold locks, with their primaries.
 #[derive(Default)]
 pub(super) struct Leases(Mutex<BTreeMap<Slot, NodeId>>);
@@ -65,6 +71,10 @@ pub(super) struct Attempt<'a, 'c> {
     pub(super) id: TransactionId,
     leases: &'a Leases,
     mode: LockMode,
+    /// The slots whose locks are shared whatever the mode. The attempt must not write to them.
+    read_only: BTreeSet<Slot>,
+    /// The slot of the last request for locks, if it was the only one, and the time of its answer.
+    newest_lock: Option<(Slot, Instant)>,
     /// Whether only this node may be asked. Such an attempt sends no messages, so it also works
     /// below cluster level 2, which introduced the messages of transactions.
     pub(super) is_local: bool,
@@ -93,9 +103,27 @@ impl Leases {
     /// Renews the leases for as long as it is polled. A lost lease is detected at the attempt's
     /// next step.
     pub(super) async fn keep(&self, transactor: &Arc<Transactor>, id: TransactionId) -> Infallible {
+        let clock = &transactor.context.clock;
+        let began = clock.now();
+        let mut renewed_at = BTreeMap::<NodeId, Instant>::new();
         loop {
             tokio::time::sleep(LEASE / 4).await;
-            drop(transactor.send_round(id, self.envelopes(&SlotRequest::Renew), Duration::ZERO));
+            let mut slots = BTreeMap::<NodeId, usize>::new();
+            for node in lock(&self.0).values() {
+                *slots.entry(*node).or_default() += 1;
+            }
+            let now = clock.now();
+            if Feature::GrowingLeases.is_at(transactor.context.level()) {
+                let age =
+                    |node: &NodeId| now.saturating_since(*renewed_at.get(node).unwrap_or(&began));
+                slots.retain(|node, count| age(node) + LEASE / 4 > lease_for(*count) / 4);
+            }
+            if !slots.is_empty() {
+                renewed_at.extend(slots.keys().map(|node| (*node, now)));
+                let mut envelopes = self.envelopes(&SlotRequest::Renew);
+                envelopes.retain(|envelope| slots.contains_key(&envelope.node));
+                drop(transactor.send_round(id, envelopes, Duration::ZERO));
+            }
         }
     }
 }
@@ -124,11 +152,25 @@ impl<'a, 'c> Attempt<'a, 'c> {
             id: transactor.transactions.next_id(),
             leases,
             mode,
+            read_only: BTreeSet::new(),
+            newest_lock: None,
             is_local,
             values: Arc::default(),
             permit: transactor.context.transient_memory.empty_permit(),
             waited: Duration::ZERO,
         }
+    }
+
+    /// Makes the locks of these slots shared.
+    pub(super) fn sharing(self, read_only: BTreeSet<Slot>) -> Self {
+        Self { read_only, ..self }
+    }
+
+    /// Returns whether a slot has just granted the attempt's last locks. Its values were then read
+    /// while all other locks were held, which is all that a confirmation would show.
+    pub(super) fn was_locked_last(&self, slot: Slot) -> bool {
+        let now = self.transactor.context.clock.now();
+        self.newest_lock.is_some_and(|(it, at)| it == slot && now.saturating_since(at) < FRESH_LOCK)
     }
 
     pub(super) const fn leases(&self) -> &'a Leases {
@@ -218,7 +260,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         let view = self.transactor.context.view.load();
         let has_copy = self.is_local || view.placement.holds(view.me, slot);
         let extends = lock(&self.leases.0).contains_key(&slot);
-        LockRequest { mode: self.mode, extends, has_copy, keys }
+        let mode = if self.read_only.contains(&slot) { LockMode::Shared } else { self.mode };
+        LockRequest { mode, extends, has_copy, keys }
     }
 
     /// Requests locks without waiting. Returns the lowest slot that is busy.
@@ -236,16 +279,26 @@ impl<'a, 'c> Attempt<'a, 'c> {
             Envelope { slot: *slot, node: *node, request }
         });
         let round = self.transactor.send_round(self.id, envelopes.collect(), Duration::ZERO);
+        if slots.len() > SLOTS_PER_YIELD {
+            // Renew the first locks while the answers for the others are outstanding. The caller
+            // releases the slots that turn out to be busy.
+            lock(&self.leases.0).extend(slots.iter().copied().zip(nodes.iter().copied()));
+        }
         let responses = round.responses().await;
         let mut busy = None;
         let mut failure = None;
-        for (((slot, keys), node), response) in pending.into_iter().zip(nodes).zip(responses) {
+        let answered = pending.into_iter().zip(nodes).zip(responses);
+        for (position, (((slot, keys), node), response)) in answered.enumerate() {
+            if (position + 1).is_multiple_of(SLOTS_PER_YIELD) {
+                tokio::task::yield_now().await;
+            }
             match self.note_lock(slot, node, keys, response) {
                 Ok(()) => {}
                 Err(SlotResponse::Busy) => busy = busy.or(Some(slot)),
                 Err(response) => failure = Some(response),
             }
         }
+        self.newest_lock.take_if(|_| slots.len() > 1);
         failure.map_or(Ok(busy), |response| Err(response.into()))
     }
 
@@ -283,6 +336,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             SlotResponse::Values(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
+        self.newest_lock = Some((slot, self.transactor.context.clock.now()));
         let store = &self.transactor.context.store;
         let values = Arc::make_mut(&mut self.values);
         for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {

@@ -16,6 +16,7 @@ use crate::cluster::call::identity::OpenCall;
 use crate::cluster::context::transfer_time;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::program::draft::SlotWrites;
+use crate::command::OwnedCommand;
 use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::transaction::Writes;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
@@ -39,12 +40,16 @@ impl Attempt<'_, '_> {
     /// After an error the caller aborts the attempt, unless its outcome is unknown. `locks` are the
     /// lock requests that the attempt has not sent yet. `receipt` is for the coordinator of a
     /// script that this node runs as the primary.
+    ///
+    /// The messages are published before any lock is released, so they arrive in the order of the
+    /// commits.
     pub(super) async fn commit(
         &mut self,
         mut writes: BTreeMap<Slot, SlotWrites>,
         mut locks: BTreeMap<Slot, LockRequest>,
         now: WallMillis,
         receipt: Option<Receipt<'_>>,
+        messages: &[OwnedCommand],
     ) -> Result<(), Interruption> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
@@ -60,7 +65,7 @@ impl Attempt<'_, '_> {
         };
         let home = writes.iter().max_by_key(rank).map(|(slot, _)| *slot);
         let Some((home, own)) = home.and_then(|home| writes.remove_entry(&home)) else {
-            return self.confirm(self.leases().envelopes(&SlotRequest::Release)).await;
+            return self.end_without_writes(messages).await;
         };
         let home_node = *leases.get(&home).ok_or(Interruption::Retry(NO_PRIMARY))?;
 
@@ -75,11 +80,24 @@ impl Attempt<'_, '_> {
             let requests = locks.remove(&slot).map(SlotRequest::Lock).into_iter().chain(confirm);
             envelopes.extend(requests.map(|request| Envelope { slot, node, request }));
         }
-        self.confirm(envelopes).await?;
+        let is_confirmed = messages.is_empty()
+            && matches!(&*envelopes, [only] if only.request == SlotRequest::Renew
+                && self.was_locked_last(only.slot));
+        if !is_confirmed {
+            self.confirm(envelopes).await?;
+        }
 
-        let participants: Vec<Slot> = writes.into_keys().collect();
+        let mut participants: Vec<Slot> = writes.into_keys().collect();
+        if participants.is_empty()
+            && !messages.is_empty()
+            && self.transactor.context.has_transactions()
+        {
+            // A commit without participants would release its locks at once.
+            participants.push(home);
+        }
         let has_record = !participants.is_empty();
         self.decide((home, home_node), participants.clone(), &own.view(now), receipt).await?;
+        self.transactor.executor.publisher.publish_all(messages).await;
 
         let mut written = Vec::new();
         let mut read = Vec::new();
@@ -91,6 +109,17 @@ impl Attempt<'_, '_> {
             }
         }
         self.finish(home, written, read, transfer_time(bytes)).await;
+        Ok(())
+    }
+
+    /// Confirms and releases the locks of a transaction that has only read.
+    async fn end_without_writes(&mut self, messages: &[OwnedCommand]) -> Result<(), Interruption> {
+        if messages.is_empty() {
+            return self.confirm(self.leases().envelopes(&SlotRequest::Release)).await;
+        }
+        self.confirm(self.leases().envelopes(&SlotRequest::Renew)).await?;
+        self.transactor.executor.publisher.publish_all(messages).await;
+        self.abort();
         Ok(())
     }
 

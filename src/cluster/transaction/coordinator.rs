@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::plan::Port;
+use crate::cluster::call::program::Program;
 use crate::cluster::call::standalone::run_standalone;
 use crate::cluster::call::{ReplyOptions, error_reply};
 use crate::cluster::executor::queue::LOCKED;
@@ -17,18 +17,19 @@ use crate::cluster::program::Programs;
 use crate::cluster::program::base::BaseValue;
 use crate::cluster::program::draft::Source;
 use crate::cluster::program::history::{History, Record, as_scan};
+use crate::cluster::program::listing::LISTING_BYTES_MAX;
 use crate::cluster::program::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
 use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING, ScriptLimits, stop_error};
-use crate::cluster::program::steps::{Program, WantedKeys, declared_keys, walks_values};
-use crate::command::OwnedCommand;
+use crate::cluster::program::steps::{WantedKeys, declared_keys, walks_values};
 use crate::command::transaction::has_script;
+use crate::command::{Id, OwnedCommand};
 use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
 use crate::peer::wire::operation::{OperationOutcome, OperationReply};
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::clock::within;
 use crate::script::Stop;
-use crate::types::{Blocks as _, Instant, Key, Slot, WallMillis};
+use crate::types::{Blocks as _, Db, Instant, Key, Slot, WallMillis};
 
 use super::Transactor;
 use super::attempt::{Attempt, Interruption, Leases, LockedValues};
@@ -43,6 +44,11 @@ const TIME_KEPT_MILLIS: u64 = 50;
 /// not locked and fetched yet. After that, a script waits for each missing key instead of being run
 /// again.
 const SHORT_RUNS_MAX: usize = 8;
+/// The number of runs after which `TIME` stays the same, in case the script derives the names of
+/// its missing keys from it.
+const LIVE_TIME_RUNS: usize = 3;
+/// The number of keys above which a round or a run takes considerable time.
+const WIDE_ROUND_KEYS: usize = 1_024;
 /// The total size of values, in bytes, above which a command that reads them entirely runs on the
 /// script thread.
 const HEAVY_BYTES: usize = 256 * 1024;
@@ -90,7 +96,7 @@ struct Coordinator<'c> {
 }
 
 /// The locked values, as the source of a draft.
-struct LockedSource {
+pub(super) struct LockedSource {
     values: Arc<LockedValues>,
     /// If set, the run requests each key that is not locked yet, and waits for it. Otherwise the
     /// run continues without that key, and must be repeated.
@@ -101,6 +107,12 @@ struct LockedSource {
 struct KeyChannel {
     requests: tokio::sync::mpsc::Sender<(Key, bool)>,
     values: mpsc::Receiver<Option<Arc<BaseValue>>>,
+}
+
+impl LockedSource {
+    pub(super) fn of(attempt: &Attempt<'_, '_>) -> Self {
+        Self { values: Arc::clone(attempt.values()), line: None }
+    }
 }
 
 impl Source for LockedSource {
@@ -141,18 +153,17 @@ impl Failure {
 }
 
 impl Transactor {
-    /// Runs a program over any keys as a transaction, and returns its reply.
-    pub(in crate::cluster) async fn run_transaction(
+    /// Runs a program as a transaction of its own. Returns its reply, and its wait for locks.
+    pub(super) async fn run_alone(
         self: &Arc<Self>,
-        program: Program,
-        order: &CommandOrder,
-    ) -> OperationReply {
-        let deadline = self.context.clock.now() + self.transactions.transaction_timeout();
-        let mut coordinator = Box::new(Coordinator::new(self, program, Scope::Cluster, deadline));
+        program: &Arc<Program>,
+        deadline: Instant,
+    ) -> (OperationReply, Duration) {
+        let mut coordinator =
+            Box::new(Coordinator::new(self, Arc::clone(program), Scope::Cluster, deadline));
+        self.programs.undeclared.predict(program, &mut coordinator.wanted);
         let result = Box::pin(coordinator.run()).await;
-        let program = &coordinator.program;
-        program.with_step(|step| order.note_lock_wait(coordinator.waited, step.row, step.args));
-        result.unwrap_or_else(|failure| failure.reply(program.proto))
+        (result.unwrap_or_else(|failure| failure.reply(program.proto)), coordinator.waited)
     }
 
     /// Runs a program under locks in a slot of which this node is the primary.
@@ -162,14 +173,14 @@ impl Transactor {
         slot: Slot,
         deadline: Instant,
     ) -> Result<OperationReply, Failure> {
-        Box::pin(Coordinator::new(self, program, Scope::Slot(slot), deadline).run()).await
+        Box::pin(Coordinator::new(self, Arc::new(program), Scope::Slot(slot), deadline).run()).await
     }
 }
 
 impl<'c> Coordinator<'c> {
     fn new(
         transactor: &'c Arc<Transactor>,
-        program: Program,
+        program: Arc<Program>,
         scope: Scope,
         deadline: Instant,
     ) -> Self {
@@ -177,7 +188,7 @@ impl<'c> Coordinator<'c> {
         let is_script = program.with_step(|step| has_script(step.row, step.args));
         Self {
             transactor,
-            program: Arc::new(program),
+            program,
             scope,
             mode,
             pace: if is_script { Pace::Brief } else { Pace::Plain },
@@ -234,7 +245,6 @@ impl<'c> Coordinator<'c> {
         loop {
             let (completion, has_written) = self.run_attempts(&mut messenger).await?;
             self.has_written |= has_written;
-            self.transactor.executor.publish(completion.messages);
             let Some(Checkpoint { records, next }) = completion.checkpoint else {
                 return Ok(OperationReply {
                     bytes: completion.reply.into(),
@@ -243,6 +253,7 @@ impl<'c> Coordinator<'c> {
             };
             self.transactor.context.metrics.transactions.splits.increment(u64::from(has_written));
             let history = Arc::make_mut(&mut self.history);
+            history.listing.expire();
             for record in records {
                 history.push(record);
             }
@@ -294,6 +305,10 @@ impl<'c> Coordinator<'c> {
             match result {
                 // The slot has a primary, so this wait may last as long as one for a lock.
                 Err(Interruption::Busy) => retries_until = None,
+                // One attempt with many keys can outlast the operation timeout.
+                Err(Interruption::Retry(_)) if self.wanted.len() > WIDE_ROUND_KEYS => {
+                    retries_until = None;
+                }
                 Err(Interruption::Retry(_)) => {}
                 _ => return result,
             }
@@ -331,7 +346,7 @@ impl<'c> Coordinator<'c> {
         let writes = std::mem::take(&mut completion.writes);
         let has_written = !writes.is_empty();
         let receipt = self.program.context.receipt_for(&completion.reply);
-        attempt.commit(writes, locks, completion.now, receipt).await?;
+        attempt.commit(writes, locks, completion.now, receipt, &completion.messages).await?;
         Ok((completion, has_written))
     }
 
@@ -371,10 +386,10 @@ impl<'c> Coordinator<'c> {
         attempt: &mut Attempt<'_, 'c>,
     ) -> Result<Completion, Interruption> {
         let refused = |error: &str| Err(Interruption::Refused(error.to_owned()));
+        Arc::make_mut(&mut self.history).pin_time(None);
+        let mut runs = 0;
         loop {
-            let waited = attempt.waited;
-            attempt.acquire(&self.wanted).await?;
-            self.limits.deadline += attempt.waited.saturating_sub(waited);
+            self.acquire(attempt).await?;
             if !matches!(self.pace, Pace::Plain)
                 && self.transactor.context.clock.now() >= self.limits.deadline
             {
@@ -384,6 +399,11 @@ impl<'c> Coordinator<'c> {
             if wall.saturating_since(self.now) > TIME_KEPT_MILLIS {
                 self.now = wall;
             }
+            if runs == LIVE_TIME_RUNS {
+                let time = self.transactor.programs.unique_time(self.scope);
+                Arc::make_mut(&mut self.history).pin_time(Some(time));
+            }
+            runs += 1;
             match self.run_once(attempt).await? {
                 RunResult::Complete(completion) => return Ok(completion),
                 RunResult::Incomplete(missing) => {
@@ -393,7 +413,12 @@ impl<'c> Coordinator<'c> {
                     if self.short_runs >= SHORT_RUNS_MAX && matches!(self.pace, Pace::Brief) {
                         self.pace = Pace::Long(self.limits);
                     }
+                    let keys = missing.keys.iter().map(|(key, _)| key);
+                    self.transactor.programs.undeclared.note(&self.program, keys);
                     self.wanted.extend(missing.keys);
+                    let audience =
+                        self.transactor.executor.publisher.audience(missing.queries).await;
+                    Arc::make_mut(&mut self.history).add_audience(audience);
                     attempt.fetch(missing.blocks, self.now).await?;
                 }
                 RunResult::Long => {
@@ -410,13 +435,34 @@ impl<'c> Coordinator<'c> {
         }
     }
 
+    /// Locks the wanted keys. A wait for other transactions does not count towards the script's
+    /// time limit, and neither does a round for many keys.
+    async fn acquire(&mut self, attempt: &mut Attempt<'_, 'c>) -> Result<(), Interruption> {
+        let clock = &self.transactor.context.clock;
+        let began = clock.now();
+        let waited = attempt.waited;
+        let is_wide = self.wanted.len() > attempt.values().len() + WIDE_ROUND_KEYS;
+        attempt.acquire(&self.wanted).await?;
+        self.limits.deadline += if is_wide {
+            clock.now().saturating_since(began)
+        } else {
+            attempt.waited.saturating_sub(waited)
+        };
+        Ok(())
+    }
+
+    /// Returns whether a program without scripts reads large values, or many, in full.
+    fn walks_many_values(&self, attempt: &Attempt<'_, 'c>) -> bool {
+        let bytes = || attempt.values().values().map(|base| base.bytes()).sum::<usize>();
+        matches!(self.pace, Pace::Plain)
+            && (self.wanted.len() > WIDE_ROUND_KEYS || bytes() > HEAVY_BYTES)
+            && self.program.with_step(walks_values)
+    }
+
     /// Runs the program once on the locked values.
     async fn run_once(&mut self, attempt: &mut Attempt<'_, 'c>) -> Result<RunResult, Interruption> {
         let mut thread = None;
-        if matches!(self.pace, Pace::Plain) && !self.is_heavy {
-            let bytes: usize = attempt.values().values().map(|base| base.bytes()).sum();
-            self.is_heavy = bytes > HEAVY_BYTES && self.program.with_step(walks_values);
-        }
+        self.is_heavy = self.is_heavy || self.walks_many_values(attempt);
         if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
             let since = self.transactor.context.clock.now();
             let may_use_spare = !self.is_heavy && !self.needs_main_thread;
@@ -431,7 +477,7 @@ impl<'c> Coordinator<'c> {
         let program = Arc::clone(&self.program);
         let history = Arc::clone(&self.history);
         let Self { now, random_seed, pace, scope, .. } = *self;
-        let mut source = LockedSource { values: Arc::clone(attempt.values()), line: None };
+        let mut source = LockedSource::of(attempt);
         let run = move |programs: &Programs, source: &mut LockedSource| {
             let Program { proto, reply_limit: room, .. } = *program;
             let history = &history;
@@ -514,6 +560,26 @@ impl<'c> Coordinator<'c> {
                 reply = portion.into();
             }
         }
+        if let (Id::Keys, [_, pattern]) = (row.id, &*borrowed) {
+            self.fetch_listing(db, pattern).await;
+        }
         Ok(Record::new(&borrowed, reply))
+    }
+
+    /// Fetches the names that a script's further `KEYS` commands will probably need.
+    async fn fetch_listing(&mut self, db: Db, pattern: &[u8]) {
+        let listing = &mut Arc::make_mut(&mut self.history).listing;
+        let Some(wider) = listing.widen(db, pattern) else { return };
+        let Transactor { context, keyspace, .. } = &**self.transactor;
+        let args = ["keys".into(), wider.into()];
+        let options = ReplyOptions {
+            proto: Proto::Resp2,
+            port: Port::Client,
+            reply_limit: LISTING_BYTES_MAX,
+        };
+        let reply = run_standalone(context, Id::Keys.row(), db, &args, options, |call, out| {
+            keyspace.start_keyspace_command(call, out)
+        });
+        listing.store(&reply.await);
     }
 }

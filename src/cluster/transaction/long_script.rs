@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::call::operation::{ExecutionResult, ReplyTo};
+use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::cluster::call::program::Program;
 use crate::cluster::call::proto_of;
+use crate::cluster::program::history::History;
 use crate::cluster::program::runner::{Pace, RunResult, Scope};
 use crate::cluster::program::scripts::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
-use crate::cluster::program::steps::Program;
 use crate::command::CommandSpec;
 use crate::limits::SCRIPTS_WAITING_MAX;
 use crate::peer::wire::envelope::Envelope;
@@ -18,6 +19,9 @@ use crate::runtime::clock::within;
 
 use super::Transactor;
 use super::coordinator::Failure;
+
+/// The most runs without key locks of a script that keeps asking about other channels.
+const QUERY_RUNS_MAX: usize = 4;
 
 impl Transactor {
     /// Runs a slow or conflicting script: first on a script thread without key locks, and then with
@@ -41,7 +45,7 @@ impl Transactor {
         );
         let reply = OperationReply { bytes: out.into(), details };
         match executed {
-            None | Some(ExecutionResult::Locked) => {}
+            None | Some(ExecutionResult::Locked | ExecutionResult::Long) => {}
             Some(executed) => return (executed, reply),
         }
         match self.run_locked(Program::of(row, run, context), run.slot, deadline).await {
@@ -53,15 +57,46 @@ impl Transactor {
         }
     }
 
-    /// Calls [`Transactions::run_unlocked`] on whichever script thread is free first. If the script
-    /// needs more memory than the spare thread allows, runs it again on the main one. The result is
-    /// `SCRIPTS_BUSY` if no suitable thread becomes free within the time limit of a script.
+    /// Runs a script without key locks, on a script thread if it is slow. Fetches the subscribers
+    /// that it asks about.
     pub(in crate::cluster) async fn run_on_thread(
         &self,
         row: &'static CommandSpec,
         run: &SlotOperation<'_>,
         context: &OperationContext,
         scope: Scope,
+    ) -> Result<RunResult, ExecutionResult> {
+        let mut history = Arc::<History>::default();
+        for _ in 0..QUERY_RUNS_MAX {
+            let operation = Operation { row, run, context, now: self.context.wall(), place: None };
+            let result =
+                match self.executor.run_unlocked(operation, scope, Pace::Brief, &history)? {
+                    RunResult::Long => {
+                        self.run_on_free_thread(row, run, context, scope, &history).await?
+                    }
+                    result => result,
+                };
+            match result {
+                RunResult::Incomplete(missing) if !missing.queries.is_empty() => {
+                    let audience = self.executor.publisher.audience(missing.queries).await;
+                    Arc::make_mut(&mut history).add_audience(audience);
+                }
+                result => return Ok(result),
+            }
+        }
+        Ok(if scope == Scope::NoKeys { RunResult::OutOfScope(None) } else { RunResult::Long })
+    }
+
+    /// Calls [`Transactions::run_unlocked`] on whichever script thread is free first. If the script
+    /// needs more memory than the spare thread allows, runs it again on the main one. The result is
+    /// `SCRIPTS_BUSY` if no suitable thread becomes free within the time limit of a script.
+    async fn run_on_free_thread(
+        &self,
+        row: &'static CommandSpec,
+        run: &SlotOperation<'_>,
+        context: &OperationContext,
+        scope: Scope,
+        history: &Arc<History>,
     ) -> Result<RunResult, ExecutionResult> {
         let scripts = &self.programs.scripts;
         if scripts.waiting.load(Ordering::Relaxed) >= SCRIPTS_WAITING_MAX {
@@ -75,11 +110,15 @@ impl Transactor {
             let program = Program::of(row, run, context);
             let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
             let executor = Arc::clone(&self.executor);
+            let history = Arc::clone(history);
             let result = permit.run(&self.programs, move |programs| {
                 program.with_step(|step| {
                     let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
                     let limits = ScriptLimits { is_on_spare, ..programs.script_limits() };
-                    executor.run_unlocked(row, &run, &program.context, scope, Pace::Long(limits))
+                    let now = programs.context.wall();
+                    let operation =
+                        Operation { row, run: &run, context: &program.context, now, place: None };
+                    executor.run_unlocked(operation, scope, Pace::Long(limits), &history)
                 })
             });
             match result.await.unwrap_or(Err(ExecutionResult::NotPrimary(None))) {

@@ -17,6 +17,9 @@
 //!
 //! A transaction that writes one slot skips the ledger: its commit applies the writes.
 //!
+//! Programs that contend for keys, or that one connection has pipelined, wait in a `queue`, and
+//! take these steps together as a `group`.
+//!
 //! Locks exist only in the memory of the primary. They end with the primary's term, or when the
 //! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
 //! intents, in one `executor::queue` for each slot. If a transaction's lease ends while its intent
@@ -27,15 +30,17 @@ mod attempt;
 mod commit;
 mod contention;
 mod coordinator;
+pub(super) mod group;
 pub(super) mod inquiry;
 mod long_script;
+mod queue;
 pub(super) mod recovery;
 mod rounds;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -52,6 +57,7 @@ use crate::limits::TRANSACTIONS_MAX;
 use crate::peer::wire::transaction::TransactionId;
 
 use contention::Contention;
+use queue::GroupQueues;
 use recovery::IntentRecovery;
 
 /// The state of the transactions that this node coordinates or recovers.
@@ -67,6 +73,7 @@ pub(super) struct Transactions {
     /// Transactions and long scripts in flight. An orderly stop waits for them.
     running: AtomicUsize,
     contention: Contention,
+    queues: Mutex<GroupQueues>,
     intent_recovery: IntentRecovery,
 }
 
@@ -86,6 +93,7 @@ impl Transactions {
             permits: Semaphore::new(TRANSACTIONS_MAX),
             running: AtomicUsize::default(),
             contention: Contention::new(),
+            queues: Mutex::default(),
             intent_recovery: IntentRecovery::default(),
         })
     }

@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::locks::ledger;
+use crate::cluster::locks::table::lease_for;
 use crate::hlc;
 use crate::metrics::level;
 use crate::peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 use crate::runtime::tasks::{self, lock};
-use crate::types::{Slot, SlotSet};
+use crate::types::{Instant, Slot, SlotSet};
 
 use super::rounds::Messenger;
 use super::{Transactions, Transactor};
@@ -25,6 +26,9 @@ use super::{Transactions, Transactor};
 /// The age from which an orphan is reported. This age exceeds the duration of a failover of the
 /// orphan's home slot.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// The number of slots with locks above which a survey is costly, and waits for a search of all.
+const SURVEYED_SLOTS_MAX: usize = 1_024;
 
 /// The state of recovery at one node.
 #[derive(Debug, Default)]
@@ -40,6 +44,21 @@ struct State {
     /// Transactions that a task is resolving.
     resolving: BTreeSet<TransactionId>,
     oldest: Option<StalledIntent>,
+    /// The longest recent lease, and the last time at which the number of locks called for it.
+    lease: Duration,
+    lease_needed_at: Instant,
+}
+
+impl State {
+    /// Returns the current lease. It shrinks late, because coordinators rely on its length.
+    fn lease(&mut self, locked_slots: usize, now: Instant) -> Duration {
+        let needed = lease_for(locked_slots);
+        if needed >= self.lease || now >= self.lease_needed_at + self.lease {
+            self.lease = needed;
+            self.lease_needed_at = now;
+        }
+        self.lease
+    }
 }
 
 /// A ledger record that could not be resolved so far.
@@ -80,14 +99,14 @@ impl Transactions {
     }
 
     /// Ends the expired leases of a slot, and adds its orphans to the survey.
-    fn survey(&self, slot: Slot, survey: &mut Survey) {
+    fn survey(&self, slot: Slot, lease: Duration, survey: &mut Survey) {
         let now = self.context.clock.now();
         let wall = self.context.clock.wall();
         let mut shard = self.context.store.lock(slot);
         let ids: Vec<TransactionId> =
             ledger::records(ledger::value(&shard, slot)).iter().map(|record| record.id).collect();
         let leased: Vec<bool> = self.key_locks.with_locks(&mut shard, slot, |locks| {
-            let expired = locks.release_expired(now);
+            let expired = locks.release_expired(now, lease);
             self.context.metrics.transactions.leases_expired.increment(expired as u64);
             survey.locked_keys += locks.locked_keys();
             ids.iter().map(|id| locks.has_lease(*id)).collect()
@@ -127,16 +146,20 @@ impl Transactor {
             let state = &mut *lock(recovery);
             (state.watched.clone(), std::mem::replace(&mut state.revision, revision) != revision)
         };
+        let locked = self.key_locks.table.slots();
+        let lease = lock(recovery).lease(locked.len(), self.context.clock.now());
         if searches_all || has_new_roles {
             slots.union_with(&self.context.store.served_ledgers());
+        } else if locked.len() > SURVEYED_SLOTS_MAX {
+            return;
         }
-        for slot in self.key_locks.table.slots() {
+        for slot in locked {
             slots.insert(slot);
         }
         self.key_locks.tickets.expire(self.context.clock.now(), self.context.options.call_timeout);
         let mut survey = Survey::default();
         for slot in slots.iter() {
-            self.transactions.survey(slot, &mut survey);
+            self.transactions.survey(slot, lease, &mut survey);
             self.executor.drain(slot);
             self.executor.expire_waiters(slot);
         }

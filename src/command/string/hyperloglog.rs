@@ -131,8 +131,14 @@ impl Registers {
     /// Returns the sparse encoding, or `None` if the registers exceed its limits.
     fn runs(&self) -> Option<Vec<u8>> {
         let mut out = Vec::new();
-        for run in self.0.chunk_by(|a, b| a == b) {
-            let value = *run.first()?;
+        let mut rest = &*self.0;
+        while let Some(&value) = rest.first() {
+            // Most registers are in long runs of zeros, so compare many at a time.
+            let (blocks, _) = rest.as_chunks::<32>();
+            let whole =
+                blocks.iter().take_while(|it| **it == [value; 32]).count().saturating_mul(32);
+            let more = rest.get(whole..)?.iter().take_while(|it| **it == value).count();
+            let run = rest.split_off(..whole.saturating_add(more))?;
             if value > RUN_VALUE_MAX || out.len() > SPARSE_MAX {
                 return None;
             }

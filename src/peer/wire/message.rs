@@ -39,6 +39,7 @@
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Clients` | coordinator → any | `Clients` |
 //! | `Usage` | any → every node | `Usage` |
+//! | `Receivers` | any → nodes with subscribers | `Listeners` |
 //! | `Nominate` | replica → primary | `Evicted` |
 //! | `UseCounts` | next primary → primary | `UseCounts` |
 //! | `ReadLease`, `Reads` | replica → primary | `ReadLease`, `Present` |
@@ -312,6 +313,13 @@ pub enum Request<'a> {
     },
     /// A request about the receiver's clients.
     Clients(ClientRequest),
+    /// Counts the clients that would receive a message. From cluster level 3.
+    Receivers {
+        /// The kind of channel.
+        kind: ChannelKind,
+        /// The channel name.
+        channel: Raw<'a>,
+    },
 }
 
 /// The request for the receipts of a bundle.

@@ -15,7 +15,7 @@ impl Host for WorkBudget {
         Ok(())
     }
 
-    fn command(&mut self, _: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop> {
+    fn command(&mut self, _: &[&[u8]], _: bool, reply: &mut Vec<u8>) -> Result<(), Stop> {
         reply.extend_from_slice(b"+OK\r\n");
         Ok(())
     }

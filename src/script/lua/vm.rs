@@ -44,11 +44,11 @@ pub(crate) trait Host {
     /// Returns the reason why the script must stop.
     fn charge_work(&mut self, work: usize) -> Result<(), Stop>;
 
-    /// Runs a Redis command and appends its reply.
+    /// Runs a Redis command and appends its reply. `is_used` is `false` if the script discards it.
     ///
     /// # Errors
     /// Returns the reason why the script must stop.
-    fn command(&mut self, words: &[&[u8]], reply: &mut Vec<u8>) -> Result<(), Stop>;
+    fn command(&mut self, words: &[&[u8]], is_used: bool, reply: &mut Vec<u8>) -> Result<(), Stop>;
 
     /// Returns whether the script's user may run a command; `None` if there is no such command.
     fn may_run(&self, words: &[&[u8]]) -> Option<bool>;
@@ -76,6 +76,8 @@ pub(crate) struct Arguments<'n> {
     pub count: usize,
     /// The called function.
     pub native: &'n Native,
+    /// Whether the caller takes any result.
+    pub is_used: bool,
 }
 
 /// The virtual machine for one run of a script.
@@ -407,7 +409,8 @@ impl<'h> Vm<'h> {
         self.charge(count / VALUES_PER_WORK_UNIT)?;
         self.top = at + 1 + count;
         let is_native = std::mem::replace(&mut self.is_native, true);
-        let outcome = (native.run)(self, Arguments { at: at + 1, count, native });
+        let outcome =
+            (native.run)(self, Arguments { at: at + 1, count, native, is_used: wanted != 0 });
         self.is_native = is_native;
         match outcome {
             Ok(()) => self.place_results(at, wanted, given),

@@ -123,8 +123,8 @@ fn lolwut(options: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> 
 }
 
 fn time(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
-    let now = context.server.clock.wall().0;
+    let now = context.server.clock.wall_micros();
     reply.array(2);
-    reply.bulk(itoa::Buffer::new().format(now / 1000));
-    reply.bulk(itoa::Buffer::new().format(now % 1000 * 1000));
+    reply.bulk(itoa::Buffer::new().format(now / 1_000_000));
+    reply.bulk(itoa::Buffer::new().format(now % 1_000_000));
 }

@@ -4,6 +4,9 @@
 //! that use keys which they do not name, and reads of several keys, which may run a second time
 //! after a conflict with a transaction.
 //!
+//! Most requests need not wait here for a script, an `EXEC` or a message, because the cluster layer
+//! queues them in the connection's *backlog*.
+//!
 //! It also orders *references*. Applications write a value and then add its id to a queue or an
 //! index, in one pipeline. The two keys may have different primaries, so another client could find
 //! the id before the value exists. A write to a list, set, sorted set or stream therefore waits for
@@ -11,10 +14,11 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::pubsub::subscribes;
+use crate::command::pubsub::{is_message, subscribes};
 use crate::command::table::parse::keys;
 use crate::command::table::spec::Group;
 use crate::command::{CommandSpec, Id, Runs};
+use crate::server::session::Session;
 use crate::server::stats::Route;
 
 /// Bytes at the end of a key or an argument that are searched for its id.
@@ -23,6 +27,9 @@ const ID_BYTES_MAX: usize = 24;
 /// arguments is assumed to refer to those keys.
 const COMPARED_ARGS_MAX: usize = 64;
 
+/// The most consecutive commands on keys that join a backlog. Further ones are cheaper in bundles.
+const BACKLOG_COMMANDS_MAX: usize = 16;
+
 /// The kinds of commands that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
@@ -30,6 +37,9 @@ pub(super) struct Barrier {
     /// keys then wait. They wait for a subscription because a write may cause a message that the
     /// subscription must receive.
     has_wide: bool,
+    /// If all those commands are scripts, `EXEC`s or messages: the number of other commands
+    /// since the last of them.
+    since_program: Option<usize>,
     /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
     /// again if it conflicts with a transaction, and the second run must not see a later write of
     /// the same connection.
@@ -44,7 +54,16 @@ impl Barrier {
     /// Records that a command has started.
     #[inline]
     pub(super) fn record(&mut self, row: &CommandSpec, args: &[&[u8]], route: Route) {
-        self.has_wide |= row.is_wide() || is_barrier(row) || subscribes(row);
+        if row.is_wide() || is_barrier(row) || subscribes(row) {
+            let are_programs = is_program(row) && (!self.has_wide || self.since_program.is_some());
+            self.since_program = are_programs.then_some(0);
+            self.has_wide = true;
+            if are_programs {
+                return;
+            }
+        } else if let Some(count) = &mut self.since_program {
+            *count += 1;
+        }
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
             && !row.is_write()
             && args.len() > 2
@@ -89,6 +108,26 @@ impl Barrier {
             && args.enumerate().skip(2).any(refers)
     }
 
+    /// Returns whether a command that [`Self::blocks`] may join an open backlog instead.
+    pub(super) fn may_join_backlog(&self, row: &CommandSpec, session: &Session) -> bool {
+        let Some(commands) = self.since_program else { return false };
+        // These states of the connection depend on the replies in flight.
+        let is_unsettled = session.former_db.is_some()
+            || session.is_subscribed
+            || session.tracking.as_ref().is_some_and(|it| it.options.has_noloop);
+        // `EXEC` runs commands about the connection or the node at once.
+        let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
+        if is_unsettled || queued.any(|(row, _)| matches!(row.runs, Runs::Connection | Runs::Node))
+        {
+            return false;
+        }
+        let is_plain = matches!(row.runs, Runs::Slot | Runs::FanOut(_)) && !row.is_wide();
+        is_program(row)
+            || is_plain
+                && commands < BACKLOG_COMMANDS_MAX
+                && !(self.has_spread_read && row.is_write())
+    }
+
     /// Returns whether a command has to wait for the replies in flight.
     #[inline]
     pub(super) const fn blocks(&self, row: &CommandSpec) -> bool {
@@ -109,6 +148,11 @@ fn hashed_id(name: &[u8]) -> u64 {
     let end = &name[name.len().saturating_sub(ID_BYTES_MAX)..];
     let mut runs = end.rsplit(|byte| !byte.is_ascii_alphanumeric());
     xxh3_64(runs.find(|run| !run.is_empty()).unwrap_or(end))
+}
+
+/// Returns whether a command opens a backlog while it is in flight.
+const fn is_program(row: &CommandSpec) -> bool {
+    matches!(row.runs, Runs::Script) || matches!(row.id, Id::Exec) || is_message(row)
 }
 
 /// Returns whether a command is `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`. These wait for all earlier

@@ -586,7 +586,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let is_waiting = !self.replies.are_all_immediate();
         let is_held = |row: &'static CommandSpec| {
             !self.session.is_queueing(row)
-                && (self.barrier.blocks(row) && (is_waiting || row.runs == Runs::Nodes)
+                && (self.barrier.blocks(row)
+                    && (is_waiting || row.runs == Runs::Nodes)
+                    && !(self.order.has_backlog()
+                        && self.barrier.may_join_backlog(row, &self.session))
                     || self.barrier.is_reference(row, request.args(&self.io.input)))
         };
         (is_waiting || self.barrier.has_leased_write()) && request.row.is_some_and(is_held)

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use super::delay::delayed_port;
 use super::peers::Peer;
 use crate::support::resp::{Client, Reply, ok};
 use crate::support::{Cluster, Node, free_port, wait_for};
@@ -76,13 +77,30 @@ impl Deployment {
     /// Starts a cluster with two copies, and waits until it has settled. Clients use its first
     /// node.
     pub(crate) fn chickadee(program: &Path, nodes: usize, settings: &[&str]) -> Self {
-        let cluster = Cluster::started_from(program, nodes, settings);
+        Self::of(Cluster::started_from(program, nodes, settings))
+    }
+
+    /// Like [`Self::chickadee`], with this round trip for the calls between nodes.
+    pub(crate) fn apart(program: &Path, nodes: usize, round_trip: Duration) -> Self {
+        let mut cluster = Cluster::with_program(program, &[]);
+        let mut seeds = Vec::new();
+        for _ in 0..nodes {
+            let port = free_port();
+            let front = delayed_port(port, round_trip / 2);
+            cluster.add_at(port, &seeds, &[&format!("peer.advertise=127.0.0.1:{front}")]);
+            seeds.push(front);
+        }
+        cluster.wait_settled(nodes);
+        Self { name: format!("Chickadee, {round_trip:?} apart"), ..Self::of(cluster) }
+    }
+
+    fn of(cluster: Cluster) -> Self {
         let address = cluster.nodes[0].address("client");
         Self { name: "Chickadee".to_owned(), address, processes: Processes::Chickadee(cluster) }
     }
 
     /// Starts a primary, and an asynchronous replica for each further copy.
-    fn peer(peer: &Peer, copies: usize) -> Self {
+    pub(crate) fn peer(peer: &Peer, copies: usize) -> Self {
         let primary = PeerProcess::start(peer, &[]);
         let address = primary.address;
         let mut processes: Vec<_> = (1..copies).map(|_| primary.start_replica(peer)).collect();

@@ -4,6 +4,7 @@
 //! - `options`: the arguments and environment variables of a run.
 //! - `peers`: finds the servers that Chickadee is compared with.
 //! - `deployment`: starts the processes of one side, and reads what they use.
+//! - `delay`: puts a delay between nodes.
 //! - `load`: sends commands, and measures their CPU time.
 //! - `comparison`: alternates between the sides, and computes ratios.
 //! - `table`: prints results as Markdown.
@@ -11,6 +12,7 @@
 #![allow(dead_code, clippy::allow_attributes, reason = "each benchmark uses another part")]
 
 pub(crate) mod comparison;
+pub(crate) mod delay;
 pub(crate) mod deployment;
 pub(crate) mod load;
 pub(crate) mod options;

@@ -378,6 +378,7 @@ macro_rules! scenarios {
 }
 
 // Declared after the macro that it uses.
+mod groups;
 mod receipts;
 
 scenarios! {

@@ -108,6 +108,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::ReplicateCompressed(Raw(b"compressed items")),
         Request::Usage(UsageQuery::Prefixes { depth: 2 }),
         Request::Usage(UsageQuery::HotKeys { count: 10 }),
+        Request::Receivers { kind: ChannelKind::Plain, channel: Raw(b"news") },
         Request::Nominate(nominees()),
         Request::UseCounts { slots: slots(90), from: 403 },
         Request::ReadLease(LeaseRequest { known: 404, damaged: slots(91) }),

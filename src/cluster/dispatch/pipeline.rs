@@ -1,0 +1,245 @@
+//! Runs the requests of a connection's backlog: one by one, or as a group if that is faster.
+//!
+//! A group runs its programs in order on one draft. So a connection sees its own writes, whatever
+//! keys its scripts turn out to use.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster::call::backlog::{Offer, RequestKind};
+use crate::cluster::call::ordering::CommandOrder;
+use crate::cluster::call::outcome::{acknowledged, run_to_reply};
+use crate::cluster::call::owned_call::OwnedCall;
+use crate::cluster::call::plan::{KeySpan, Port};
+use crate::cluster::call::program::Program;
+use crate::cluster::call::{CommandCall, StartResult, error_reply};
+use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
+use crate::cluster::publisher::commands::keeps_order;
+use crate::cluster::script::coordinator::{SourceLookup, row_with_text};
+use crate::cluster::transaction::group::STALLED;
+use crate::command::pubsub::is_message;
+use crate::command::table::parse::keys;
+use crate::command::{OwnedCommand, Runs};
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use crate::resp::{Proto, errors};
+use crate::runtime::tasks;
+use crate::types::level::Feature;
+
+use super::Dispatcher;
+
+/// A request's position in its connection's backlog. Dropping it passes the turn on.
+pub(super) struct BacklogGuard {
+    order: Arc<CommandOrder>,
+    number: usize,
+    /// Whether the request has opened the backlog.
+    is_first: bool,
+    /// The number of this node's stalls before the request.
+    stalls: u64,
+}
+
+impl Drop for BacklogGuard {
+    fn drop(&mut self) {
+        self.order.backlog.end(self.number);
+    }
+}
+
+fn kind_of(call: &CommandCall<'_>) -> RequestKind {
+    match call.row.runs {
+        Runs::Slot | Runs::FanOut(_) => RequestKind::Command,
+        _ if is_message(call.row) && keeps_order(call.args) => RequestKind::Message,
+        _ => RequestKind::Exclusive,
+    }
+}
+
+fn span_of(call: &CommandCall<'_>) -> KeySpan {
+    KeySpan::Unbound.with_keys(keys(call.row, call.args))
+}
+
+impl Dispatcher {
+    /// Like [`Self::start_with`], after the requests in the connection's backlog.
+    #[inline]
+    pub(in crate::cluster) fn start_in_order(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        if call.order.has_backlog() {
+            return self.defer(call, context).convert();
+        }
+        match self.start_with(call, context, out) {
+            StartResult::Waiting(reply) if is_message(call.row) => self.open_backlog(call, reply),
+            started => started,
+        }
+    }
+
+    /// Like [`Self::start_script`], after the requests in the connection's backlog.
+    pub(in crate::cluster) fn start_script_in_order(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        if call.order.has_backlog()
+            || span_of(call) == KeySpan::ManySlots && self.context.has_transactions()
+        {
+            return self.defer(call, context);
+        }
+        let from = out.len();
+        match self.start_script(call, context, out, details) {
+            StartResult::Waiting(reply) => self.open_backlog(call, reply),
+            // The connection does not wait for a local write, but its next message has to.
+            StartResult::Written(awaited) if self.has_messages_in_flight(call) => {
+                let reply = OperationReply {
+                    bytes: out.split_off(from).into(),
+                    details: std::mem::take(details),
+                };
+                let node = Arc::clone(&self.context);
+                let proto = call.proto;
+                self.open_backlog(
+                    call,
+                    async move { acknowledged(&node, awaited, reply, proto).await },
+                )
+            }
+            started => started,
+        }
+    }
+
+    fn has_messages_in_flight(&self, call: &CommandCall<'_>) -> bool {
+        let may_be_own = |slot| !matches!(span_of(call), KeySpan::OneSlot(own) if own != slot);
+        self.publisher.delivery(may_be_own).is_some()
+    }
+
+    /// Appends a request to a backlog.
+    pub(super) fn join_backlog(
+        &self,
+        order: &Arc<CommandOrder>,
+        kind: RequestKind,
+    ) -> BacklogGuard {
+        let is_first = !order.has_backlog();
+        BacklogGuard {
+            order: Arc::clone(order),
+            is_first,
+            number: order.backlog.push(kind),
+            stalls: self.roles.stalls(),
+        }
+    }
+
+    /// Queues later requests behind one that is in flight. At level 1 the connection waits instead.
+    fn open_backlog<R>(
+        &self,
+        call: &CommandCall<'_>,
+        reply: impl Future<Output = R> + Send + 'static,
+    ) -> StartResult<R> {
+        let guard =
+            self.context.has_transactions().then(|| self.join_backlog(call.order, kind_of(call)));
+        if let Some(guard) = &guard {
+            call.order.backlog.note_started(guard.number);
+        }
+        StartResult::Waiting(Box::pin(async move {
+            let _guard = guard;
+            reply.await
+        }))
+    }
+
+    /// Runs a request in its turn.
+    #[inline(never)]
+    fn defer(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+    ) -> StartResult<OperationReply> {
+        let guard = self.join_backlog(call.order, kind_of(call));
+        let span = span_of(call);
+        let owned = OwnedCall::of(call, context);
+        let dispatcher = Arc::clone(self);
+        StartResult::Waiting(Box::pin(async move {
+            dispatcher.offer(&guard, owned.port, span, || dispatcher.program_of(&owned));
+            if let Some(reply) = dispatcher.await_turn(&guard, owned.proto).await {
+                return reply;
+            }
+            let reply = run_to_reply(&dispatcher.context, owned.proto, |out, details| {
+                // A command that has to wait keeps a copy, so this one is freed at once.
+                let owned = owned;
+                let args = owned.command.borrowed_args();
+                let call = owned.call(&args, &dispatcher.context);
+                let started = if call.row.runs == Runs::Script {
+                    dispatcher.start_script(&call, &owned.context, out, details)
+                } else {
+                    dispatcher.start_with(&call, &owned.context, out).convert()
+                };
+                owned.order.backlog.note_started(guard.number);
+                started
+            });
+            reply.await
+        }))
+    }
+
+    /// Returns the program of a request; `None` for a script whose source this node lacks.
+    fn program_of(&self, owned: &OwnedCall) -> Option<Program> {
+        let OwnedCommand { mut row, db, ref args } = owned.command;
+        row.check_level(|| self.context.level()).ok()?;
+        let mut args: Vec<Bytes> = args.clone();
+        if row.runs == Runs::Script {
+            let borrowed = owned.command.borrowed_args();
+            match self.catalog.known_source(&owned.call(&borrowed, &self.context)).ok()? {
+                SourceLookup::Inline(_) => {}
+                SourceLookup::Cached(text) => *args.get_mut(1)? = text,
+                SourceLookup::Missing => return None,
+            }
+            row = row_with_text(row);
+        }
+        let OwnedCall { proto, reply_limit, .. } = *owned;
+        let command = OwnedCommand { row, db, args };
+        Some(Program { command, context: owned.context.clone(), proto, reply_limit })
+    }
+
+    /// Lets a request run in a group. On the cluster port a script is confined to its slot. Below
+    /// level 3 a group cannot tag the key events of a caching client.
+    pub(super) fn offer(
+        &self,
+        guard: &BacklogGuard,
+        port: Port,
+        span: KeySpan,
+        program: impl FnOnce() -> Option<Program>,
+    ) {
+        let backlog = &guard.order.backlog;
+        // Building the program also caches the source of an `EVAL`, which a later `EXEC` may need.
+        if backlog.has_several()
+            && let Some(program) = program()
+            && port == Port::Client
+            && self.context.view.load().peers().next().is_some()
+            && (program.context.writer.is_none()
+                || Feature::ContinuousEvents.is_at(self.context.level()))
+            && program.with_step(fits_group)
+        {
+            backlog.offer(guard.number, Offer { program: Arc::new(program), span });
+        }
+    }
+
+    /// Waits until a request may start. Returns its reply instead, if it has ended meanwhile.
+    pub(super) async fn await_turn(
+        &self,
+        guard: &BacklogGuard,
+        proto: Proto,
+    ) -> Option<OperationReply> {
+        let backlog = &guard.order.backlog;
+        let transactor = &self.coordinator.transactor;
+        if guard.is_first && !backlog.has_several() {
+            return None;
+        }
+        // Let the later requests make their offers.
+        tasks::requeue().await;
+        if let Some(reply) = poll_fn(|task| backlog.poll_turn(guard.number, task.waker())).await {
+            return Some(reply);
+        }
+        if transactor.has_stalled_since(guard.stalls) {
+            return Some(error_reply(proto, &errors::try_again(STALLED)).into());
+        }
+        let programs = backlog.group(guard.number, GROUP_PROGRAMS_MAX)?;
+        backlog.end_group(transactor.run_together(programs).await)
+    }
+}

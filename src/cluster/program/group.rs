@@ -1,0 +1,114 @@
+//! One run of a *group*: programs that run one after the other on a common draft, and commit
+//! together. Each has its own reply, and the limits of a brief run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::cluster::call::args_len;
+use crate::cluster::call::program::Program;
+use crate::command::transaction::Step;
+use crate::command::{Flags, OwnedCommand};
+use crate::peer::wire::operation::OperationReply;
+use crate::types::{Slot, WallMillis};
+
+use super::Programs;
+use super::draft::{Draft, Missing, SlotWrites, Source};
+use super::history::History;
+use super::runner::{BRIEF_MEMORY, BRIEF_WORK, Pace, RunOptions, Scope};
+use super::steps::walks_values;
+
+/// The most programs in a group.
+pub(in crate::cluster) const GROUP_PROGRAMS_MAX: usize = 256;
+/// The work and the memory after which a run starts no further program.
+const GROUP_WORK: usize = 8 * BRIEF_WORK;
+const GROUP_MEMORY: usize = 2 * BRIEF_MEMORY;
+/// The most arguments of a program in a group, and their size in bytes.
+const MEMBER_ARGS_MAX: usize = 256;
+const MEMBER_BYTES_MAX: usize = 64 * 1024;
+
+/// How the run of a group has ended.
+pub(in crate::cluster) enum GroupResult {
+    Complete(GroupCompletion),
+    /// Something is missing, first for the program at this position.
+    Incomplete(usize, Missing),
+    /// The program at this position has to run alone, and has spoiled the draft.
+    Unfit(usize),
+}
+
+/// The result of a valid run of a group.
+pub(in crate::cluster) struct GroupCompletion {
+    pub(in crate::cluster) now: WallMillis,
+    /// The replies of the first programs. The others have not run.
+    pub(in crate::cluster) replies: Vec<OperationReply>,
+    pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
+    pub(in crate::cluster) messages: Vec<OwnedCommand>,
+}
+
+/// Returns whether a program may join a group. A blocking command may not, because it has to end
+/// with its client.
+pub(in crate::cluster) fn fits_group(whole: Step<'_, '_>) -> bool {
+    whole.args.len() <= MEMBER_ARGS_MAX
+        && args_len(whole.args) <= MEMBER_BYTES_MAX
+        && !whole.row.flags.has(Flags::BLOCKING)
+        && !walks_values(whole)
+}
+
+impl Programs {
+    /// Runs programs on one new draft. The caller must hold no shard lock.
+    pub(in crate::cluster) fn run_group(
+        &self,
+        members: &[Arc<Program>],
+        source: &mut dyn Source,
+        history: &History,
+        seed: u64,
+    ) -> GroupResult {
+        let now = self.context.clock.wall();
+        let mut draft = Draft::new(source, self.draft_options(now, seed, Scope::Cluster));
+        let mut replies = Vec::with_capacity(members.len());
+        let mut messages = Vec::new();
+        let mut queries = BTreeSet::new();
+        let mut first_miss = None;
+        let mut work = 0;
+        let mut bytes = 0;
+        for (position, program) in members.iter().enumerate() {
+            let options = RunOptions {
+                now,
+                random_seed: xxhash_rust::xxh3::xxh3_64_with_seed(&position.to_le_bytes(), seed),
+                pace: Pace::Brief,
+                scope: Scope::Cluster,
+                context: &program.context,
+                speculates: true,
+                history,
+                proto: program.proto,
+                reply_limit: program.reply_limit.min(BRIEF_MEMORY),
+            };
+            let touched = draft.key_count();
+            let run = program.with_step(|whole| self.run_member(whole, draft, options));
+            draft = run.draft;
+            queries.extend(run.queries);
+            if draft.misses() > 0 || !queries.is_empty() {
+                first_miss.get_or_insert(position);
+                self.undeclared.note(program, draft.missing_after(touched));
+            } else if let Some(reply) = run.reply {
+                replies.push(reply);
+                messages.extend(run.messages);
+            } else {
+                return GroupResult::Unfit(position);
+            }
+            work += run.work;
+            bytes += run.bytes;
+            if work > GROUP_WORK || bytes + draft.bytes() > GROUP_MEMORY {
+                break;
+            }
+        }
+        if let Some(position) = first_miss {
+            return GroupResult::Incomplete(position, Missing { queries, ..draft.into_missing() });
+        }
+        GroupResult::Complete(GroupCompletion {
+            now,
+            replies,
+            writes: draft.into_parts().1,
+            messages,
+        })
+    }
+}

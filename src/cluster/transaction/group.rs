@@ -1,0 +1,356 @@
+//! Commits the transactions of a queue as *groups*: one attempt, with one draft, for all of them.
+//!
+//! To the primaries, a group is an ordinary transaction, so it commits exactly once. A group gives
+//! up early. Its programs then run alone, so that none gets the error or the timeout of another.
+//! Each queue has its own task, because any of its clients may disconnect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+
+use crate::cluster::call::error_reply;
+use crate::cluster::call::ordering::CommandOrder;
+use crate::cluster::call::program::Program;
+use crate::cluster::executor::queue::LOCKED;
+use crate::cluster::program::group::{
+    GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, fits_group,
+};
+use crate::cluster::program::history::History;
+use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING};
+use crate::cluster::program::steps::{WantedKeys, declared_keys};
+use crate::metrics::GaugeGuard;
+use crate::peer::wire::operation::OperationReply;
+use crate::peer::wire::transaction::LockMode;
+use crate::resp::errors;
+use crate::runtime::clock::within;
+use crate::runtime::tasks::{self, lock};
+use crate::types::{Slot, SlotSet};
+
+use super::attempt::{Attempt, Interruption, Leases};
+use super::coordinator::LockedSource;
+use super::queue::{QueueId, Submission};
+use super::rounds::Messenger;
+use super::{Transactions, Transactor};
+
+/// The most attempts of a group.
+const ATTEMPTS_MAX: usize = 3;
+/// The number of runs after which a group ends before its first program that still misses data.
+const RUNS_MAX: usize = 6;
+/// How long an empty queue stays open after a group of several clients, which will probably return.
+const LINGER: Duration = Duration::from_millis(50);
+/// The error of a program that waited through a stall, after which its client may have given up.
+pub(in crate::cluster) const STALLED: &str = "this node stalled while the command waited";
+
+/// Marks the head of a queue as running.
+struct HeadGuard<'t>(&'t Transactions, QueueId);
+
+impl Drop for HeadGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.queues).end_head(self.1);
+    }
+}
+
+/// The state of a queue's task.
+struct GroupCommitter<'c> {
+    transactor: &'c Arc<Transactor>,
+    queue: QueueId,
+    /// The submissions of the current group.
+    members: Vec<Submission>,
+    wanted: WantedKeys,
+    /// The slots that any group of the queue has written.
+    written: SlotSet,
+    /// The other slots of the last group. Their locks are shared, so that the groups of other nodes
+    /// do not wait for a key that nobody changes.
+    read_only: BTreeSet<Slot>,
+}
+
+fn add_keys(wanted: &mut WantedKeys, keys: &WantedKeys) {
+    for (key, wants_value) in keys {
+        *wanted.entry(key.clone()).or_default() |= wants_value;
+    }
+}
+
+fn errors_for(programs: &[Arc<Program>], error: &str) -> Vec<OperationReply> {
+    programs.iter().map(|program| error_reply(program.proto, error).into()).collect()
+}
+
+impl Transactor {
+    /// Runs a program over any keys as a transaction, and returns its reply.
+    pub(in crate::cluster) async fn run_transaction(
+        self: &Arc<Self>,
+        program: Program,
+        order: &CommandOrder,
+    ) -> OperationReply {
+        let program = Arc::new(program);
+        let began = self.context.clock.now();
+        let mut head = None;
+        let mut reply = None;
+        let mut waited = Duration::ZERO;
+        let declared = program.with_step(|step| fits_group(step).then(|| declared_keys(step)));
+        if let Some((keys, LockMode::Exclusive)) = declared {
+            let queue = lock(&self.transactions.queues).begin_head(&keys);
+            head = queue.map(|queue| HeadGuard(&self.transactions, queue));
+            if head.is_none() {
+                let _waits = GaugeGuard::new(&self.context.metrics.transactions.waiting);
+                reply = self.submit(vec![Arc::clone(&program)], keys).await.pop();
+                waited = self.context.clock.now().saturating_since(began);
+            }
+        }
+        let (reply, for_locks) = match reply {
+            Some(reply) => (reply, Duration::ZERO),
+            None => self.run_alone(&program, began + self.transactions.transaction_timeout()).await,
+        };
+        drop(head);
+        program.with_step(|step| order.note_lock_wait(waited + for_locks, step.row, step.args));
+        reply
+    }
+
+    /// Runs up to `GROUP_PROGRAMS_MAX` programs in their order, as part of one group. Returns the
+    /// replies of the first ones. The others have not run.
+    pub(in crate::cluster) async fn run_together(
+        self: &Arc<Self>,
+        programs: Vec<Arc<Program>>,
+    ) -> Vec<OperationReply> {
+        let mut keys = WantedKeys::new();
+        for program in &programs {
+            add_keys(&mut keys, &program.with_step(declared_keys).0);
+        }
+        self.submit(programs, keys).await
+    }
+
+    async fn submit(
+        self: &Arc<Self>,
+        programs: Vec<Arc<Program>>,
+        keys: WantedKeys,
+    ) -> Vec<OperationReply> {
+        let _running = CounterGuard::on(self.transactions.running());
+        let stalls = self.roles.stalls();
+        let (replies, receiver) = oneshot::channel();
+        let submission = Submission { programs: programs.clone(), keys, stalls, replies };
+        let opened = lock(&self.transactions.queues).submit(submission);
+        if let Some((queue, changed)) = opened {
+            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed));
+        }
+        match receiver.await {
+            Ok(replies) if replies.is_empty() && self.has_stalled_since(stalls) => {
+                errors_for(&programs, &errors::try_again(STALLED))
+            }
+            Ok(replies) => replies,
+            Err(_) => errors_for(&programs, &errors::outcome_unknown(NODE_STOPPING)),
+        }
+    }
+
+    /// Returns whether this node has stalled since it counted `stalls`.
+    pub(in crate::cluster) fn has_stalled_since(&self, stalls: u64) -> bool {
+        self.roles.wake(self.context.clock.now()) != stalls
+    }
+
+    /// Returns how long a group waits for the head of its queue, and for its locks.
+    fn group_timeout(&self) -> Duration {
+        self.context.options.op_timeout / 2
+    }
+
+    async fn serve_queue(self: Arc<Self>, queue: QueueId, changed: Arc<Notify>) {
+        let queues = &self.transactions.queues;
+        let mut committer = Box::new(GroupCommitter {
+            transactor: &self,
+            queue,
+            members: Vec::new(),
+            wanted: WantedKeys::new(),
+            written: SlotSet::new(),
+            read_only: BTreeSet::new(),
+        });
+        let mut timeout = Some(self.group_timeout());
+        loop {
+            if let Some(timeout) = timeout {
+                let ready = async {
+                    while !lock(queues).is_ready(queue) {
+                        changed.notified().await;
+                    }
+                };
+                within(timeout, ready).await;
+            }
+            if !lock(queues).begin_group(queue) {
+                return;
+            }
+            let result = Box::pin(committer.commit_group()).await;
+            timeout = (committer.members.len() > 1).then_some(LINGER);
+            committer.answer(result);
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl<'c> GroupCommitter<'c> {
+    /// Moves waiting submissions to the group.
+    fn admit(&mut self) {
+        let transactor = self.transactor;
+        let mut count: usize = self.members.iter().map(|member| member.programs.len()).sum();
+        loop {
+            let next =
+                lock(&transactor.transactions.queues).pop(self.queue, GROUP_PROGRAMS_MAX - count);
+            let Some(next) = next else { return };
+            if next.replies.is_closed() || transactor.has_stalled_since(next.stalls) {
+                let _the_client_may_be_gone = next.replies.send(Vec::new());
+                continue;
+            }
+            add_keys(&mut self.wanted, &next.keys);
+            for program in &next.programs {
+                transactor.programs.undeclared.predict(program, &mut self.wanted);
+            }
+            count += next.programs.len();
+            self.members.push(next);
+        }
+    }
+
+    fn programs(&self) -> Vec<Arc<Program>> {
+        self.members.iter().flat_map(|member| &member.programs).cloned().collect()
+    }
+
+    /// Removes the program at `position`, and the later ones of its client.
+    fn eject(&mut self, mut position: usize) {
+        for member in &mut self.members {
+            let Some(behind) = position.checked_sub(member.programs.len()) else {
+                return member.programs.truncate(position);
+            };
+            position = behind;
+        }
+    }
+
+    /// Commits the next group, and returns the replies of its first programs.
+    async fn commit_group(&mut self) -> Result<Vec<OperationReply>, Interruption> {
+        let transactor = self.transactor;
+        let _running = CounterGuard::on(transactor.transactions.running());
+        self.wanted.clear();
+        self.admit();
+        let permit = within(transactor.group_timeout(), transactor.transactions.permits.acquire());
+        let _permit = permit.await.ok_or(Interruption::Busy)?;
+        let mut messenger = Messenger::new(transactor);
+        for _ in 0..ATTEMPTS_MAX {
+            let leases = Leases::default();
+            let mut attempt =
+                Attempt::new(transactor, &mut messenger, &leases, LockMode::Exclusive, false)
+                    .sharing(self.read_only.clone());
+            let id = attempt.id;
+            let result = tokio::select! {
+                biased;
+                result = self.run_attempt(&mut attempt) => result,
+                never = leases.keep(transactor, id) => match never {},
+            };
+            if !matches!(result, Ok(_) | Err(Interruption::Unknown(_))) {
+                attempt.abort();
+            }
+            if !matches!(result, Err(Interruption::Retry(_))) {
+                return result;
+            }
+            transactor.context.metrics.transactions.retries.increment(1);
+        }
+        Err(Interruption::Busy)
+    }
+
+    async fn run_attempt(
+        &mut self,
+        attempt: &mut Attempt<'_, 'c>,
+    ) -> Result<Vec<OperationReply>, Interruption> {
+        let completion = within(self.transactor.group_timeout(), self.complete_run(attempt)).await;
+        let GroupCompletion { now, replies, writes, messages } =
+            completion.ok_or(Interruption::Busy)??;
+        if self.members.iter().any(|member| self.transactor.has_stalled_since(member.stalls)) {
+            return Err(Interruption::Busy);
+        }
+        for slot in writes.keys() {
+            self.written.insert(*slot);
+        }
+        if writes.keys().any(|slot| self.read_only.contains(slot)) {
+            self.read_only.clear();
+            return Err(Interruption::Retry(LOCKED));
+        }
+        self.read_only = attempt
+            .leases()
+            .snapshot()
+            .into_keys()
+            .filter(|slot| !self.written.contains(*slot))
+            .collect();
+        attempt.commit(writes, BTreeMap::new(), now, None, &messages).await?;
+        Ok(replies)
+    }
+
+    /// Runs the group until a run has all its data.
+    async fn complete_run(
+        &mut self,
+        attempt: &mut Attempt<'_, 'c>,
+    ) -> Result<GroupCompletion, Interruption> {
+        let Transactor { context, programs, executor, .. } = &**self.transactor;
+        attempt.acquire(&self.wanted).await?;
+        // Most transactions arrive during the wait for the locks.
+        self.admit();
+        let seed = programs.scripts.next_seed();
+        let mut history = History::default();
+        let mut runs = 0;
+        let mut limit = GROUP_PROGRAMS_MAX;
+        loop {
+            attempt.acquire(&self.wanted).await?;
+            runs += 1;
+            let mut members = self.programs();
+            members.truncate(limit);
+            let result =
+                programs.run_group(&members, &mut LockedSource::of(attempt), &history, seed);
+            match result {
+                GroupResult::Complete(completion) => return Ok(completion),
+                GroupResult::Incomplete(_, missing) if runs < RUNS_MAX => {
+                    context.metrics.transactions.reruns.increment(1);
+                    self.wanted.extend(missing.keys);
+                    history.add_audience(executor.publisher.audience(missing.queries).await);
+                    attempt.fetch(missing.blocks, context.wall()).await?;
+                }
+                GroupResult::Incomplete(position @ 1.., _) => limit = position,
+                GroupResult::Incomplete(position, _) | GroupResult::Unfit(position) => {
+                    self.eject(position);
+                    if position > 0 && runs >= RUNS_MAX {
+                        limit = position;
+                    }
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Gives each member its replies. Members that the group did not reach wait for the next one.
+    fn answer(&mut self, result: Result<Vec<OperationReply>, Interruption>) {
+        let metrics = &self.transactor.context.metrics;
+        let replies = match result {
+            Ok(replies) => {
+                metrics.transactions.committed.increment(replies.len() as u64);
+                metrics.transactions.grouped.increment(replies.len() as u64);
+                replies
+            }
+            Err(Interruption::Unknown(why)) => {
+                let replies = errors_for(&self.programs(), &errors::outcome_unknown(why));
+                metrics.transactions.unknown.increment(replies.len() as u64);
+                metrics.cluster.outcome_unknown.increment(replies.len() as u64);
+                replies
+            }
+            // Nothing was written. Each program finds its own error when it runs alone.
+            Err(
+                Interruption::Retry(_)
+                | Interruption::Busy
+                | Interruption::Refused(_)
+                | Interruption::OutOfScope,
+            ) => Vec::new(),
+        };
+        let has_progressed = !replies.is_empty();
+        let mut replies = replies.into_iter();
+        let mut unreached = Vec::new();
+        for member in self.members.drain(..) {
+            let own: Vec<_> = replies.by_ref().take(member.programs.len()).collect();
+            if has_progressed && own.is_empty() && !member.programs.is_empty() {
+                unreached.push(member);
+            } else {
+                let _the_client_may_be_gone = member.replies.send(own);
+            }
+        }
+        lock(&self.transactor.transactions.queues).put_back(self.queue, unreached);
+    }
+}

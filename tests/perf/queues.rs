@@ -1,0 +1,163 @@
+//! Measures the work of job queues at three nodes, on loopback and 2 ms apart, and at a Redis or
+//! Valkey primary with its asynchronous replica: `cargo bench --bench queues`.
+//!
+//! The idle workers need `ulimit -n` above 3,000. An error reply ends the benchmark.
+
+mod harness;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use harness::deployment::Deployment;
+use harness::load::{Load, require_generator};
+use harness::table::Table;
+use harness::{alternate, median, options, peers, sleep};
+use support::resp::{Client, commands};
+use support::{now, wait_for};
+
+const ROUND_TRIP: Duration = Duration::from_millis(2);
+/// The duration of one measurement of a rate.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The units of the pipelines. `#` stands for a number.
+const PIPELINES: [(&str, &str); 4] = [
+    ("`INCR`", "INCR|k#"),
+    ("scripts", "EVAL|return redis.call('INCR', KEYS[1])|1|k#"),
+    ("`MULTI`s", "MULTI;INCR|k#;EXPIRE|k#|99;EXEC"),
+    ("`PUBLISH`", "PUBLISH|news|#"),
+];
+
+/// The requests for one job, as Sidekiq enqueues it. `@` stands for the prefix of the keys.
+const ENQUEUE: &[&str] = &["MULTI;SADD|@queues|default;LPUSH|@queue:default|job;EXEC"];
+/// The requests that add, take and finish one job. Like BullMQ's scripts, they declare the keys of
+/// the queue, but not that of the job.
+const SCRIPTED: &[&str] = &[
+    "EVAL|local id = redis.call('INCR', KEYS[1]) redis.call('HSET', ARGV[1] .. id, 'data', 'x')
+        redis.call('LPUSH', KEYS[2], id)|2|@id|@wait|@",
+    "EVAL|local id = redis.call('RPOPLPUSH', KEYS[1], KEYS[2])
+        redis.call('HINCRBY', ARGV[1] .. id, 'attempts', 1)|2|@wait|@active|@",
+    "EVAL|local id = redis.call('RPOP', KEYS[1]) redis.call('DEL', ARGV[1] .. id)
+        redis.call('XADD', KEYS[2], 'MAXLEN', '~', 1000, '*', 'done', id)|2|@active|@events|@",
+];
+
+fn addresses(side: &Deployment) -> Vec<SocketAddr> {
+    let others = side.nodes().iter().skip(1).map(|node| node.address("client"));
+    std::iter::once(side.address).chain(others).collect()
+}
+
+/// Opens connections to all nodes in turn.
+fn connect(side: &Deployment, count: usize) -> Vec<Client> {
+    addresses(side).into_iter().cycle().take(count).map(Client::connect).collect()
+}
+
+fn send(client: &mut Client, pipeline: &[Vec<String>]) {
+    for reply in client.pipeline(pipeline) {
+        assert!(!reply.is_error(), "{reply:?}");
+    }
+}
+
+fn pipeline_millis(side: &Deployment, unit: &str) -> f64 {
+    let mut clients = connect(side, 2);
+    send(&mut clients[1], &commands("SUBSCRIBE|news"));
+    let pipeline: Vec<_> =
+        (0..100).flat_map(|it| commands(&unit.replace('#', &it.to_string()))).collect();
+    // A new connection has fewer replies in flight.
+    send(&mut clients[0], &pipeline);
+    let began = now();
+    send(&mut clients[0], &pipeline);
+    (now() - began).as_secs_f64() * 1e3
+}
+
+fn jobs_per_second(side: &Deployment, job: &[&str], prefix: &str) -> f64 {
+    let requests: Vec<_> = job.iter().map(|it| commands(&it.replace('@', prefix))).collect();
+    let mut clients = connect(side, 30);
+    let began = now();
+    let mut counts = vec![0_u32; clients.len()];
+    std::thread::scope(|scope| {
+        for (client, count) in clients.iter_mut().zip(&mut counts) {
+            scope.spawn(|| {
+                while now() - began < PERIOD {
+                    for request in &requests {
+                        send(client, request);
+                    }
+                    *count += 1;
+                }
+            });
+        }
+    });
+    f64::from(counts.iter().sum::<u32>()) / (now() - began).as_secs_f64()
+}
+
+fn idle_percent(side: &Deployment) -> f64 {
+    let blocked_at = |address| {
+        let info = Client::connect(address).run(&["INFO", "clients"]).text()?;
+        info.lines().find_map(|line| line.strip_prefix("blocked_clients:")?.parse::<usize>().ok())
+    };
+    let await_blocked = |count| {
+        wait_for(&format!("{count} workers are blocked"), || {
+            addresses(side)
+                .into_iter()
+                .map(blocked_at)
+                .sum::<Option<usize>>()
+                .filter(|it| *it == count)
+        })
+    };
+    let queues: Vec<_> = (0..50).map(|it| format!("idle:{it}")).collect();
+    let pop = commands(&format!("BRPOP|{}|0", queues.join("|"))).remove(0);
+    let mut workers = connect(side, 3_000);
+    for worker in &mut workers {
+        worker.send(&pop).expect("the server reads");
+    }
+    await_blocked(workers.len());
+    let before = side.cpu_time();
+    sleep(2 * PERIOD);
+    let used = side.cpu_time().saturating_sub(before);
+    drop(workers);
+    await_blocked(0);
+    100.0 * used.div_duration_f64(2 * PERIOD)
+}
+
+fn main() -> ExitCode {
+    options::run("queues", |options| {
+        require_generator()?;
+        let mut sides = vec![
+            Deployment::chickadee(&options.program, 3, &[]),
+            Deployment::apart(&options.program, 3, ROUND_TRIP),
+        ];
+        sides.extend(peers::find()?.iter().map(|peer| Deployment::peer(peer, 2)));
+        let names = sides.iter().map(|side| side.name.as_str());
+        let table = Table::begin(&std::iter::once("").chain(names).collect::<Vec<_>>());
+        let print = |title: &str, figures: &[f64]| {
+            let cells =
+                figures.iter().map(|it| format!("{it:.*}", if *it < 100.0 { 2 } else { 0 }));
+            table.row(&std::iter::once(title.to_owned()).chain(cells).collect::<Vec<_>>());
+        };
+        let measure = |round: &dyn Fn(&Deployment) -> f64| -> Vec<f64> {
+            alternate(&sides, options.rounds(), round).into_iter().map(median).collect()
+        };
+        for (name, unit) in PIPELINES {
+            print(
+                &format!("a pipeline of 100 {name}, ms"),
+                &measure(&|it| pipeline_millis(it, unit)),
+            );
+        }
+        for (name, job) in [("enqueue with `MULTI`", ENQUEUE), ("run jobs with scripts", SCRIPTED)]
+        {
+            let [plain, tagged] =
+                ["q:", "{q}:"].map(|prefix| measure(&|it| jobs_per_second(it, job, prefix)));
+            print(&format!("30 clients {name}, jobs/s"), &plain);
+            let ratios: Vec<_> =
+                plain.iter().zip(tagged).map(|(plain, tagged)| plain / tagged).collect();
+            print("the same, of the rate with a hash tag", &ratios);
+        }
+        let load = Load::PIPELINED.sized_for(options);
+        for write in ["LPUSH list #", "HSET hash # #", "ZADD sorted # #"] {
+            print(&format!("`{write}`, µs of CPU"), &measure(&|it| load.cost(it, write)));
+        }
+        print("3,000 idle workers on 50 queues, % of a core", &measure(&idle_percent));
+        Ok(())
+    })
+}
