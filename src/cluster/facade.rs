@@ -16,13 +16,14 @@ use crate::cluster::coordinator::multi::Transaction;
 use crate::cluster::coordinator::watch::WatchedKey;
 use crate::cluster::keyspace::explain::CopyFacts;
 use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::observers::SlowLogSink;
+use crate::cluster::observers::{ClientService, SlowLogSink};
 use crate::cluster::ownership::agreement::Agreement;
 use crate::cluster::ownership::progress::Progress;
 use crate::cluster::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use crate::cluster::recovery::snapshot::Loaded;
 use crate::cluster::registry::Registry;
 use crate::cluster::registry::table::Changes;
+use crate::cluster::remote_clients::RemoteClients;
 use crate::cluster::roles::fence::FenceReason;
 use crate::cluster::snapshot_requests::{SaveMode, SnapshotRequests};
 use crate::cluster::state::{ClusterHandle, ClusterState};
@@ -41,6 +42,7 @@ use crate::pubsub::Channels;
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, Executor, Stop};
 use crate::store::{KeyPlace, Store};
+use crate::types::level::Feature;
 use crate::types::{ByteSize, Db, Figures, Instant, NodeId, Slot, SlotSet, Span, WallMillis};
 
 impl ClusterState {
@@ -52,6 +54,11 @@ impl ClusterState {
     /// Sets the function that is told about slow commands of other nodes.
     pub(crate) fn set_slow_log(&self, sink: SlowLogSink) {
         self.observers.slow_log.get_or_init(|| sink);
+    }
+
+    /// Sets the function that answers other nodes' requests about this node's clients.
+    pub(crate) fn set_client_service(&self, service: ClientService) {
+        self.observers.clients.get_or_init(|| service);
     }
 
     /// Returns this node's pub/sub subscriptions.
@@ -449,6 +456,20 @@ impl ClusterHandle {
         Arc::clone(&self.services.event_reader).run_event_reader(stop).await;
     }
 
+    /// Returns the access to other nodes' clients, if the cluster level allows it.
+    pub(crate) fn remote_clients(&self) -> Option<RemoteClients> {
+        Feature::ClientRequests.is_at(self.shared.context.level()).then(|| RemoteClients {
+            context: Arc::clone(&self.shared.context),
+            links: Arc::clone(&self.shared.links),
+            calls: Arc::clone(&self.services.dispatcher.calls),
+        })
+    }
+
+    /// Lets other nodes fetch the last key events of this node, which is about to stop.
+    pub(crate) async fn end_event_log(&self) {
+        self.services.event_reader.end_log().await;
+    }
+
     /// Asks every peer that is not gone for its slot report, and summarizes those reports together
     /// with this node's own.
     pub async fn agreement(&self) -> Agreement {
@@ -511,7 +532,7 @@ impl ClusterHandle {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        self.services.dispatcher.start_with(call, context, out)
+        self.services.dispatcher.start_in_order(call, context, out)
     }
 
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
@@ -523,7 +544,7 @@ impl ClusterHandle {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        self.services.dispatcher.start_script(call, context, out, details)
+        self.services.dispatcher.start_script_in_order(call, context, out, details)
     }
 
     /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has

@@ -200,7 +200,12 @@ impl Serve for PeerService {
                 ownership.handle_notice(from.node, notice.0);
                 respond_now(&ownership.answer_report(known, heard))
             }
-            Request::Handover { slots } => services.reconciler.serve_handover(from.node, &slots),
+            Request::Handover { slots } => {
+                services.reconciler.serve_handover(from.node, &slots, None)
+            }
+            Request::HandoverWithEvents { slots, paused_at } => {
+                services.reconciler.serve_handover(from.node, &slots, Some(paused_at))
+            }
             Request::UseCounts { slots, from: hash } => {
                 respond_now(&ownership.answer_use_counts(from.node, &slots, hash))
             }
@@ -223,13 +228,20 @@ impl Serve for PeerService {
                 respond_now(&Response::Terms(ownership.describe_copies(&slots, claims.as_deref())))
             }
             Request::Present => respond_now(&Response::Present(true)),
-            Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
+            Request::Publish { .. }
+            | Request::ChannelNames { .. }
+            | Request::Listeners { .. }
+            | Request::Receivers { .. } => {
                 ServerAnswer::Now(serve_channels(&context.metrics, &observers.channels, &decoded))
             }
             Request::Summary { known } => {
                 respond_now(&services.publisher.serve_summary(from.node, known))
             }
             Request::Subscribed(entries) => respond_now(&shared.summaries.add(from.node, &entries)),
+            Request::Clients(request) => {
+                let answer = observers.clients.get().map(|serve| serve(&request));
+                respond_now(&Response::Clients(answer.unwrap_or_default()))
+            }
             Request::Events(place) => services.event_reader.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => services.dispatcher.serve_waiting(&decoded),
             Request::Probe { node } => services.reconciler.probe(node),

@@ -147,7 +147,7 @@ proptest! {
         let mut model: BTreeMap<Vec<u8>, (Vec<u8>, Option<WallMillis>)> = BTreeMap::new();
         for (step, (kind, field, time)) in (0..).zip(steps) {
             let now = WallMillis(NOW.0 + step / 2);
-            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at > now));
+            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at >= now));
             let value = text(field + u32::from(kind));
             let field = text(field);
             let mut hash = HashMut::new(&mut blocks, SEED, now);
@@ -168,7 +168,7 @@ proptest! {
                     model.entry(field.clone()).and_modify(|it| it.1 = Some(ends_at));
                 }
             }
-            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at > now));
+            model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at >= now));
             let view = hash.view();
             prop_assert_eq!((view.len(), view.is_empty()), (model.len(), model.is_empty()));
             prop_assert_eq!(view.ends_at(&field), model.get(&field).map(|it| it.1));
@@ -480,4 +480,28 @@ fn many_elements_are_removed_at_once() {
         list.view().from(0).map(|it| u32::from_le_bytes(it.try_into().unwrap())).collect();
     assert!(left.iter().copied().eq((0..5_000).step_by(2)));
     assert!(blocks.check(&[]) > 0);
+}
+
+#[test]
+fn a_scan_returns_each_member_once_while_members_are_removed() {
+    for (count, kept_every) in [(3_000_u32, 2), (3_000, 9), (200, 50)] {
+        let mut blocks = OwnBlocks::default();
+        let mut set = SortedMut::new(&mut blocks, SEED);
+        for member in 0..count {
+            set.put(&member.to_be_bytes(), 1.0);
+        }
+        let (mut cursor, mut seen) = (0, 0);
+        while cursor != 0 || seen == 0 {
+            let page = set.view().scan(cursor, 10);
+            cursor = page.cursor;
+            let names: Vec<_> = page.items.iter().map(|(name, _)| name.to_vec()).collect();
+            for name in names {
+                seen += 1;
+                if seen % kept_every != 0 {
+                    set.remove(&name);
+                }
+            }
+        }
+        assert_eq!(seen, count);
+    }
 }

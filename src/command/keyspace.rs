@@ -64,6 +64,12 @@ pub trait Keyspace {
         false
     }
 
+    /// Returns whether a key is known to have had no write that `WATCH` counts between the versions
+    /// `before` and `after`.
+    fn stayed_unchanged(&self, name: &[u8], before: Version, after: Version) -> bool {
+        self.stayed_missing(name, before, after)
+    }
+
     /// Returns whether the commands so far have written more bytes than one operation may write. At
     /// a primary, that limit is the size of the transient memory.
     fn is_full(&self) -> bool {
@@ -79,7 +85,7 @@ pub trait Keyspace {
     /// Returns the statistics of the live entry, without counting an access.
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats>;
 
-    /// Stores a string, replacing any existing value. `expires_at` must be after `now`.
+    /// Stores a string, replacing any existing value. `expires_at` must not be before `now`.
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>);
 
     /// Stores a non-empty collection, replacing any existing value.

@@ -21,6 +21,15 @@ pub(crate) struct Lookups {
     pub(crate) misses: u64,
 }
 
+impl Lookups {
+    /// On request, the byte after the reply of a read that found its key. No reply ends with it.
+    /// It is part of the reply's bytes, so that such a read stays on the fast path of replies
+    /// without details.
+    pub(crate) const HIT: u8 = 1;
+    /// The same for a read that did not find its key.
+    pub(crate) const MISS: u8 = 0;
+}
+
 /// What one run of a script has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScriptTrace {
@@ -46,6 +55,16 @@ impl ScriptTrace {
     /// Returns an empty trace that keeps up to `limit` bytes of commands.
     pub(crate) fn with_limit(limit: u32) -> Self {
         Self { room: limit.min(TRACED_BYTES_MAX) as usize, ..Self::default() }
+    }
+
+    /// Returns the trace of a script that has run, but whose commands are unknown.
+    pub(crate) fn lost() -> Self {
+        Self { is_cut: true, ..Self::default() }
+    }
+
+    /// Returns whether this is the trace of [`Self::lost`].
+    pub(crate) const fn is_lost(&self) -> bool {
+        self.is_cut && self.calls.is_empty()
     }
 
     /// Adds a command of the script.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::execute;
+use crate::command::pubsub::is_message;
 use crate::command::table::parse;
 use crate::command::table::spec::{CommandSpec, Runs};
 use crate::command::table::{self, Id};
@@ -140,8 +141,9 @@ pub(crate) fn steps<'s, 'a>(
 fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [row_low, row_high, db, count @ ..] = *<&[u8; HEADER_LEN]>::try_from(header).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;
-    let runs_here =
-        matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script) || row.id == Id::Watch;
+    let runs_here = matches!(row.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script)
+        || row.id == Id::Watch
+        || is_message(row);
     let count = usize::try_from(u32::from_le_bytes(count)).ok()?;
     let (args, rest) = args.split_at_checked(count)?;
     Some((Step { row, db: Db::new(db).filter(|_| runs_here)?, args }, rest))
@@ -150,30 +152,33 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
 ///
 /// If the `WATCH` is an operation of its own, and not a comparison inside `EXEC`, the key may be
-/// followed by an earlier state in which it was missing. The reply is then the current state if the
-/// key has stayed missing, meaning that only deletions and flushes have affected it since the
-/// earlier state. Otherwise the reply is null.
+/// followed by an earlier state. The reply is then the current state if the key counts as
+/// unchanged since, and otherwise null.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
     let now = call.keyspace.seen(key);
     if !now.is_live {
         call.keyspace.watch_missing(key);
     }
-    let has_stayed_missing = |earlier: WatchedState| {
-        !earlier.is_live
-            && !now.is_live
-            && (now == earlier
-                || now.version == Version::ZERO
-                || call.keyspace.stayed_missing(key, earlier.version, now.version))
+    let is_renewable = |earlier: WatchedState| {
+        // A flush removes the tombstone of a missing key.
+        !earlier.is_live && now == WatchedState::default() || is_unchanged(call, key, earlier)
     };
     match earlier {
         [] => call.reply.bulk(now.to_bytes()),
-        [earlier] if WatchedState::from_bytes(earlier).is_some_and(has_stayed_missing) => {
+        [earlier] if WatchedState::from_bytes(earlier).is_some_and(is_renewable) => {
             call.reply.bulk(now.to_bytes());
         }
         _ => call.reply.null(),
     }
     Ok(())
+}
+
+fn is_unchanged(call: &Call<'_, '_>, name: &[u8], earlier: WatchedState) -> bool {
+    let now = call.keyspace.seen(name);
+    now == earlier
+        || now.is_live == earlier.is_live
+            && call.keyspace.stayed_unchanged(name, earlier.version, now.version)
 }
 
 /// Runs `EXEC` at a slot: executes the commands in order, or none of them if a watched key has
@@ -189,7 +194,7 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> CommandResult {
             continue;
         };
         call.keyspace.select(step.db);
-        if WatchedState::from_bytes(seen) != Some(call.keyspace.seen(name)) {
+        if !WatchedState::from_bytes(seen).is_some_and(|seen| is_unchanged(call, name, seen)) {
             call.reply.null_array();
             return Ok(());
         }
@@ -214,12 +219,14 @@ pub(crate) fn writes(row: &CommandSpec, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
-/// Returns whether an operation is a script, or a transaction that contains one.
+/// Returns whether an operation runs as a script does: it is one, or it is a transaction that
+/// contains a script or a message.
 #[inline]
 pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let is_script = |row: &CommandSpec| row.runs == Runs::Script;
     is_script(row)
-        || row.id == Id::Exec && steps(row, Db::default(), args).any(|it| is_script(it.row))
+        || row.id == Id::Exec
+            && steps(row, Db::default(), args).any(|it| is_script(it.row) || is_message(it.row))
 }
 
 /// Returns whether an unanswered transaction may be sent again. This is safe if the transaction has

@@ -410,7 +410,7 @@ family! {
             tracked_keys;
         }
         Counter "chickadee_events_missed_total" {
-            "Times that clients were told to flush their caches, because events may have been missed."
+            "Times that all tracked keys were invalidated, because events may have been missed."
             events_missed;
         }
         Counter "chickadee_events_dropped_total" {
@@ -588,6 +588,10 @@ family! {
             committed [result = "committed"] "Committed.";
             failed [result = "failed"] "Not committed.";
             unknown [result = "unknown"] "The outcome is unknown.";
+        }
+        Counter "chickadee_transactions_grouped_total" {
+            "Transactions and pipelined commands that committed as part of a group."
+            grouped;
         }
         Counter "chickadee_transaction_retries_total" {
             "Attempts that lost a lock or a primary, and were repeated."

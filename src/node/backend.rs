@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::{
-    Bundles, ClusterHandle, ClusterState, CommandCall, Port, SaveMode, SentBundle, StartResult,
-    Transaction, View, WatchedKey,
+    Bundles, ClusterHandle, ClusterState, CommandCall, Port, RemoteClients, SaveMode, SentBundle,
+    StartResult, Transaction, View, WatchedKey,
 };
 use crate::command::table::parse::first_key;
+use crate::peer::Directory;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
 use crate::persist::machine::{processor_time, resident_memory};
 use crate::pubsub::Channels;
@@ -163,6 +164,14 @@ impl Backend for FrontEnd {
         self.cache.await_publishers()
     }
 
+    fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
+        Some(Box::pin(self.channels().await_reading()?))
+    }
+
+    fn remote_clients(&self) -> Option<RemoteClients> {
+        self.cache.remote_clients()
+    }
+
     fn set_parameters(
         &self,
         port: Port,
@@ -229,7 +238,7 @@ impl Backend for FrontEnd {
     }
 
     fn level(&self) -> u16 {
-        self.node.shared.view().table.level.current
+        Directory::level(&*self.node.shared)
     }
 
     fn acked_replicas(&self) -> usize {

@@ -38,6 +38,13 @@ pub(crate) enum Feature {
     Nominations,
     /// The transfer of use counts with a handover.
     UseCounts,
+    /// Key events that continue through a handover, name the writer of a script, and report the
+    /// expiry of hash fields.
+    ContinuousEvents,
+    /// Requests about the clients of another node.
+    ClientRequests,
+    /// Waits for a value of any type.
+    AbsenceWatches,
     /// `DUMP` payloads in the format of Redis.
     RedisDumps,
     /// Answers to Sentinel clients.
@@ -48,6 +55,10 @@ pub(crate) enum Feature {
     LivenessChecks,
     /// Ids and receipts of writes, and inquiries about them.
     Receipts,
+    /// `PUBLISH` as a step of an `EXEC`, and requests for the number of its receivers.
+    MessagesInPrograms,
+    /// Longer leases at a node with locks in many slots, which need fewer renewals.
+    GrowingLeases,
     /// A replica stores a ledger only after the large values that its intents change.
     LedgerAfterParts,
     /// Reads at replicas, under leases.
@@ -73,10 +84,15 @@ impl Feature {
             | Self::Sentinel => 2,
             Self::Nominations
             | Self::UseCounts
+            | Self::ContinuousEvents
+            | Self::ClientRequests
+            | Self::AbsenceWatches
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts
             | Self::ReadLeases
+            | Self::GrowingLeases
+            | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
         }
     }

@@ -81,8 +81,9 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "watch",
         "Compares versions. So a missing key that is created and then expires, or is flushed or \
-         evicted, may count as unchanged. `DEL` of a missing key counts as a change after a \
-         failover, or after about a thousand other such deletions. One that is created and \
+         evicted, may count as unchanged. `PFCOUNT` is never a change. `DEL` of a missing key, and \
+         a command on a consumer group, count as a change after a failover, or after about a \
+         thousand other such writes. A key that is created and \
          deleted may count as unchanged once its [tombstone](protocol.md#tombstones) is gone.",
     ),
     (
@@ -101,10 +102,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("client|tracking", "See [client-side caching](#client-side-caching)."),
     ("client|no-touch memory|purge", "Has no effect."),
     ("client|maint_notifications", "Sends notices only on the client port without TLS."),
-    (
-        "client|list client|kill client|pause client|unpause client|unblock",
-        "Covers only the clients of this node.",
-    ),
+    ("client|list client|kill client|unblock", "See [other clients](#other-clients)."),
+    ("client|pause client|unpause", "Covers only the clients of this node."),
     (
         "client|pause",
         "`WRITE` also pauses a script that declares `no-writes`, unless its command ends in `_RO`: \

@@ -9,7 +9,7 @@ use crate::cluster::locks::table::Access;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::view::View;
-use crate::command::{CommandError, Keyspace, WatchedState, table};
+use crate::command::{CommandError, Keyspace, OwnedCommand, WatchedState, table};
 use crate::types::level::Feature;
 
 use crate::peer::wire::raw::Raw;
@@ -19,7 +19,7 @@ use crate::peer::wire::transaction::{
 use crate::resp::errors;
 use crate::store::{EntryRef, Shard};
 use crate::types::{
-    BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis,
+    BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis, WriterTag,
 };
 
 use super::SlotExecutor;
@@ -58,10 +58,12 @@ pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> 
 }
 
 /// Applies the effects on the keys for which `is_included` is set.
-fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool]) {
+fn apply(keyspace: &mut SlotKeyspace<'_>, writes: &Writes<'_>, is_included: &[bool]) {
     for Effect { key, command, change } in writes.effects() {
         let written = writes.keys.get(key as usize).zip(is_included.get(key as usize));
-        let Some((written, true)) = written else { continue };
+        let applies =
+            |(_, is_included): &(_, &bool)| **is_included || matches!(change, Change::Writer(_));
+        let Some((written, _)) = written.filter(applies) else { continue };
         let key = written.key.0.split_first().and_then(|(db, name)| Some((Db::new(*db)?, name)));
         let (Some((db, name)), Some(row)) = (key, table::by_number(command)) else { continue };
         keyspace.select(db);
@@ -73,7 +75,7 @@ fn apply(keyspace: &mut dyn Keyspace, writes: &Writes<'_>, is_included: &[bool])
 }
 
 fn apply_change(
-    keyspace: &mut dyn Keyspace,
+    keyspace: &mut SlotKeyspace<'_>,
     name: &[u8],
     change: Change<'_>,
 ) -> Result<(), CommandError> {
@@ -98,6 +100,8 @@ fn apply_change(
         Change::Expire(expires_at) => drop(keyspace.expire(name, expires_at)?),
         Change::FieldExpiry(at) => keyspace.ends_in_part(name, at),
         Change::Announce => keyspace.announce(name),
+        Change::FieldsExpired => keyspace.note_fields_expired(name),
+        Change::Writer(tag) => keyspace.tag_events(tag.map(WriterTag)),
         Change::Remove => drop(keyspace.remove(name)?),
     }
     Ok(())
@@ -249,9 +253,10 @@ impl SlotExecutor {
         reads: &[(Key, WatchedState)],
         writes: Option<&Writes<'_>>,
         receipt: Option<Receipt<'_>>,
+        messages: Vec<OwnedCommand>,
     ) -> Option<Result<ExecutionResult, &'static str>> {
         let mut to_drive = ToDrive::new();
-        let mut commit = || {
+        let commit = || {
             let slot = run.slot;
             if let Some(Err(error)) = writes.map(|it| self.admit(slot, it, &mut to_drive)) {
                 return Some(Err(error));
@@ -289,6 +294,9 @@ impl SlotExecutor {
                     self.replication.queue_receipt(&mut shard, slot, it, &mut to_drive)
                 })
             };
+            if !messages.is_empty() {
+                self.publisher.enqueue(slot, messages, self.replication.held_write(slot));
+            }
             Some(Ok(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)))
         };
         let executed = commit();

@@ -148,6 +148,9 @@ impl Maintenance {
 
     /// Removes a bounded number of expired entries from a shard, and returns their count.
     fn sweep_shard(&self, index: usize, now: WallMillis, remains: Remains) -> u64 {
+        if self.observers.expiry_pauses.is_paused() {
+            return 0;
+        }
         let mut shard = self.context.store.lock_shard(index);
         let mut expired = 0;
         let has_readers = self.observers.events.are_wanted();
@@ -235,7 +238,8 @@ mod tests {
         shared.replication.set_incomplete(false);
         let version = Version { clock: 1, ..Version::ZERO };
         let body = BodyRef::String(b"v");
-        let record = RecordRef { key: b"\0k", version, expires_at: Some(shared.wall()), body };
+        let expires_at = Some(WallMillis(shared.wall().0 - 1));
+        let record = RecordRef { key: b"\0k", version, expires_at, body };
         shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         shared.context.store.lock(slot).merge(slot, record);
         shared.roles.reports().changed();

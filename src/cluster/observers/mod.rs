@@ -1,35 +1,48 @@
 //! The parts of a node that are told when a key changes. They call no other subsystem.
 //!
 //! - `event_log`: keyspace events, until the nodes have collected them.
+//! - `event_handover`: the expiry events of a slot that changes its primary.
 //! - `wait_queues`: the clients that are blocked on a key.
+//! - `wait_groups`: this node's own blocked clients, grouped by what they wait for.
 //! - `field_expiry`: the deadlines of hash fields.
 //! - `removals`: the counts of expired and evicted entries.
 
+pub(super) mod event_handover;
 pub(super) mod event_log;
 pub(super) mod field_expiry;
 mod removals;
+pub(super) mod wait_groups;
 pub(super) mod wait_queues;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::cluster::context::NodeContext;
+use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
 use crate::pubsub::Channels;
 
+use event_handover::ExpiryPauses;
 use event_log::EventLog;
 use field_expiry::FieldExpiryIndex;
 use removals::RemovalCounts;
+use wait_groups::WaitGroups;
 use wait_queues::WaitQueues;
 
 /// A function that receives the arguments of a command, and the time for which it ran.
 pub(crate) type SlowLogSink = Box<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
 
+/// A function that answers a peer's request about this node's clients.
+pub(crate) type ClientService = Box<dyn Fn(&ClientRequest) -> ClientAnswer + Send + Sync>;
+
 /// The parts of a node that are told when keys change.
 pub(super) struct Observers {
     /// The events of keys of which this node is the primary.
     pub(super) events: EventLog,
+    pub(super) expiry_pauses: ExpiryPauses,
     /// The clients that are blocked on keys of which this node is the primary.
     pub(super) waits: Arc<WaitQueues>,
+    /// The blocked clients of this node.
+    pub(super) blocked: WaitGroups,
     /// The keys of type hash that have fields with an expiry time.
     pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
@@ -37,17 +50,22 @@ pub(super) struct Observers {
     pub(super) channels: Arc<Channels>,
     /// The slow log, for commands that this node executes for other nodes.
     pub(super) slow_log: OnceLock<SlowLogSink>,
+    /// The server's answers about its clients. Until it is set, there are no clients.
+    pub(super) clients: OnceLock<ClientService>,
 }
 
 impl Observers {
     pub(super) fn new(context: &NodeContext) -> Arc<Self> {
         Arc::new(Self {
             events: EventLog::new(context.options.generation, context.clock.now()),
+            expiry_pauses: ExpiryPauses::default(),
             waits: WaitQueues::new(Arc::clone(&context.clock)),
+            blocked: WaitGroups::default(),
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
             channels: Arc::default(),
             slow_log: OnceLock::new(),
+            clients: OnceLock::new(),
         })
     }
 }

@@ -9,13 +9,14 @@
 //! the draft is *incomplete*: it serves only to collect the other keys and blocks that the program
 //! needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
+use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
 use crate::command::script_trace::Lookups;
 use crate::command::{
@@ -25,9 +26,10 @@ use crate::command::{
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
 use crate::ring::slot_of;
+use crate::types::level::Feature;
 use crate::types::{
     Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
-    put_block,
+    WriterTag, put_block,
 };
 
 use super::base::BaseValue;
@@ -65,6 +67,7 @@ pub(super) struct Draft<'d> {
     options: DraftOptions,
     db: Db,
     command: Id,
+    writer: Option<WriterTag>,
     entries: Vec<Entry>,
     positions: BTreeMap<Key, usize>,
     /// The stored form of the key that is being looked up.
@@ -116,6 +119,8 @@ pub(in crate::cluster) struct SlotWrites {
     keys: Vec<WrittenEntry>,
     effects: Vec<u8>,
     needs_memory: bool,
+    /// The tag of the last effect.
+    writer: Option<WriterTag>,
 }
 
 #[derive(Debug)]
@@ -132,6 +137,8 @@ pub(in crate::cluster) struct Missing {
     pub(in crate::cluster) keys: Vec<(Key, bool)>,
     /// Keys with missing blocks, and the commands that needed those blocks.
     pub(in crate::cluster) blocks: Vec<(Key, Vec<Bytes>)>,
+    /// Questions about the subscribers of other nodes.
+    pub(in crate::cluster) queries: BTreeSet<ChannelQuery>,
 }
 
 impl SlotWrites {
@@ -185,7 +192,7 @@ impl Entry {
         self.is_read = true;
         self.content = Content::Absent;
         let Some(base) = self.base.as_deref() else { return };
-        if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at > now)) {
+        if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at >= now)) {
             let kind = Kind::numbered(head.kind);
             let expires_at = head.expires_at;
             self.content = Content::Base { kind, layer: Layer::over(base), expires_at };
@@ -200,6 +207,7 @@ impl<'d> Draft<'d> {
             options,
             db: Db::default(),
             command: Id::Get,
+            writer: None,
             entries: Vec::new(),
             positions: BTreeMap::new(),
             scratch: Vec::new(),
@@ -213,6 +221,12 @@ impl<'d> Draft<'d> {
         }
     }
 
+    /// Sets the tag for the key events of later writes.
+    pub(super) fn tag_events(&mut self, writer: Option<WriterTag>) {
+        self.writer =
+            writer.filter(|_| Feature::ContinuousEvents.is_at(self.options.cluster_level));
+    }
+
     /// Returns the memory that the draft takes, roughly.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
@@ -223,9 +237,28 @@ impl<'d> Draft<'d> {
         self.entries.len()
     }
 
-    /// Returns the numbers of keys that read commands have found, and not found.
-    pub(super) const fn lookups(&self) -> Lookups {
-        self.lookups
+    /// Returns the numbers of keys that read commands have found, and not found, since the last
+    /// call.
+    pub(super) fn take_lookups(&mut self) -> Lookups {
+        std::mem::take(&mut self.lookups)
+    }
+
+    /// Returns the keys that the source could not supply, after the first `count` touched keys.
+    pub(super) fn missing_after(&self, count: usize) -> impl Iterator<Item = &Key> {
+        self.entries.iter().skip(count).filter(|entry| entry.base.is_none()).map(|entry| &entry.key)
+    }
+
+    /// Returns the written keys that begin with `prefix`, and whether each exists now.
+    pub(super) fn written_under<'k>(
+        &'k self,
+        prefix: &'k Key,
+    ) -> impl Iterator<Item = (&'k [u8], bool)> {
+        let onward = self.positions.range::<Key, _>(prefix..);
+        onward
+            .take_while(|(key, _)| key.stored().starts_with(prefix.stored()))
+            .map(|(_, position)| &self.entries[*position])
+            .filter(|entry| entry.written.is_some())
+            .map(|entry| (entry.key.name(), !matches!(entry.content, Content::Absent)))
     }
 
     /// Returns the number of recorded effects.
@@ -243,6 +276,10 @@ impl<'d> Draft<'d> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
         entry.is_read = true;
+        if entry.written.is_some() {
+            // An earlier program of the group has written the key.
+            return Some(WatchedState { version: Version::MAX, is_live: true });
+        }
         entry.base.as_deref().map(BaseValue::seen)
     }
 
@@ -351,6 +388,10 @@ impl<'d> Draft<'d> {
             (slot, u32::try_from(writes.keys.len() - 1).unwrap_or(u32::MAX))
         });
         let length = writes.effects.len();
+        if std::mem::replace(&mut writes.writer, self.writer) != self.writer {
+            let change = Change::Writer(self.writer.map(|tag| tag.0));
+            Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
+        }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         writes.needs_memory |= self.command.row().needs_memory();
         self.changes += 1;
@@ -467,8 +508,11 @@ impl Keyspace for Draft<'_> {
         let position = self.read(name);
         let Entry { content, base, .. } = &mut self.entries[position];
         let mut splices = Vec::new();
+        let mut has_expired = false;
         let mut change_recorded = |blocks: &mut dyn BlocksMut| {
-            change(&mut SpliceRecorder::new(blocks, Some(&mut splices)));
+            let mut recorder = SpliceRecorder::new(blocks, Some(&mut splices));
+            change(&mut recorder);
+            has_expired = recorder.causes().expiry;
             collections::is_empty(blocks.view())
         };
         let is_empty = match (&mut *content, base.as_deref()) {
@@ -488,6 +532,9 @@ impl Keyspace for Draft<'_> {
         };
         if is_empty {
             *content = Content::Absent;
+        }
+        if has_expired && Feature::ContinuousEvents.is_at(self.options.cluster_level) {
+            self.record(position, Change::FieldsExpired);
         }
         if !splices.is_empty() {
             self.record(position, Change::Splice { kind: kind.number(), splices: Raw(&splices) });

@@ -12,6 +12,7 @@
 //! | `Replicate`, `ReplicateCompressed` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
+//! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
@@ -36,7 +37,9 @@
 //! | `Registry` | any → any | `Registry` |
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
+//! | `Clients` | coordinator → any | `Clients` |
 //! | `Usage` | any → every node | `Usage` |
+//! | `Receivers` | any → nodes with subscribers | `Listeners` |
 //! | `Nominate` | replica → primary | `Evicted` |
 //! | `UseCounts` | next primary → primary | `UseCounts` |
 //! | `ReadLease`, `Reads` | replica → primary | `ReadLease`, `Present` |
@@ -55,6 +58,7 @@ use crate::types::{
     CallId, Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
 };
 
+use super::clients::{ClientAnswer, ClientRequest};
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
@@ -300,6 +304,22 @@ pub enum Request<'a> {
     ReadLease(LeaseRequest),
     /// Reports reads that the sender has served under a lease.
     Reads(Vec<ReportedRead>),
+    /// Like `Handover`, and leaves no gap in the key events. From cluster level 3.
+    HandoverWithEvents {
+        /// The slots.
+        slots: SlotSet,
+        /// The time since which the sender has removed no expired keys.
+        paused_at: WallMillis,
+    },
+    /// A request about the receiver's clients.
+    Clients(ClientRequest),
+    /// Counts the clients that would receive a message. From cluster level 3.
+    Receivers {
+        /// The kind of channel.
+        kind: ChannelKind,
+        /// The channel name.
+        channel: Raw<'a>,
+    },
 }
 
 /// The request for the receipts of a bundle.
@@ -356,7 +376,8 @@ pub struct WaitRequest<'a> {
     pub ticket: Ticket,
     /// The slot of the keys.
     pub slot: Slot,
-    /// The value type that the command consumes, as its `Kind::number`.
+    /// The value type that the command consumes, as its `Kind::number`. From cluster level 3, 0
+    /// waits for a value of any type, and consumes nothing.
     pub kind: u8,
     /// The stored keys.
     #[serde(borrow)]
@@ -534,6 +555,24 @@ pub struct SlotHandover {
     pub followers: Vec<(NodeId, bool)>,
 }
 
+/// The state of key events that passes to the next primary in a handover.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventHandover {
+    /// Whether any node reads the old primary's event log.
+    pub has_readers: bool,
+    /// The state of each slot.
+    pub slots: BTreeMap<Slot, SlotEvents>,
+}
+
+/// The state in which a primary's key events have left a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotEvents {
+    /// All expiries before this time were reported, and no others.
+    pub reported_until: WallMillis,
+    /// The number of keys that were live at that time; 0 if they were not counted.
+    pub live_keys: u32,
+}
+
 /// One node's copy of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOfKey {
@@ -626,7 +665,7 @@ pub enum Response<'a> {
         /// Whether no event is missing since the requested position.
         is_whole: bool,
         /// A `wire::bundle` with the `Event::number` and the stored key of each event. The number 0
-        /// means that any key may have changed.
+        /// begins a marker, which a reader that does not know it takes for a gap.
         events: Raw<'a>,
     },
     /// One response for each request in a `Round`, which is one step of a transaction.
@@ -661,6 +700,10 @@ pub enum Response<'a> {
     UseCounts(Vec<UseCount>, Option<(Slot, u64)>),
     /// A read lease.
     ReadLease(ReadLease),
+    /// Like `HandedOver`, with the state of the slots' key events.
+    HandedOverWithEvents(Vec<SlotHandover>, EventHandover),
+    /// The answer about the responder's clients.
+    Clients(ClientAnswer),
 }
 
 impl Request<'_> {

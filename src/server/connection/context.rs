@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
@@ -13,11 +14,13 @@ use crate::server::backend::{KeyPlace, OperationContext};
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext};
 use crate::server::commands::{
-    cluster_wide, connection as connection_commands, node as node_commands,
+    cluster_wide, connection as connection_commands, node as node_commands, other_clients,
 };
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
+use crate::server::lookups::Read;
 use crate::server::session::Session;
+use crate::server::session::tracking::Tracking;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
 use crate::types::WallMillis;
 use crate::types::level::Feature;
@@ -91,6 +94,16 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
+    /// Holds back the replies to the current batch of a tracking client, until this node receives
+    /// the key events of all nodes.
+    pub(super) fn hold_until_tracked(&mut self) {
+        if self.session.tracking.is_some()
+            && let Some(events) = self.backend.await_key_events()
+        {
+            self.replies.push_pending(Box::pin(events.map(|()| Bytes::new())), false);
+        }
+    }
+
     /// Returns the context of a write whose key events must carry this client's tag.
     #[inline]
     pub(super) fn writer_context(&self, row: &CommandSpec) -> Option<OperationContext> {
@@ -99,10 +112,24 @@ impl<B: Backend> RequestContext<'_, B> {
         is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
     }
 
-    /// Returns the context of a script of a user with limited rights.
+    /// Returns the context of a read whose reply may not show whether it found its key.
+    #[inline]
+    pub(super) fn lookup_context(&self, row: &CommandSpec) -> Option<OperationContext> {
+        let wants_lookup =
+            Read::needs_lookup(row) && Feature::TypedOperations.is_at(self.backend.level());
+        wants_lookup.then(|| OperationContext { wants_lookup, ..OperationContext::default() })
+    }
+
+    /// Returns the context of a script, if its user has limited rights or its writes need a tag.
     pub(super) fn rights_context(&self) -> Option<OperationContext> {
-        let rights = vec![Some(self.session.script_rights()?.into())];
-        Some(OperationContext { rights, ..OperationContext::default() })
+        let rights = self.session.script_rights().map(|rights| Some(rights.into()));
+        let tag = self.session.tracking.as_ref().and_then(Tracking::tag_for_script);
+        let context = OperationContext {
+            rights: rights.into_iter().collect(),
+            writer: tag.filter(|_| Feature::ContinuousEvents.is_at(self.backend.level())),
+            ..OperationContext::default()
+        };
+        (!context.is_empty()).then_some(context)
     }
 
     /// Returns the context of a script outside a `MULTI`. It asks for a trace if the cluster level
@@ -126,18 +153,36 @@ impl<B: Backend> RequestContext<'_, B> {
         reply_limit: usize,
         out: &mut Vec<u8>,
     ) -> AfterCommand {
-        if matches!(row.id, Id::ClientInfo | Id::ClientList) {
-            // These commands show the client's own state, which is otherwise copied from `session`
-            // to `client` only at the end of the batch (the pipelined requests that run together).
-            self.client.record_command(self.server.clock.now(), row.id.wire());
-            self.session.publish(self.client);
-        }
+        self.show_own_state(row);
         let mut context = self.command_context(reply_limit);
         if row.runs == Runs::Connection {
             connection_commands::run(row, args, &mut context, out)
         } else {
             node_commands::run(row, args, &context, out)
         }
+    }
+
+    fn show_own_state(&mut self, row: &CommandSpec) {
+        if matches!(row.id, Id::ClientInfo | Id::ClientList) {
+            // These commands show the client's own state, which is otherwise copied from `session`
+            // to `client` only at the end of the batch (the pipelined requests that run together).
+            self.client.record_command(self.server.clock.now(), row.id.wire());
+            self.session.publish(self.client);
+        }
+    }
+
+    /// Starts a command about other clients at all nodes. Returns `false` if this node answers it
+    /// alone.
+    pub(super) fn start_on_all_clients(
+        &mut self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        wanted: bool,
+    ) -> bool {
+        self.show_own_state(row);
+        let limit = self.readings.reply_limit;
+        let reply = other_clients::start_everywhere(row, args, &self.command_context(limit));
+        reply.map(|reply| self.replies.push_pending(reply, wanted)).is_some()
     }
 
     /// Starts a command about the node that replies only after the other nodes have answered.

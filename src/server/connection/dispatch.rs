@@ -90,6 +90,11 @@ impl<B: Backend> RequestContext<'_, B> {
                 self.start_cluster_wide(row, args, wanted);
                 (Route::Local, AfterCommand::Continue)
             }
+            Runs::Connection
+                if row.waits_for_nodes() && self.start_on_all_clients(row, args, wanted) =>
+            {
+                (Route::Local, AfterCommand::Continue)
+            }
             Runs::Connection | Runs::Node => {
                 let mut out = mem::take(&mut self.replies.ready);
                 let after = self.run_local(row, args, limit, &mut out);
@@ -103,6 +108,9 @@ impl<B: Backend> RequestContext<'_, B> {
                 if after == AfterCommand::HangUp {
                     self.replies.ready.truncate(from);
                     return (Route::Local, AfterCommand::Close);
+                }
+                if row.id == Id::ClientTracking {
+                    self.hold_until_tracked();
                 }
                 (Route::Local, after)
             }
@@ -146,7 +154,7 @@ impl<B: Backend> RequestContext<'_, B> {
         {
             tracking.record(row, args);
         }
-        let started = match self.writer_context(row) {
+        let started = match self.writer_context(row).or_else(|| self.lookup_context(row)) {
             Some(context) => self.backend.start_with(&call, &context, &mut self.replies.ready),
             None => self.backend.start(&call, &mut self.replies.ready),
         };
@@ -293,7 +301,7 @@ impl Server {
 
 /// Returns whether the connection ends its current batch of pipelined requests after this command.
 /// That applies to all commands about the node: they may be slow, because their reply may be built
-/// from the state of the whole node.
+/// from the state of the whole node. Reads after `CLIENT TRACKING` must wait for its reply.
 pub(super) fn ends_batch(row: &CommandSpec) -> bool {
-    row.runs == Runs::Node
+    row.runs == Runs::Node || row.id == Id::ClientTracking
 }

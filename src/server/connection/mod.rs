@@ -51,7 +51,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::SemaphorePermit;
 
 use crate::cluster::{OperationOutcome, outcome_of};
-use crate::command::{CommandSpec, Flags, Runs};
+use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::limits;
 use crate::metrics::GaugeGuard;
 use crate::pubsub::Mail;
@@ -61,6 +61,7 @@ use crate::runtime::wake::when_woken;
 use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
+use crate::server::commands::tracking::find_target;
 use crate::server::connection::barrier::Barrier;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
@@ -328,6 +329,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// has overflowed.
     fn send_messages(&mut self) -> Result<(), OutputLimitExceeded> {
         let Some(mailbox) = &self.session.mailbox else { return Ok(()) };
+        if mailbox.must_disconnect() {
+            self.client.close();
+        }
         let most = if self.io.is_backlogged() { 0 } else { limits::BATCH_REPLY_BYTES };
         let Mail::Messages(messages) = mailbox.take(most) else {
             self.server.metrics.rejected_output.increment(1);
@@ -460,7 +464,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if ran != GroupProgress::All {
                 break;
             }
-            let room = self.wait_for_memory(request);
+            let room = self.prerequisite(request);
             let pauses = self.is_paused(request);
             let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
             if (room.is_some() || pauses || self.may_block(request)) && !is_first {
@@ -589,15 +593,23 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let is_waiting = !self.replies.are_all_immediate();
         let is_held = |row: &'static CommandSpec| {
             !self.session.is_queueing(row)
-                && (self.barrier.blocks(row) && (is_waiting || row.runs == Runs::Nodes)
+                && (self.barrier.blocks(row)
+                    && (is_waiting || row.runs == Runs::Nodes)
+                    && !(self.order.has_backlog()
+                        && self.barrier.may_join_backlog(row, &self.session))
                     || self.barrier.is_reference(row, request.args(&self.io.input)))
         };
         (is_waiting || self.barrier.has_leased_write()) && request.row.is_some_and(is_held)
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
-    /// available.
-    fn wait_for_memory(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+    /// available, or names a client of another node as the recipient of invalidations.
+    fn prerequisite(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+        if request.row?.id == Id::ClientTracking && self.port == Port::Client {
+            let args: Args<'_> = request.args(&self.io.input).collect();
+            self.admit(request, &args).ok()?;
+            return find_target(&args, self.server, self.backend, &self.client);
+        }
         request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
         self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
     }

@@ -57,6 +57,24 @@ fn compare(pair: &Pair, scenario: &str) {
 }
 
 #[test]
+fn writes_that_change_nothing_abort_the_same_transactions() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    for (setup, writes) in [
+        ("hset #k a 1", "hset #k a 1,hincrby #k a 0,hsetnx #k a 1,hdel #k b"),
+        ("rpush #k a", "lset #k 0 a,ltrim #k 0 -1,lrem #k 0 b"),
+        ("set #k 1", "setbit #k 0 0,setbit #k 9 0,bitfield #k incrby u8 0 0,bitfield #k get I8 0"),
+        ("xgroup create #k g 0 mkstream", "xgroup createconsumer #k g c,xsetid #k 5,xadd #k 1 a b"),
+        ("xadd #k 1 a b", "xdelex #k ids 1 1,xdelex #k ids 1 2"),
+        ("zadd #k inf a", "zadd #k inf a,zinter 2 #k #k weights 1 0 withscores"),
+    ] {
+        for write in writes.split(',') {
+            let watched = format!("a: del #k; a: {setup}; a: watch #k");
+            compare(&pair, &format!("{watched}; b: {write}; a: multi; a: type #k; a: exec"));
+        }
+    }
+}
+
+#[test]
 fn a_watched_key_that_stays_missing_has_not_changed() {
     let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
     for change in [
@@ -177,6 +195,7 @@ fn statistics_cover_the_clients_of_the_node() {
     compare(
         &pair,
         "a: set #k 1; a: get #k; a: get #none; a: mget #k #none other; a: exists #k #none
+         a: hset #h f v; a: hget #h none; a: hmget #h x; a: sismember #none x
          a: hgetall #none; a: multi; a: get #k; a: incr #k; a: ttl #none; a: exec
          a: eval return(redis.call('mget',KEYS[1],KEYS[2])) 2 #k #none
          a: xadd #s 1 f v; a: xgroup setid #s g 0; a? eval return(redis.error_reply('MINE\\32x')) 0",

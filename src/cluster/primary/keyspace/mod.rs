@@ -21,6 +21,8 @@ use crate::cluster::roles::watermarks;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
+use crate::command::script_trace::Lookups;
+use crate::command::table::parse::first_key;
 use crate::command::{
     self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
     blocking,
@@ -30,6 +32,7 @@ use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::resp::Encoder;
 use crate::store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
+use crate::types::level::Feature;
 use crate::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis, WriterTag,
@@ -68,6 +71,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     /// The tag of the client that sent the command, if that client uses client-side caching. The
     /// command's key events carry the tag.
     writer: Option<WriterTag>,
+    /// The key whose presence is reported after the reply, if the context asks for that.
+    reported_key: Option<&'a [u8]>,
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
@@ -103,7 +108,15 @@ impl<'a> SlotKeyspace<'a> {
         let Operation { run, now, place, .. } = operation;
         let db = run.db;
         let command = operation.row.id;
-        Self { first_key: place, db, command, ..Self::of_slot(primary, shard, run.slot, now) }
+        let reported_key =
+            if operation.context.wants_lookup { first_key(operation.row, &run.args) } else { None };
+        Self {
+            first_key: place,
+            reported_key,
+            db,
+            command,
+            ..Self::of_slot(primary, shard, run.slot, now)
+        }
     }
 
     /// Creates the keyspace for the writes of a committed transaction. `now` is the transaction's
@@ -128,6 +141,7 @@ impl<'a> SlotKeyspace<'a> {
             db: Db::default(),
             command: Id::Exec,
             writer: None,
+            reported_key: None,
             now,
             term: shard.header(slot).copy.term(),
             is_committed: false,
@@ -177,6 +191,11 @@ impl<'a> SlotKeyspace<'a> {
             reply = reply.asking(grows);
         }
         command::execute(row, &run.args, self, &mut reply);
+        if let Some(name) = self.reported_key {
+            // The buffer of a large reply must not double for one byte.
+            out.reserve_exact(1);
+            out.push(if self.live(name).is_some() { Lookups::HIT } else { Lookups::MISS });
+        }
     }
 
     /// Returns the writes for replication, or `None` if nothing was written.
@@ -228,12 +247,24 @@ impl<'a> SlotKeyspace<'a> {
             && !entry.is_tombstone()
             && !is_visible(entry, self.now)
         {
-            match entry.expires_at().filter(|_| entry.is_expired(self.now)) {
-                Some(at) => self.primary.observers.events.note_expired(self.slot, entry.key(), at),
-                // A hash whose last field has expired.
-                None => self.note_event(Event::Del, name),
+            if let Some(at) = entry.expires_at().filter(|_| entry.is_expired(self.now)) {
+                self.primary.observers.events.note_expired(self.slot, entry.key(), at);
+            } else {
+                // A hash without a live field. It is empty if a command has removed the last one.
+                if matches!(entry.body(), BodyRef::Collection(_, it) if !collections::is_empty(it))
+                {
+                    self.note_fields_expired(name);
+                }
+                self.note_event(Event::Del, name);
             }
         }
+    }
+
+    /// Reports that expired fields of a hash were removed. No client counts as the writer.
+    pub(in crate::cluster) fn note_fields_expired(&self, name: &[u8]) {
+        let is_known = Feature::ContinuousEvents.is_at(self.cluster_level());
+        let event = if is_known { Event::HExpired } else { Event::HDel };
+        self.primary.observers.events.note(event, self.place(name).stored());
     }
 
     /// Records a keyspace event, unless its write was skipped after a shortage.
@@ -494,6 +525,10 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn announce(&mut self, name: &[u8]) {
+        // `XDELEX` and `XACKDEL` write as `XACK`, and announce a deletion afterwards.
+        if self.command == Id::XDel {
+            self.primary.silent_writes.forget(self.place(name).hash());
+        }
         if self.primary.observers.events.are_wanted()
             && let Some(event) = event::of_write(self.command)
         {
@@ -527,8 +562,8 @@ impl Keyspace for SlotKeyspace<'_> {
         self.shard.pin_tombstone(&self.place(name));
     }
 
-    fn stayed_missing(&self, name: &[u8], before: Version, after: Version) -> bool {
-        self.primary.missed_deletions.explain(self.place(name).hash(), before, after)
+    fn stayed_unchanged(&self, name: &[u8], before: Version, after: Version) -> bool {
+        self.primary.silent_writes.explain(self.place(name).hash(), before, after)
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -588,8 +623,18 @@ impl Keyspace for SlotKeyspace<'_> {
         }
         match self.edit_collection(&self.place(name), kind, change)? {
             ChangeOutcome::Unchanged => {}
-            ChangeOutcome::Done => self.notify_written(name),
-            ChangeOutcome::Emptied => {
+            ChangeOutcome::Done(causes) => {
+                if causes.expiry {
+                    self.note_fields_expired(name);
+                }
+                if causes.command {
+                    self.notify_written(name);
+                }
+            }
+            ChangeOutcome::Emptied(causes) => {
+                if causes.expiry {
+                    self.note_fields_expired(name);
+                }
                 // Wake no blocked client: the collection is empty, and its removal is reported
                 // next.
                 if let Some(event) = event::of_write(self.command) {
@@ -676,7 +721,7 @@ impl Keyspace for SlotKeyspace<'_> {
             self.write(name, BodyRef::Tombstone, None);
             if !was_live && self.shortage.is_none() {
                 let after = self.seen(name).version;
-                self.primary.missed_deletions.record(self.place(name).hash(), before, after);
+                self.primary.silent_writes.record(self.place(name).hash(), before, after);
             }
         } else if is_kept {
             self.notify_if_expired(name);

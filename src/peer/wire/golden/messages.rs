@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::golden::{Golden, SampleNames, assert_all_variants};
+use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
 use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
+use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
@@ -106,6 +108,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::ReplicateCompressed(Raw(b"compressed items")),
         Request::Usage(UsageQuery::Prefixes { depth: 2 }),
         Request::Usage(UsageQuery::HotKeys { count: 10 }),
+        Request::Receivers { kind: ChannelKind::Plain, channel: Raw(b"news") },
         Request::Nominate(nominees()),
         Request::UseCounts { slots: slots(90), from: 403 },
         Request::ReadLease(LeaseRequest { known: 404, damaged: slots(91) }),
@@ -172,6 +175,19 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             })))),
         },
         Request::Handover { slots: slots(30) },
+        Request::HandoverWithEvents { slots: slots(30), paused_at: WallMillis(420) },
+        Request::Clients(ClientRequest::List(vec!["id".into(), "1".into()])),
+        Request::Clients(ClientRequest::Kill(vec!["id".into(), "2".into()])),
+        Request::Clients(ClientRequest::Unblock(vec!["3".into()])),
+        Request::Clients(ClientRequest::Invalidate {
+            client: 424,
+            messages: vec![Some(vec!["key".into()]), None],
+        }),
+        Request::Execute {
+            context: OperationContext { wants_lookup: true, ..OperationContext::default() },
+            is_long: false,
+            run: run(true),
+        },
         Request::Digests { slots: slots(40) },
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
@@ -284,6 +300,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Listeners(vec![367, 0]),
         Response::Names(names()),
         Response::Script(Some(Raw(b"return 1"))),
+        Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned() }),
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
@@ -296,6 +313,11 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Summary(summary_update()),
         Response::FetchedCompressed(Raw(b"compressed records")),
     ]
+}
+
+fn event_handover() -> EventHandover {
+    let events = SlotEvents { reported_until: WallMillis(421), live_keys: 422 };
+    EventHandover { has_readers: true, slots: BTreeMap::from([(slot(423), events)]) }
 }
 
 fn responses_to_the_cluster() -> Vec<Response<'static>> {
@@ -325,6 +347,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::SlotReport(report, report_extras()),
         Response::Unchanged(report_extras()),
         Response::HandedOver(vec![handed_over]),
+        Response::HandedOverWithEvents(Vec::new(), event_handover()),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
         Response::Listed(Vec::new(), None, Vec::new(), 384),
