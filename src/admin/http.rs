@@ -128,12 +128,14 @@ impl AdminListeners {
         let stop = group.stop_signal();
         group.spawn_on(executor, "admin socket", async move {
             match UnixListener::from_std(listener) {
-                Ok(listener) => accept_loop(listener, router, places, stop).await,
+                Ok(listener) => accept_loop(listener, router, Arc::clone(&places), stop).await,
                 Err(error) => warn!(%error, "the admin socket is not served"),
             }
             if let Err(error) = fs::remove_file(&path) {
                 debug!(%error, path = %path.display(), "admin socket was not removed");
             }
+            // The process may exit after this task, so the responses must be written by then.
+            places.wait_until_below(1).await;
         });
     }
 }
@@ -227,9 +229,9 @@ impl Connections {
         Arc::new(Self { max, clock, open, ended: Notify::new() })
     }
 
-    /// Waits until the number of connections is below the limit.
-    async fn wait_for_capacity(&self) {
-        while lock(&self.open).len() >= self.max {
+    /// Waits until the number of connections is below `limit`.
+    async fn wait_until_below(&self, limit: usize) {
+        while lock(&self.open).len() >= limit {
             self.ended.notified().await;
         }
     }
@@ -268,7 +270,7 @@ async fn accept_loop<L: Listener>(
     loop {
         let next = async {
             if L::LIFETIME.is_none() {
-                connections.wait_for_capacity().await;
+                connections.wait_until_below(connections.max).await;
             }
             listener.next().await
         };

@@ -34,6 +34,7 @@ use crate::cluster::view::View;
 use crate::config::{Compression, GossipProfile};
 use crate::membership::service::MemberTable;
 use crate::overview::Scene;
+use crate::peer::wire::message::Request;
 use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::peer::wire::snapshot::DecodeError;
 use crate::peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
@@ -41,7 +42,9 @@ use crate::pubsub::Channels;
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, Executor, Stop};
 use crate::store::{KeyPlace, Store};
-use crate::types::{ByteSize, Db, Figures, Instant, NodeId, Slot, SlotSet, Span, WallMillis};
+use crate::types::{
+    ByteSize, Db, Figures, Generation, Instant, NodeId, Slot, SlotSet, Span, WallMillis,
+};
 
 impl ClusterState {
     /// Records that the node runs at `now`, so that a blocked control thread causes no fence.
@@ -146,6 +149,33 @@ impl ClusterState {
     /// it answers.
     pub fn is_serving(&self, view: &View, node: NodeId) -> bool {
         self.roles.is_serving(view, node)
+    }
+
+    /// Records that a client's slot map names this node for `slots`.
+    pub(crate) fn note_mapped(&self, slots: &SlotSet) {
+        self.roles.note_mapped(slots);
+    }
+
+    /// Returns whether a slot map has named this node for a slot since the node started.
+    pub(crate) fn is_mapped(&self, slot: Slot) -> bool {
+        self.roles.is_mapped(slot)
+    }
+
+    /// Returns the other node to which a cluster client can be redirected for a slot.
+    pub(crate) fn other_master(&self, slot: Slot) -> Option<NodeId> {
+        self.roles.other_master(slot)
+    }
+
+    /// Marks a peer as unresponsive, and requests a round to ping it.
+    pub(crate) fn note_unresponsive(&self, node: NodeId) {
+        if let Some(link) = self.links.link(node) {
+            self.roles.note_unresponsive(&link);
+        }
+    }
+
+    /// Returns the generation with which a peer's process started, if it has sent a slot report.
+    pub(crate) fn first_generation(&self, node: NodeId) -> Option<Generation> {
+        self.roles.reports().known(node).map(|(generation, _)| generation)
     }
 
     /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or its
@@ -468,6 +498,32 @@ impl ClusterHandle {
         changes: Changes,
     ) -> impl Future<Output = bool> + Send + use<> {
         self.services.registry_exchange.change_registry(changes)
+    }
+
+    /// Waits until this node has the registry of its cluster. Returns `false` after a timeout.
+    pub(crate) async fn wait_for_registry(&self) -> bool {
+        self.services.registry_exchange.wait_for_registry().await.is_ok()
+    }
+
+    /// Makes this node's registry equal to a member's, if that member answers.
+    pub(crate) async fn exchange_registry(&self, node: NodeId) {
+        self.services.registry_exchange.exchange(node).await;
+    }
+
+    /// Returns whether a peer answers a ping. One that misses it becomes unresponsive.
+    pub(crate) async fn answers_ping(&self, node: NodeId) -> bool {
+        self.services.registry_exchange.calls.answers_ping(node).await
+    }
+
+    /// Tells a peer that a client's slot map names it for `slots`. Returns whether it answered.
+    pub(crate) async fn report_mapped(&self, node: NodeId, slots: SlotSet) -> bool {
+        let request = Request::Mapped(slots).encode();
+        self.services
+            .registry_exchange
+            .calls
+            .call(node, &request, false, Duration::ZERO)
+            .await
+            .is_ok()
     }
 
     /// Exchanges entries with the members whose copy may differ, until the node stops.

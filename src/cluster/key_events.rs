@@ -86,7 +86,7 @@ impl EventReader {
             }
             let Some((node, from, answer)) = answers.next().await else { return };
             let progress =
-                deliver_events(&self.context.metrics, &self.observers.channels, &answer).await;
+                deliver_events(&self.context.metrics, channels, &answer, node == view.me).await;
             if let Some(ReadProgress { next, is_whole: false }) = progress {
                 count_gap(self, node, from, next, &mut warnings);
             }
@@ -182,6 +182,7 @@ async fn deliver_events(
     metrics: &Metrics,
     channels: &Channels,
     answer: &[u8],
+    is_own: bool,
 ) -> Option<ReadProgress> {
     let (progress, encoded) = match Response::decode(answer) {
         Some(Response::Events { next, is_whole, events }) => {
@@ -198,7 +199,7 @@ async fn deliver_events(
         if let [kind, db, name @ ..] = event
             && let Some(event) = Event::numbered(*kind)
         {
-            channels.tell_event(event, *db, name, writer);
+            channels.tell_event_from(is_own, event, *db, name, writer);
         } else {
             is_missing = true;
         }

@@ -73,6 +73,7 @@ use roles::fence;
 pub(crate) use crate::peer::wire::legacy::outcome_of;
 pub(crate) use crate::peer::wire::operation::OperationOutcome;
 pub use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+pub(crate) use crate::peer::wire::registry::MasterAssignment;
 /// The kind of access that [`ClusterHandle::warm`] prefetches for.
 pub(crate) use crate::store::Access;
 /// The location of a key. The server gets it from [`ClusterHandle::warm`] and passes it with the

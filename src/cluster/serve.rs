@@ -220,6 +220,10 @@ impl Serve for PeerService {
             Request::Terms { slots, claims } => {
                 respond_now(&Response::Terms(ownership.describe_copies(&slots, claims.as_deref())))
             }
+            Request::Mapped(slots) => {
+                shared.roles.note_mapped(&slots);
+                respond_now(&Response::Present(true))
+            }
             Request::Present => respond_now(&Response::Present(true)),
             Request::Publish { .. } | Request::ChannelNames { .. } | Request::Listeners { .. } => {
                 ServerAnswer::Now(serve_channels(&context.metrics, &observers.channels, &decoded))

@@ -416,6 +416,8 @@ pub struct ClientConfig {
     pub max_value_size: ByteSize,
     /// `client.cluster_commands`.
     pub cluster_commands: ClusterCommands,
+    /// `client.cluster_events`.
+    pub cluster_events: ClusterEvents,
     /// `client.moving_address`: whether the `MOVING` notification of a stopping node includes
     /// another node's address.
     pub moving_address: bool,
@@ -432,6 +434,15 @@ pub enum ClusterCommands {
     Always,
     /// No client.
     Never,
+}
+
+/// The keyspace notifications that a subscriber on the cluster port gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterEvents {
+    /// Those of all nodes.
+    All,
+    /// Those of the keys whose primary is its node, as in Redis Cluster.
+    Own,
 }
 
 /// The node as a Redis Sentinel.

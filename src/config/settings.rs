@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
 use crate::config::{
-    Acks, AcksShortfall, ClusterCommands, Compression, GossipProfile, LogFormat, MemoryPolicy,
-    MinorityPolicy, ReadPolicy,
+    Acks, AcksShortfall, ClusterCommands, ClusterEvents, Compression, GossipProfile, LogFormat,
+    MemoryPolicy, MinorityPolicy, ReadPolicy,
 };
 use crate::types::{ByteSize, Notices, Weight};
 
@@ -36,6 +36,8 @@ const POLICY: [(&str, MemoryPolicy); 3] = [
     ("evict-volatile", MemoryPolicy::EvictVolatile),
     ("refuse", MemoryPolicy::Refuse),
 ];
+const CLUSTER_EVENTS: [(&str, ClusterEvents); 2] =
+    [("all", ClusterEvents::All), ("own", ClusterEvents::Own)];
 const CLUSTER_COMMANDS: [(&str, ClusterCommands); 3] = [
     ("auto", ClusterCommands::Auto),
     ("always", ClusterCommands::Always),
@@ -712,6 +714,19 @@ pub const SETTINGS: &[Setting] = &[
                to cluster mode by themselves. The cluster port always answers.",
         put: |c, v| c.client.cluster_commands = chosen(&CLUSTER_COMMANDS, v),
         get: |c| word(&CLUSTER_COMMANDS, c.client.cluster_commands),
+        ..BLANK
+    },
+    Setting {
+        key: "client.cluster_events",
+        kind: Kind::Choice(&["all", "own"]),
+        default: "all",
+        change: Change::Reload,
+        doc: "The keyspace notifications for a subscriber on the cluster port: of all nodes, or of its own.",
+        more: "Use `own` if applications subscribe at every master, as Redis Cluster requires. \
+               Spring Session subscribes at one node, and needs `all`. A change applies to a \
+               client when it next subscribes.",
+        put: |c, v| c.client.cluster_events = chosen(&CLUSTER_EVENTS, v),
+        get: |c| word(&CLUSTER_EVENTS, c.client.cluster_events),
         ..BLANK
     },
     Setting {

@@ -25,25 +25,18 @@ impl Actions for NodeSource {
             let (answer, answered) = oneshot::channel();
             // A separate task, because the leave must finish even if the caller disconnects.
             self.0.control_thread.spawn("leave", async move {
-                let withdrawn = if force {
+                let withdrawn = if force && !node.stopping.is_open() {
                     Ok(node.withdraw(timeout).await)
                 } else {
                     node.withdraw_or_stay(timeout).await
                 };
                 let has_withdrawn = withdrawn.is_ok();
-                let (caller, caller_gone) = oneshot::channel::<()>();
-                drop(answer.send((withdrawn, caller)));
-                let _always_by_a_drop = caller_gone.await;
+                let _caller_may_be_gone = answer.send(withdrawn);
                 if has_withdrawn {
                     node.end().await;
                 }
             });
-            let (withdrawn, _caller) = answered.await.map_err(|_| "the node is stopping")?;
-            let remaining = withdrawn?;
-            // Shut down on this thread, so that the response is written before the process exits.
-            // The task above waits until `_caller` is dropped, so its own call of `end` has an
-            // effect only if this future is cancelled.
-            self.0.end().await;
+            let remaining = answered.await.map_err(|_| "the node is stopping")??;
             Ok(Left { slots_remaining: count(remaining) })
         })
     }

@@ -48,7 +48,7 @@ impl NodeState {
         self.shared.configure_usage(executor.clone(), &self.config.metric_prefixes);
         self.spawn_overview(executor);
         if let Some(bound) = bound {
-            bound.serve(served, &self.tasks, executor);
+            bound.serve(served, &self.admin_tasks, executor);
         }
     }
 

@@ -1,79 +1,42 @@
 //! Connects the Redis server to the cluster layer: commands on keys, topology and statistics.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::{
-    Bundles, ClusterHandle, ClusterState, CommandCall, Port, SaveMode, SentBundle, StartResult,
-    Transaction, View, WatchedKey,
+    Bundles, ClusterHandle, CommandCall, Port, SaveMode, SentBundle, StartResult, Transaction,
+    WatchedKey,
 };
-use crate::command::table::parse::first_key;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
 use crate::persist::machine::{processor_time, resident_memory};
 use crate::pubsub::Channels;
-use crate::resp::{Proto, errors};
+use crate::resp::Proto;
 use crate::ring::slot_of;
-use crate::runtime::tasks::{BoxFuture, lock};
+use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::SnapshotFacts;
 use crate::server::{
-    Backend, DatabaseFacts, PendingWrite, SentinelView, ServerFacts, SlotRange, Topology,
-    TopologyNode,
+    Backend, ClientGroup, DatabaseFacts, Masters, PendingWrite, SentinelView, ServerFacts, Topology,
 };
 use crate::store::{Access, KeyPlace, Store};
-use crate::types::{ByteSize, Db, Instant, MemberState, Phase, SPAN_SECONDS, Slot};
+use crate::types::{ByteSize, Db, Instant, SPAN_SECONDS, Slot};
 
 use super::NodeState;
+use super::slot_map::SlotMap;
 
 /// The server's backend on one shard thread.
 pub(super) struct FrontEnd {
     cache: ClusterHandle,
     node: Arc<NodeState>,
-    /// The cached topology, with the view that it was built from.
-    topology: Mutex<Option<(Arc<View>, Arc<Topology>)>>,
+    slot_map: Arc<SlotMap>,
 }
 
 impl FrontEnd {
     pub(super) fn new(cache: ClusterHandle, node: Arc<NodeState>) -> Self {
-        Self { cache, node, topology: Mutex::default() }
-    }
-
-    /// Returns the `MOVED` error that a stopping node sends to a cluster client. Returns `None` if
-    /// the command has no key, or if the topology lists no other node as the master of its slot.
-    ///
-    /// The client then reloads its slot map before the connection closes; without the redirect,
-    /// some clients would wait five seconds for the stopped node. There is no redirect in a cluster
-    /// with TLS cluster ports, because the client may be unable to use the plain port that the
-    /// redirect would name.
-    fn moved(&self, call: &CommandCall<'_>) -> Option<String> {
-        self.moved_to(slot_of(first_key(call.row, call.args)?), |_| true)
-    }
-
-    /// Returns the `MOVED` error for a cluster client with an out-of-date slot map, but only if the
-    /// topology that clients are shown lists the slot's current primary as its master. As with
-    /// `moved`, there is no redirect in a cluster with TLS cluster ports.
-    fn redirect(&self, call: &CommandCall<'_>) -> Option<String> {
-        let (slot, primary) = self.cache.redirect_target(call)?;
-        self.moved_to(slot, |master| master.id == primary)
-    }
-
-    fn moved_to(&self, slot: Slot, is_it: impl Fn(&TopologyNode) -> bool) -> Option<String> {
-        let topology = self.topology();
-        let has_tls = topology.nodes.iter().any(|node| node.cluster_tls.is_some());
-        let master = topology.master(slot).filter(|node| node.id != topology.me && !has_tls)?;
-        is_it(master).then(|| errors::moved(slot, master.cluster))
-    }
-
-    /// Returns the `MOVED` error that answers a command, if its client is to be redirected.
-    #[inline]
-    fn redirection(&self, call: &CommandCall<'_>) -> Option<String> {
-        match call.port {
-            Port::Cluster if self.node.stopping.is_open() => self.moved(call),
-            Port::Cluster if call.may_redirect => self.redirect(call),
-            Port::Client | Port::Cluster => None,
-        }
+        Self { slot_map: SlotMap::new(cache.clone(), Arc::clone(&node)), cache, node }
     }
 }
 
@@ -88,10 +51,7 @@ impl Backend for FrontEnd {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        match self.redirection(call) {
-            Some(moved) => call.refuse(&moved, out),
-            None => self.cache.start_with(call, context, out),
-        }
+        self.cache.start_with(call, context, out)
     }
 
     fn start_script(
@@ -101,10 +61,7 @@ impl Backend for FrontEnd {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        match self.redirection(call) {
-            Some(moved) => call.refuse(&moved, out),
-            None => self.cache.start_script(call, context, out, details),
-        }
+        self.cache.start_script(call, context, out, details)
     }
 
     fn send(&self, bundles: &Bundles) -> Vec<SentBundle> {
@@ -197,23 +154,23 @@ impl Backend for FrontEnd {
     }
 
     fn topology(&self) -> Arc<Topology> {
-        let shared = self.cache.shared();
-        let view = self.cache.view();
-        let ready = self.node.reasons().is_empty();
-        let mut cached = lock(&self.topology);
-        if let Some((of, topology)) = cached.as_ref()
-            && Arc::ptr_eq(of, &view)
-            && topology.ready == ready
-            && topology
-                .nodes
-                .iter()
-                .all(|node| node.is_serving == shared.is_serving(&view, node.id))
-        {
-            return Arc::clone(topology);
-        }
-        let topology = Arc::new(topology(shared, &view, ready));
-        *cached = Some((view, Arc::clone(&topology)));
-        topology
+        self.slot_map.topology()
+    }
+
+    fn check_topology(&self) -> Option<BoxFuture<'static, ()>> {
+        Some(Box::pin(Arc::clone(&self.slot_map).check_nodes()))
+    }
+
+    fn note_slot_map(&self, topology: &Arc<Topology>) {
+        self.slot_map.note_read(topology);
+    }
+
+    fn note_cluster_client(&self) {
+        self.slot_map.note_client();
+    }
+
+    fn redirect(&self, slot: Slot, tls: bool) -> Option<SocketAddr> {
+        self.slot_map.redirect(slot, tls)
     }
 
     fn is_refusing(&self) -> bool {
@@ -222,6 +179,16 @@ impl Backend for FrontEnd {
 
     fn sentinel_view(&self) -> SentinelView {
         self.node.sentinel_view()
+    }
+
+    fn sentinel_masters(&self) -> Masters {
+        self.node.sentinel_masters()
+    }
+
+    fn confirm_masters(&self, groups: Vec<ClientGroup>) -> BoxFuture<'static, ()> {
+        let node = Arc::clone(&self.node);
+        let cluster = self.cache.clone();
+        Box::pin(async move { node.confirm_masters(&cluster, &groups).await })
     }
 
     fn zone(&self) -> Option<&str> {
@@ -277,48 +244,4 @@ impl Backend for FrontEnd {
 pub(super) fn served_databases(store: &Store) -> Vec<DatabaseFacts> {
     let served = Db::all().zip(store.served_keys()).filter(|(_, served)| served.keys > 0);
     served.map(|(db, it)| DatabaseFacts { db, keys: it.keys, expires: it.expiring }).collect()
-}
-
-/// Builds the topology that cluster clients are shown.
-fn topology(shared: &ClusterState, view: &View, ready: bool) -> Topology {
-    let nodes: Vec<TopologyNode> = view
-        .table
-        .members
-        .iter()
-        .filter_map(|member| {
-            let meta = member.meta.as_ref()?;
-            let node = member.identity.node;
-            let is_serving = shared.is_serving(view, node);
-            let is_coming = matches!(member.identity.phase, Phase::Joining | Phase::Returning);
-            let state = match member.state {
-                MemberState::Alive if !is_serving && !is_coming => MemberState::Suspect,
-                state => state,
-            };
-            Some(TopologyNode {
-                id: node,
-                name: meta.name.clone(),
-                cluster: meta.cluster,
-                cluster_tls: meta.cluster_tls,
-                gossip: member.identity.gossip,
-                state,
-                is_serving,
-            })
-        })
-        .collect();
-    let mut ranges: Vec<SlotRange> = Vec::new();
-    for slot in Slot::all() {
-        let set: Vec<usize> = view
-            .placement
-            .replica_set(slot)
-            .filter_map(|node| nodes.iter().position(|known| known.id == node))
-            .collect();
-        match ranges.last_mut() {
-            Some(range) if range.nodes == set => range.last = slot,
-            _ => ranges.push(SlotRange { first: slot, last: slot, nodes: set }),
-        }
-    }
-    ranges.retain(|range| !range.nodes.is_empty());
-    let me = view.me;
-    let placement_id = view.placement.id().get();
-    Topology { me, nodes, ranges, ready, placement_id }
 }

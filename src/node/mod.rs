@@ -13,7 +13,8 @@
 //! |---|---|
 //! | `client`, `error`, `stats` | the API for embedding programs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
-//! | `backend`, `sentinel` | connect the Redis server to the cluster layer |
+//! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
+//! | `peer_check` | checks that a node answers before clients are sent to it |
 //! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
 //! | `usage` | the usage by prefix and the hot keys of the cluster |
@@ -44,9 +45,11 @@ mod minority;
 mod node_file_writer;
 mod overrides;
 mod overview;
+mod peer_check;
 mod ports;
 mod sentinel;
 mod shards;
+mod slot_map;
 mod snapshots;
 mod start;
 mod stats;
@@ -176,6 +179,11 @@ pub(crate) struct NodeState {
     tasks: TaskGroup,
     /// The tasks that accept clients. They stop before the other tasks.
     listeners: TaskGroup,
+    /// The tasks that accept cluster clients, which a stopping node still redirects.
+    cluster_listeners: TaskGroup,
+    /// The tasks of admin HTTP. They stop last, so that the request to leave is answered.
+    admin_tasks: TaskGroup,
+    net: Net,
     /// The state and history from which the overview and its verdict are computed.
     observer: Mutex<Observer>,
     /// The latest overview of the cluster.
@@ -336,6 +344,8 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.inner.listeners.abort();
+        self.inner.cluster_listeners.abort();
+        self.inner.admin_tasks.abort();
         self.inner.tasks.abort();
     }
 }

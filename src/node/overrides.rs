@@ -78,11 +78,12 @@ pub(super) const fn store_policy(policy: MemoryPolicy) -> Policy {
 }
 
 impl NodeState {
-    /// Applies the values of `CONFIG SET` on this node. If the command arrived at the client port
-    /// and the cluster level supports the registry, also starts to send them to all live members;
-    /// the returned future waits until they are in effect at each member that answers. Otherwise
-    /// they are values for this node alone. If a value is invalid, changes nothing and returns the
-    /// text of the error reply.
+    /// Applies the values of `CONFIG SET` on this node, and starts to send those for the whole
+    /// cluster to all live members. The returned future waits until they are in effect at each
+    /// member that answers. If a value is invalid, changes nothing and returns the error reply.
+    ///
+    /// On the cluster port, only the keyspace notifications are set for the whole cluster:
+    /// applications set them once, and not again at a node that restarts or joins.
     pub(super) fn set_parameters(
         &self,
         cluster: &ClusterHandle,
@@ -95,24 +96,20 @@ impl NodeState {
         for (name, text) in values.iter().filter(|(_, text)| !is_default(text)) {
             trial.set(name, text).map_err(|reason| errors::config_set_failed(name, &reason))?;
         }
-        let mut confirmed = None;
-        if port == Port::Client && cluster.has_registry() {
-            let changes = values.iter().map(|(name, text)| {
+        let settings = self.shared.registry().settings();
+        let mut changes = BTreeMap::new();
+        for (name, text) in values {
+            if cluster.has_registry() && (port == Port::Client || *name == tunables::NOTICES) {
                 let value = (!is_default(text)).then(|| Bytes::from(text.clone()));
-                (Subject::Setting((*name).to_owned()), value)
-            });
-            confirmed = Some(cluster.change_registry(changes.collect()));
-        } else {
-            let settings = self.shared.registry().settings();
-            for (name, text) in values {
+                changes.insert(Subject::Setting((*name).to_owned()), value);
+            } else if is_default(text) {
+                sources.local.remove(name);
+            } else {
                 let overrides = settings.get(*name).map(|entry| entry.version);
-                if is_default(text) {
-                    sources.local.remove(name);
-                } else {
-                    sources.local.insert(name, LocalValue { text: text.clone(), overrides });
-                }
+                sources.local.insert(name, LocalValue { text: text.clone(), overrides });
             }
         }
+        let confirmed = (!changes.is_empty()).then(|| cluster.change_registry(changes));
         self.apply_overrides(&mut sources);
         Ok(Box::pin(async move {
             if let Some(confirmed) = confirmed {

@@ -1,14 +1,22 @@
-//! Builds the `SentinelView`: the nodes and addresses that this node reports to Sentinel clients.
+//! Gathers what this node tells Sentinel clients, and records their masters in the registry.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use crate::cluster::ClusterHandle;
 use crate::membership::service::MemberInfo;
-use crate::server::{Availability, SentinelNode, SentinelView};
-use crate::types::OptionalPorts;
+use crate::peer::wire::registry::Subject;
+use crate::runtime::clock::within;
+use crate::server::{Availability, ClientGroup, Generations, Masters, SentinelNode, SentinelView};
 use crate::types::level::Feature;
+use crate::types::{OptionalPorts, Phase};
 
 use super::NodeState;
 use super::ports::{is_reachable, optional_ports};
+
+/// How long a master waits for another node's assignments before it names itself.
+const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if the
 /// peer's current addresses are not known yet.
@@ -29,11 +37,12 @@ impl NodeState {
     pub(super) fn sentinel_view(&self) -> SentinelView {
         let view = self.shared.view();
         let serving = view.others().filter(|it| self.shared.is_serving(&view, it.identity.node));
-        let availability = if self.minority.is_refusing() {
+        let availability = if self.minority.is_refusing() || !self.shared.registry().has_caught_up()
+        {
             Availability::Refusing
         } else if self.stopping.is_open() {
             Availability::Stopping
-        } else if self.reasons().is_empty() {
+        } else if view.phase == Phase::Active {
             Availability::Ready
         } else {
             Availability::NotReady
@@ -48,6 +57,57 @@ impl NodeState {
             },
             availability,
             others: serving.filter_map(sentinel_node).collect(),
+        }
+    }
+
+    /// Returns the inputs for the choice of masters.
+    pub(super) fn sentinel_masters(&self) -> Masters {
+        let view = self.shared.view();
+        let is_active = |it: &&MemberInfo| it.identity.phase == Phase::Active && it.is_placed();
+        let generations = view.table.members.iter().filter(is_active).map(|member| {
+            let node = member.identity.node;
+            let own = (node == self.me).then_some(self.generation);
+            let first = own.or_else(|| self.shared.first_generation(node));
+            (node, Generations { current: member.identity.generation, first })
+        });
+        // A node that serves only its own host cannot share a master with the others.
+        let is_shared = Feature::ClientDirections.is_at(view.table.level.current)
+            && is_reachable(self.addresses.client, self.addresses.peer);
+        Masters {
+            view: self.sentinel_view(),
+            live: view.others().filter(is_active).filter_map(sentinel_node).collect(),
+            active: generations.collect(),
+            assignments: is_shared.then(|| self.shared.registry().masters()),
+        }
+    }
+
+    /// Checks that the masters of these groups answer, replaces those that do not, and sends new
+    /// assignments to the other nodes.
+    pub(super) async fn confirm_masters(&self, cluster: &ClusterHandle, groups: &[ClientGroup]) {
+        if !cluster.wait_for_registry().await {
+            return;
+        }
+        if let Some(witness) = self.sentinel_masters().witness(groups) {
+            within(WITNESS_TIMEOUT, cluster.exchange_registry(witness)).await;
+        }
+        let mut checked = BTreeSet::from([self.me]);
+        let mut failed = Vec::new();
+        let masters = loop {
+            let masters = self.sentinel_masters().without(&failed);
+            let unchecked = &masters.nodes_to_check(groups) - &checked;
+            if unchecked.is_empty() {
+                break masters;
+            }
+            failed.extend(self.find_failed(cluster, &unchecked).await);
+            checked.extend(unchecked);
+        };
+        let changes: BTreeMap<_, _> = groups
+            .iter()
+            .filter_map(|it| Some((Subject::Master(it.number()), masters.change(*it)?.encode())))
+            .collect();
+        if !changes.is_empty() {
+            // The change is sent at once. Its confirmation would wait for the failed master.
+            drop(cluster.change_registry(changes));
         }
     }
 }

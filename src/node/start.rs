@@ -101,7 +101,7 @@ async fn start(
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
     let parts =
         members_parts(&bootstrap.seams, ports.gossip, &control_peers, &vitals, &metrics, &tasks);
-    let Bootstrap { config, seams: Seams { clock, rng, .. }, file, admission, .. } = bootstrap;
+    let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server = Server::new(options, admission, Arc::clone(&clock), rng, metrics.server.clone());
     let inner = Arc::new(NodeState {
@@ -125,6 +125,9 @@ async fn start(
         server,
         tasks,
         listeners: TaskGroup::new(),
+        cluster_listeners: TaskGroup::new(),
+        admin_tasks: TaskGroup::new(),
+        net,
         observer: std::sync::Mutex::default(),
         overview: tokio::sync::watch::Sender::default(),
         minority: Arc::new(MinorityGuard::new(config.cluster.minority)),
@@ -299,7 +302,10 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, ListenerK
     for (listener, entrance) in entrances {
         let (inner, tasks) = (Arc::clone(inner), inner.tasks.clone());
         let mut turns = front_ends.clone().into_iter().cycle();
-        let listeners = inner.listeners.clone();
+        let listeners = match entrance.port {
+            cluster::Port::Client => inner.listeners.clone(),
+            cluster::Port::Cluster => inner.cluster_listeners.clone(),
+        };
         listeners.clone().spawn("accept clients", async move {
             let server = Arc::clone(&inner.server);
             let mut stop = listeners.stop_signal();

@@ -1,9 +1,9 @@
 //! The shutdown sequence.
 //!
 //! The node reports that it is not ready, stops accepting clients, and asks the clients that listen
-//! for such notifications to move to another node. It hands its slots over, announces its
-//! departure, and answers the remaining requests. Then it writes the snapshot, if it is pausing,
-//! and closes its connections.
+//! for such notifications to move to another node. It hands its slots over, redirects the active
+//! cluster clients, announces its departure, and answers the remaining requests. Then it writes the
+//! snapshot, if it is pausing, and closes its connections.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::cluster::Port;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, MemberState, Phase};
 
@@ -21,6 +22,10 @@ use super::snapshots::SnapshotError;
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long clients get to reconnect elsewhere after they were asked to.
 const MOVING_GRACE: Duration = Duration::from_secs(1);
+/// How long cluster clients are redirected after the handover, at most.
+const REDIRECT_GRACE: Duration = Duration::from_secs(3);
+/// How long a cluster client counts as active after a request.
+const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
@@ -47,7 +52,7 @@ impl NodeState {
         self.stopping.open();
         tracing::info!("pausing: handing over slots");
         self.listeners.stop();
-        self.send_clients_away();
+        self.send_clients_away().await;
         let had = Mutex::new(self.shared.primary_slots());
         self.members.set_phase(Phase::Paused).await;
         let timeout = self.config.cluster.leave_timeout;
@@ -75,8 +80,10 @@ impl NodeState {
                 "slots could not be handed over: they have no primary until one of their nodes returns"
             );
         }
+        let deadline = deadline + self.redirect_cluster_clients().await;
         self.close_clients().await;
         let saved = self.save_final_snapshot(awaited + stranded, deadline).await;
+        self.stop_tasks().await;
         self.end().await;
         saved
     }
@@ -124,13 +131,15 @@ impl NodeState {
         self.stopping.open();
         tracing::info!("leaving: handing over slots");
         self.listeners.stop();
-        self.send_clients_away();
+        self.send_clients_away().await;
         let held = self.hand_everything_over(timeout, || false).await;
         if held > 0 {
             tracing::warn!(slots = held, "slots were not handed over in time");
         }
+        self.redirect_cluster_clients().await;
         self.members.leave().await;
         self.close_clients().await;
+        self.stop_tasks().await;
         held
     }
 
@@ -220,14 +229,32 @@ impl NodeState {
 
     /// Asks the clients that listen for maintenance notifications or Sentinel events to move to
     /// another node.
-    fn send_clients_away(&self) {
-        self.server.publish_sentinel_events(|| self.sentinel_view());
+    async fn send_clients_away(&self) {
+        let groups = self.server.unsettled_sentinel_groups(|| self.sentinel_masters());
+        if !groups.is_empty() {
+            self.confirm_masters(&self.control, &groups).await;
+            self.server.publish_sentinel_events(&self.sentinel_masters(), &groups);
+        }
         let view = self.shared.view();
         let others = view.others().filter(|member| {
             member.state == MemberState::Alive && member.identity.phase == Phase::Active
         });
         let addresses: Vec<_> = others.filter_map(|it| Some(it.meta.as_ref()?.client)).collect();
         self.server.clients().notify_moving(&addresses);
+    }
+
+    /// Keeps the cluster port open while its clients are active, so that they get `MOVED`. Some
+    /// libraries do not reload their slot map after a refused connection. Returns the time taken.
+    async fn redirect_cluster_clients(&self) -> Duration {
+        let began = self.clock.now();
+        self.wait_until(began + REDIRECT_GRACE, |inner| {
+            let clients = inner.server.clients();
+            let active = clients.count_active(Port::Cluster, inner.clock.now(), CLIENT_ACTIVITY);
+            (active == 0 || !inner.has_successors(), active)
+        })
+        .await;
+        self.cluster_listeners.stop();
+        self.clock.now().saturating_since(began)
     }
 
     /// Waits up to `MOVING_GRACE` for the clients that got a `MOVING` notification to disconnect,
@@ -260,13 +287,18 @@ impl NodeState {
         }
     }
 
-    /// Closes the transport and stops all tasks. Does nothing if the node has already stopped.
+    /// Closes the transport, and stops all tasks except those of admin HTTP.
+    async fn stop_tasks(&self) {
+        self.transport.close().await;
+        self.tasks.stop_and_join(TASK_GRACE).await;
+    }
+
+    /// Stops admin HTTP once it has sent its responses. Does nothing if the node has stopped.
     pub(super) async fn end(&self) {
         if self.stopped.is_open() {
             return;
         }
-        self.transport.close().await;
-        self.tasks.stop_and_join(TASK_GRACE).await;
+        self.admin_tasks.stop_and_join(TASK_GRACE).await;
         self.stopped.open();
         tracing::info!("stopped");
     }

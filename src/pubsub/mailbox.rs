@@ -19,6 +19,7 @@ pub struct Mailbox {
     client: u64,
     limit: usize,
     resp3: AtomicBool,
+    skips_remote_events: AtomicBool,
     is_closed: AtomicBool,
     queue: Mutex<MessageQueue>,
     filled: Notify,
@@ -47,7 +48,15 @@ impl Mailbox {
         let resp3 = AtomicBool::new(false);
         let filled = Notify::new();
         let is_closed = AtomicBool::new(false);
-        Self { client, limit, resp3, is_closed, queue: Mutex::default(), filled }
+        Self {
+            client,
+            limit,
+            resp3,
+            skips_remote_events: AtomicBool::new(false),
+            is_closed,
+            queue: Mutex::default(),
+            filled,
+        }
     }
 
     /// Returns the client's id.
@@ -63,6 +72,15 @@ impl Mailbox {
     /// Sets the protocol in which later messages are encoded.
     pub fn set_proto(&self, proto: Proto) {
         self.resp3.store(proto == Proto::Resp3, Ordering::Relaxed);
+    }
+
+    /// Sets whether the client declines the keyspace notifications of other nodes.
+    pub(crate) fn skip_remote_events(&self, skips: bool) {
+        self.skips_remote_events.store(skips, Ordering::Relaxed);
+    }
+
+    pub(super) fn skips_remote_events(&self) -> bool {
+        self.skips_remote_events.load(Ordering::Relaxed)
     }
 
     /// Records that the client's connection takes no more messages.

@@ -82,14 +82,25 @@ impl Channels {
     /// Delivers a message to all subscribers, and returns the number of deliveries. As in Redis, a
     /// client that subscribes to both the channel and a matching pattern gets it twice.
     pub fn deliver(&self, kind: ChannelKind, channel: &[u8], message: &[u8]) -> usize {
+        self.deliver_if(kind, channel, message, |_| true)
+    }
+
+    fn deliver_if(
+        &self,
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
+        wants: impl Fn(&Mailbox) -> bool + Copy,
+    ) -> usize {
         let channels = lock(&self.names);
         let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
         let listeners = channels.of(kind).get(channel);
-        let mut delivered = listeners.map_or(0, |to| send_to_all(to, &[word, channel, message]));
+        let mut delivered =
+            listeners.map_or(0, |to| send_to_all(to, &[word, channel, message], wants));
         if kind == ChannelKind::Plain {
             let patterns = channels.of(ChannelKind::Pattern).iter();
             for (pattern, to) in patterns.filter(|(pattern, _)| glob::matches(pattern, channel)) {
-                delivered += send_to_all(to, &[b"pmessage", pattern, channel, message]);
+                delivered += send_to_all(to, &[b"pmessage", pattern, channel, message], wants);
             }
         }
         delivered
@@ -222,9 +233,22 @@ impl Channels {
     /// Delivers a key event to the consumers at this node. Call [`Self::end_events`] after each
     /// batch of events.
     pub fn tell_event(&self, event: Event, db: u8, name: &[u8], writer: Option<WriterTag>) {
+        self.tell_event_from(true, event, db, name, writer);
+    }
+
+    /// Like [`Self::tell_event`], for an event of this node (`is_own`) or of another.
+    pub(crate) fn tell_event_from(
+        &self,
+        is_own: bool,
+        event: Event,
+        db: u8,
+        name: &[u8],
+        writer: Option<WriterTag>,
+    ) {
         self.tracked.invalidate(name, writer, &|other, names| self.send_redirected(other, names));
         for (channel, message) in self.notices().of(event, db, name) {
-            self.deliver(ChannelKind::Plain, &channel, &message);
+            let wants = |mailbox: &Mailbox| is_own || !mailbox.skips_remote_events();
+            self.deliver_if(ChannelKind::Plain, &channel, &message, wants);
         }
         if let Some(db) = Db::new(db) {
             self.feed.send(event, db, name);
@@ -245,11 +269,11 @@ impl Channels {
 
 /// Puts a message into mailboxes, and returns the number that accepted it. The message is encoded
 /// once per protocol.
-fn send_to_all(to: &Subscribers, parts: &[&[u8]]) -> usize {
+fn send_to_all(to: &Subscribers, parts: &[&[u8]], wants: impl Fn(&Mailbox) -> bool) -> usize {
     let mut resp2 = None;
     let mut resp3 = None;
     let mut receivers = 0;
-    for mailbox in to.values().filter(|mailbox| !mailbox.has_overflowed()) {
+    for mailbox in to.values().filter(|mailbox| wants(mailbox) && !mailbox.has_overflowed()) {
         let proto = mailbox.proto();
         let encoded = if proto == Proto::Resp2 { &mut resp2 } else { &mut resp3 };
         let message = encoded.get_or_insert_with(|| {

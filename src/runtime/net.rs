@@ -55,6 +55,25 @@ impl Net {
         }
     }
 
+    /// Sends one byte to a UDP port, and waits until its host reports that no process listens
+    /// there. Returns `false` if the probe fails in another way. The caller sets a timeout, because
+    /// an open port sends nothing back.
+    pub(crate) async fn is_udp_port_closed(self, address: SocketAddr) -> bool {
+        let probe = async {
+            let any = match address {
+                SocketAddr::V4(_) => SocketAddr::from(([0_u8; 4], 0)),
+                SocketAddr::V6(_) => SocketAddr::from(([0_u8; 16], 0)),
+            };
+            let socket = tokio::net::UdpSocket::bind(any).await?;
+            socket.connect(address).await?;
+            socket.send(&[0]).await?;
+            socket.ready(tokio::io::Interest::ERROR).await?;
+            socket.take_error()?.map_or(Ok(()), Err)
+        };
+        let is_refusal = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+        !self.is_simulated() && probe.await.is_err_and(is_refusal)
+    }
+
     /// Listens on `address`. Port 0 selects any free port.
     pub fn bind_tcp(self, address: SocketAddr) -> io::Result<TcpListener> {
         self.bind_tcp_among(address, &[])

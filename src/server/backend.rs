@@ -12,6 +12,7 @@ use crate::config::{MemoryPolicy, tunables};
 use crate::pubsub::Channels;
 use crate::resp::{Proto, errors};
 use crate::runtime::tasks::BoxFuture;
+use crate::server::sentinel::masters::{ClientGroup, Masters};
 use crate::server::sentinel::view::SentinelView;
 use crate::types::{
     ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, WallMillis,
@@ -204,8 +205,35 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the members and their slots. The `Arc` stays the same as long as nothing changes.
     fn topology(&self) -> Arc<Topology>;
 
+    /// Returns a future that checks whether the masters of [`Backend::topology`] still answer.
+    fn check_topology(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    /// Records that a client has read its slot map from `topology`.
+    fn note_slot_map(&self, _topology: &Arc<Topology>) {}
+
+    /// Records that a client has connected to the cluster port.
+    fn note_cluster_client(&self) {}
+
+    /// Returns the address of a slot's master, if a request for that slot on the cluster port is a
+    /// sign of an outdated slot map.
+    fn redirect(&self, _slot: Slot, _tls: bool) -> Option<SocketAddr> {
+        None
+    }
+
     /// Returns the nodes that Sentinel clients may be sent to.
     fn sentinel_view(&self) -> SentinelView;
+
+    /// Returns the masters of Sentinel clients.
+    fn sentinel_masters(&self) -> Masters {
+        Masters::unassigned(self.sentinel_view())
+    }
+
+    /// Returns a future that checks the masters of these groups, and replaces failed ones.
+    fn confirm_masters(&self, _groups: Vec<ClientGroup>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
 
     /// Returns the statistics and addresses of this node.
     fn facts(&self) -> ServerFacts;

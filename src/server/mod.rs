@@ -66,6 +66,8 @@ pub(crate) use backend::{
 };
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;
+pub(crate) use sentinel::masters::Generations;
+pub use sentinel::masters::{ClientGroup, Masters};
 pub use sentinel::view::{Availability, SentinelNode, SentinelView};
 
 pub use auth::acl::{Users, UsersError};

@@ -52,6 +52,8 @@ pub(crate) enum Feature {
     LedgerAfterParts,
     /// Reads at replicas, under leases.
     ReadLeases,
+    /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
+    ClientDirections,
 }
 
 impl Feature {
@@ -73,6 +75,7 @@ impl Feature {
             | Self::Sentinel => 2,
             Self::Nominations
             | Self::UseCounts
+            | Self::ClientDirections
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts

@@ -122,10 +122,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("role", "Always `master`, without replicas, except on the sentinel port."),
     (
         "sentinel|get-master-addr-by-name sentinel|master sentinel|masters",
-        "Each node reports itself as the master. See [Sentinel](clients.md#sentinel).",
+        "The master depends on the client's address. See [Sentinel](clients.md#sentinel).",
     ),
-    ("sentinel|replicas sentinel|slaves", "Always empty."),
-    ("cluster|shards", "One shard for each node, without replicas."),
+    ("sentinel|replicas sentinel|slaves cluster|replicas cluster|slaves", "Always empty."),
+    ("cluster|shards cluster|slots cluster|nodes", "Every node is a master, without replicas."),
     ("lastsave", "Covers only this node."),
     (
         "save bgsave",

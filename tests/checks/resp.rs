@@ -478,10 +478,11 @@ async fn cluster_commands_reply_in_the_redis_format() {
     let slots = client.ask("cluster slots").await;
     let one = format!("[127.0.0.1 7001 {} []]", id(1));
     let two = format!("[127.0.0.1 7002 {} []]", id(2));
-    // Every node appears as a master before it appears as a replica.
-    let expected =
-        format!("[[0 99 {one}] [8192 12287 {two}] [100 8191 {one}] [12288 16383 {two} {one}]]");
-    assert_eq!(slots, expected);
+    assert_eq!(slots, format!("[[0 8191 {one}] [8192 16383 {two}]]"));
+    for verb in ["replicas", "slaves"] {
+        assert_eq!(client.ask(&format!("cluster {verb} {}", id(2))).await, "[]");
+        assert_eq!(client.ask(&format!("cluster {verb} x")).await, "-ERR Unknown node x");
+    }
     assert_eq!(client.ask("cluster myid").await, id(1));
     let nodes = client.ask("cluster nodes").await;
     let first = format!("{} 127.0.0.1:7001@8001 myself,master - 0 0 1 connected 0-8191", id(1));
@@ -489,6 +490,7 @@ async fn cluster_commands_reply_in_the_redis_format() {
     assert!(nodes.contains(" ::1:7003@8003 master,fail - 0 0 1 disconnected\n"), "{nodes}");
     let info = client.ask("cluster info").await;
     assert!(info.starts_with("cluster_state:ok\r\ncluster_slots_assigned:16384\r\n"), "{info}");
+    assert!(info.contains("cluster_size:2\r\n"), "{info}");
     assert!(info.contains("chickadee_placement_id:000000000000abcd\r\n"), "{info}");
     let shards = client.ask("cluster shards").await;
     assert!(shards.contains("role master replication-offset 0 health online"), "{shards}");

@@ -1,5 +1,5 @@
 //! Messages pushed to clients: invalidations and key events from any node, and `MOVING` when a node
-//! stops. Also the `MOVED` reply to a client whose slot map is stale.
+//! stops.
 
 use std::collections::BTreeSet;
 
@@ -278,28 +278,4 @@ fn clients_get_a_new_address_before_their_node_stops() {
     let heard = client.rest();
     assert!(heard.ends_with(&expected), "{heard}");
     assert!(!other.rest().contains("MOVING"), "it did not ask");
-}
-
-/// Without a redirect, the client's commands for the moved slots would be proxied forever.
-#[test]
-fn a_cluster_client_with_a_stale_map_is_redirected_once() {
-    let mut cluster = Cluster::started(1, &[]);
-    let mut client = Client::connect(cluster.nodes[0].address("cluster"));
-    let name = |number: usize| format!("key{number}");
-    (0..100).for_each(|number| assert_eq!(client.run(&["SET", &name(number), "v"]), ok()));
-    cluster.add(&[]);
-    cluster.wait_settled(2);
-    let mut redirects = Vec::new();
-    for number in (0..100).cycle().take(400) {
-        match client.run(&["GET", &name(number)]) {
-            Reply::Error(text) => redirects.push((number, text)),
-            value => assert_eq!(value, bulk("v")),
-        }
-    }
-    let [(number, text), rest @ ..] = &redirects[..] else { panic!("no `MOVED` was sent") };
-    assert!(rest.len() < 3, "too many redirects: {redirects:?}");
-    let other = cluster.nodes[1].address("cluster");
-    assert!(text.starts_with("MOVED ") && text.ends_with(&format!(" {other}")), "{text}");
-    assert_eq!(client.run(&["GET", &name(*number)]), bulk("v"), "a retry is proxied");
-    assert_eq!(Client::connect(other).run(&["GET", &name(*number)]), bulk("v"));
 }

@@ -9,6 +9,7 @@ mod cli;
 mod client_tls;
 mod clients;
 mod cluster;
+mod cluster_clients;
 mod collections;
 mod compression;
 mod delete_pattern;

@@ -38,8 +38,9 @@ fn a_parameter_holds_at_all_nodes_also_at_those_that_join_or_return() {
     }
 
     let mut one_node = Client::connect(cluster.nodes[1].address("cluster"));
-    assert_eq!(one_node.run(&["config", "set", NOTICES, "Kg"]), ok());
-    assert_eq!([0, 1].map(|node| notices(&cluster, node)), ["$E", "gK"]);
+    assert_eq!(one_node.run(&["config", "set", NOTICES, "Kg", "timeout", "800"]), ok());
+    assert_eq!([0, 1].map(|node| notices(&cluster, node)), ["gK"; 2]);
+    assert_eq!([0, 1].map(|node| parameter(&mut cluster.client(node), "timeout")), ["900", "800"]);
     assert_eq!(cluster.client(late).run(&["config", "set", NOTICES, "default"]), ok());
     assert_eq!([0, 1, 2, late].map(|node| notices(&cluster, node)), ["xE"; 4]);
 

@@ -1,12 +1,14 @@
 //! The node as a Redis Sentinel, and as a standalone Redis for clients that detect a cluster.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 
 use rustls::version::TLS13;
+use socket2::{Domain, Socket, Type};
 
 use crate::support::resp::{Client, Reply, ok};
-use crate::support::{Cluster, free_port, program, wait_for};
+use crate::support::{Cluster, Node, WAIT_TIMEOUT, free_port, program, wait_for};
 use crate::tls::{Authority, TlsClient};
 
 const OWN_PORT: &str = "sentinel.listen=127.0.0.1:0";
@@ -42,21 +44,54 @@ fn other_ports(cluster: &Cluster, own: usize, which: &str) -> BTreeSet<String> {
     others.map(|(_, node)| node.address(which).port().to_string()).collect()
 }
 
-/// Reads messages until one begins with `start`.
-fn wait_for_message(client: &mut Client, start: &str) {
-    while !words(&client.receive().expect(start)).starts_with(start) {}
+/// Returns the master that a node names to the client at `127.0.2.host`.
+#[expect(clippy::unwrap_used, reason = "a test that cannot connect has failed")]
+fn master_for(host: u8, sentinel: SocketAddr) -> u16 {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 2, host], 0)).into()).unwrap();
+    socket.connect(&sentinel.into()).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    socket.send(b"SENTINEL get-master-addr-by-name chickadee\r\n").unwrap();
+    BufReader::new(socket).lines().nth(4).unwrap().unwrap().parse().unwrap()
+}
+
+/// Returns the ports of the masters of 40 clients, and checks that all of `nodes` name the same.
+fn agreed_masters(cluster: &Cluster, nodes: &[usize]) -> Vec<u16> {
+    let sentinels = nodes.iter().map(|node| cluster.nodes[*node].address("client"));
+    let mut answers: Vec<Vec<u16>> =
+        sentinels.map(|it| (1..=40).map(|host| master_for(host, it)).collect()).collect();
+    answers.dedup();
+    assert_eq!(answers.len(), 1, "{answers:?}");
+    answers.remove(0)
 }
 
 #[test]
-fn each_node_names_itself_lists_the_others_and_announces_their_loss() {
-    let mut cluster = Cluster::started(3, &[OWN_PORT, "cluster.name=shop"]);
-    let masters: Vec<String> =
-        cluster.nodes.iter().map(|node| host_and_port(node.address("client"))).collect();
+fn all_nodes_name_the_same_master_to_a_client_until_it_fails() {
+    let mut cluster = Cluster::started(3, &[]);
+    let first = agreed_masters(&cluster, &[0, 1, 2]);
+    assert_eq!(first.iter().collect::<BTreeSet<_>>().len(), 3, "{first:?}");
+    let dead = cluster.nodes[2].address("client").port();
+    cluster.nodes[2].kill();
+    let second = agreed_masters(&cluster, &[0, 1]);
+    for (old, new) in first.iter().zip(&second) {
+        assert_eq!(old == new, *old != dead, "{first:?} became {second:?}");
+    }
+    cluster.nodes[2].start();
+    cluster.add(&[]);
+    cluster.wait_settled(4);
+    assert_eq!(agreed_masters(&cluster, &[2, 3, 0, 1]), second);
+}
+
+#[test]
+fn each_node_describes_the_master_and_lists_the_other_sentinels() {
+    let cluster = Cluster::started(3, &[OWN_PORT, "cluster.name=shop"]);
+    let master = ask(&mut cluster.client(0), "SENTINEL get-master-addr-by-name shop");
+    let port = master.strip_prefix("127.0.0.1 ").unwrap();
     for (number, node) in cluster.nodes.iter().enumerate() {
         for which in ["client", "sentinel"] {
             let mut client = Client::connect(node.address(which));
-            assert_eq!(ask(&mut client, "SENTINEL get-master-addr-by-name shop"), masters[number]);
-            assert_eq!(ask(&mut client, "SENTINEL GET-PRIMARY-ADDR-BY-NAME shop"), masters[number]);
+            assert_eq!(ask(&mut client, "SENTINEL get-master-addr-by-name shop"), master);
+            assert_eq!(ask(&mut client, "SENTINEL GET-PRIMARY-ADDR-BY-NAME shop"), master);
             for question in ["SENTINEL primaries", "SENTINEL primary shop"] {
                 assert!(ask(&mut client, question).contains("num-other-sentinels"));
             }
@@ -65,7 +100,6 @@ fn each_node_names_itself_lists_the_others_and_announces_their_loss() {
                 let listed = ask(&mut client, "sentinel SENTINELS shop");
                 (values_of("port", listed.split(' ')) == expected).then_some(())
             });
-            let port = node.address("client").port();
             for line in ["SENTINEL masters", "SENTINEL master shop"] {
                 let record = ask(&mut client, line);
                 let start = format!("name shop ip 127.0.0.1 port {port} runid ");
@@ -76,38 +110,57 @@ fn each_node_names_itself_lists_the_others_and_announces_their_loss() {
             }
         }
     }
+}
 
-    let mut listener = cluster.client(0);
-    ask(&mut listener, "SUBSCRIBE +switch-master");
-    let mut everything = Client::connect(cluster.nodes[0].address("sentinel"));
-    ask(&mut everything, "PSUBSCRIBE *");
-    let mut application = cluster.client(0);
-    ask(&mut application, "PSUBSCRIBE *");
-    cluster.nodes[2].kill();
-    wait_for_message(&mut listener, &format!("message +switch-master shop {} ", masters[2]));
-    wait_for_message(&mut everything, &format!("pmessage * +sdown master shop {}", masters[2]));
-    assert_eq!(ask(&mut cluster.client(0), "PUBLISH news today"), "1");
-    assert_eq!(words(&application.receive().unwrap()), "pmessage * news today");
+#[test]
+fn listeners_hear_when_their_master_dies_or_stops() {
+    let mut cluster = Cluster::started(3, &[OWN_PORT, "cluster.name=shop"]);
+    let nodes: Vec<String> =
+        cluster.nodes.iter().map(|node| host_and_port(node.address("client"))).collect();
+    let master_at = |cluster: &Cluster, node| {
+        let named = ask(&mut cluster.client(node), "SENTINEL get-master-addr-by-name shop");
+        nodes.iter().position(|node| *node == named).unwrap()
+    };
+    let subscribe = |node: &Node, which, library, line| {
+        let mut client = Client::connect(node.address(which));
+        client.run(&["CLIENT", "SETINFO", "lib-name", library]);
+        ask(&mut client, line);
+        client
+    };
+    let next = |client: &mut Client| words(&client.receive().unwrap());
+    let first = master_at(&cluster, 0);
+    let other = (first + 1) % 3;
+    assert_eq!(master_at(&cluster, other), first);
+    let [mut application, everything, lettuce] =
+        [("client", "jedis"), ("sentinel", "jedis"), ("client", "Lettuce")].map(
+            |(which, library)| subscribe(&cluster.nodes[other], which, library, "PSUBSCRIBE *"),
+        );
+    cluster.nodes[first].kill();
+    for mut client in [everything, lettuce] {
+        assert_eq!(next(&mut client), format!("pmessage * +sdown master shop {}", nodes[first]));
+        let change = format!("{} {}", nodes[first], nodes[master_at(&cluster, other)]);
+        assert_eq!(next(&mut client), format!("pmessage * +switch-master shop {change}"));
+    }
+    ask(&mut cluster.client(other), "PUBLISH news today");
+    assert_eq!(next(&mut application), "pmessage * news today");
 
-    // A stopping node publishes `+switch-master` to its own subscribers, naming another node as the
-    // master. The other nodes publish the same event.
-    let mut own = cluster.client(1);
-    wait_for("the first node answers", || {
-        let listed = ask(&mut own, "SENTINEL sentinels shop");
-        (values_of("port", listed.split(' ')).len() == 1).then_some(())
+    let second = master_at(&cluster, other);
+    let third = 3 - first - second;
+    let listeners = [second, third].map(|node| {
+        assert_eq!(master_at(&cluster, node), second);
+        subscribe(&cluster.nodes[node], "client", "jedis", "SUBSCRIBE +switch-master")
     });
-    ask(&mut own, "SUBSCRIBE +switch-master");
-    cluster.nodes[1].signal("TERM");
-    let switch = format!("message +switch-master shop {} {}", masters[1], masters[0]);
-    wait_for_message(&mut own, &switch);
-    wait_for_message(&mut listener, &switch);
+    cluster.nodes[second].signal("TERM");
+    for mut client in listeners {
+        let switch = format!("message +switch-master shop {} {}", nodes[second], nodes[third]);
+        assert_eq!(next(&mut client), switch);
+    }
 }
 
 #[test]
 fn a_node_that_refuses_commands_names_no_master_and_sends_its_clients_away() {
     const QUESTION: &str = "SENTINEL get-master-addr-by-name chickadee";
     let cluster = Cluster::started(3, &["cluster.minority=refuse", "cluster.ring_grace=10m"]);
-    let own = host_and_port(cluster.nodes[0].address("client"));
     let answer = |line: &str| {
         let reply = cluster.client(0).try_run(&line.split(' ').collect::<Vec<_>>());
         reply.ok().as_ref().map(words)
@@ -125,7 +178,9 @@ fn a_node_that_refuses_commands_names_no_master_and_sends_its_clients_away() {
     wait_for("the master hangs up", || application.is_closed().unwrap().then_some(()));
 
     cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
-    wait_for("the node names itself again", || (answer(QUESTION)? == own).then_some(()));
+    wait_for("the node names a master again", || {
+        answer(QUESTION).filter(|it| it.starts_with("127.0.0.1 "))
+    });
 }
 
 #[test]
@@ -206,7 +261,8 @@ fn over_tls_only_tls_ports_are_named() {
             let lines: Vec<String> = lines.take_while(|line| line != "+PONG").collect();
             values_of("port", lines.iter().map(String::as_str).filter(|it| !it.starts_with('$')))
         };
-        assert_eq!(ports_in("SENTINEL masters"), other_ports(&cluster, 1, "client_tls"));
+        let masters = [0, 1].map(|node| other_ports(&cluster, node, "client_tls"));
+        assert!(masters.contains(&ports_in("SENTINEL masters")));
         let expected = other_ports(&cluster, 0, which);
         wait_for("the node lists the other sentinel", || {
             (ports_in("SENTINEL sentinels chickadee") == expected).then_some(())

@@ -346,6 +346,7 @@ pub(crate) fn settings() -> ClientConfig {
         buffers_limit: ByteSize(1 << 30),
         max_value_size: ByteSize(512 << 20),
         cluster_commands: chickadee::config::ClusterCommands::Auto,
+        cluster_events: chickadee::config::ClusterEvents::All,
         moving_address: false,
         danger_allow_anonymous: false,
     }

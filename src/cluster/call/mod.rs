@@ -51,7 +51,7 @@ pub struct CommandCall<'a> {
     /// The connection's bundles for other nodes; `None` disables bundling. The caller must send
     /// them before it awaits a reply.
     pub bundles: Option<&'a Bundles>,
-    /// Whether a cluster client may be redirected to another node.
+    /// Has no effect: a connection redirects a request before it starts the command.
     pub may_redirect: bool,
 }
 

@@ -206,7 +206,7 @@ impl RegistryExchange {
     }
 
     /// Makes this node's copy and a member's equal. Returns the digest on which they agreed.
-    async fn exchange(&self, node: NodeId) -> Option<u64> {
+    pub(in crate::cluster) async fn exchange(&self, node: NodeId) -> Option<u64> {
         let registry = &self.registry;
         let digest = registry.digest();
         let Some(theirs) = self.call_registry(node, Vec::new(), digest).await?.entries else {

@@ -1,5 +1,6 @@
 //! The registry: small state of which every node has a full copy. It holds the values of
 //! `CONFIG SET` and the function libraries, outside the store, so no eviction or flush affects it.
+//! It also records the masters of Sentinel clients, and the slot maps that clients have read.
 //!
 //! A *subject* is one setting or one library, and its *entry* holds its latest value or its
 //! deletion. The last writer wins for each subject (see `table`). The node that makes a change
@@ -19,9 +20,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use tokio::sync::watch;
 
-use crate::peer::wire::registry::{RegistryEntry, Subject};
+use crate::peer::wire::registry::{MasterAssignment, RegistryEntry, Subject};
 use crate::runtime::tasks::{Latch, lock};
 use crate::types::{NodeId, WallMillis};
 
@@ -106,9 +108,23 @@ impl Registry {
     pub(crate) fn settings(&self) -> BTreeMap<String, RegistryEntry> {
         let named = |entry: &RegistryEntry| match &entry.subject {
             Subject::Setting(name) => Some((name.clone(), entry.clone())),
-            Subject::Library(_) => None,
+            Subject::Library(_) | Subject::Master(_) | Subject::SlotMaps => None,
         };
         lock(&self.table).entries().filter_map(named).collect()
+    }
+
+    /// Returns the value of a subject.
+    pub(crate) fn value(&self, subject: &Subject) -> Option<Bytes> {
+        lock(&self.table).get(subject)?.value.clone()
+    }
+
+    /// Returns the master of each group of Sentinel clients that has one.
+    pub(crate) fn masters(&self) -> BTreeMap<u16, MasterAssignment> {
+        let assignment = |entry: &RegistryEntry| {
+            let Subject::Master(group) = entry.subject else { return None };
+            Some((group, MasterAssignment::decode(entry.value.as_ref()?)?))
+        };
+        lock(&self.table).entries().filter_map(assignment).collect()
     }
 
     pub(super) fn libraries(&self) -> Arc<Libraries> {

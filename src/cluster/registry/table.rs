@@ -1,5 +1,5 @@
 //! The entries of the registry, and the rule by which two nodes' copies of it merge. Each entry has
-//! a *subject*: the name of a setting or of a function library.
+//! a *subject*, such as the name of a setting or of a function library.
 
 use std::collections::BTreeMap;
 
@@ -87,13 +87,15 @@ impl RegistryTable {
     fn compute_digest(&self) -> u64 {
         let mut hash = Xxh3Default::new();
         for RegistryEntry { subject, version, .. } in self.entries() {
-            let (kind, name) = match subject {
-                Subject::Setting(name) => (0, name),
-                Subject::Library(name) => (1, name),
+            let (kind, name): (u8, &[u8]) = match subject {
+                Subject::Setting(name) => (0, name.as_bytes()),
+                Subject::Library(name) => (1, name.as_bytes()),
+                Subject::Master(group) => (2, &group.to_le_bytes()),
+                Subject::SlotMaps => (3, &[]),
             };
             hash.update(&[kind]);
             hash.update(&(name.len() as u64).to_le_bytes());
-            hash.update(name.as_bytes());
+            hash.update(name);
             hash.update(&version.clock.to_le_bytes());
             hash.update(&version.origin.0.to_le_bytes());
         }

@@ -4,6 +4,7 @@
 //!
 //! - `reports`, `hints`, `role`, `route`: who is the primary, and where a command goes.
 //! - `reachability`, `failover`: members that do not answer, and the wait for their successor.
+//! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `warm_restart`, `watermarks`, `custody`: the state of this node's copies.
 //! - `figures`: the statistics that the members report.
@@ -17,6 +18,7 @@ pub(super) mod fence;
 pub(super) mod figures;
 mod hints;
 mod reachability;
+mod redirects;
 pub(super) mod reports;
 mod role;
 pub(super) mod route;
@@ -27,11 +29,13 @@ pub(super) mod watermarks;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::links::Links;
 use crate::cluster::observers::Observers;
+use crate::types::SlotSet;
 
 use active_syncs::ActiveSyncs;
 use custody::CustodyDeclined;
@@ -49,6 +53,8 @@ pub(super) struct Roles {
 
     /// The node that this node believes to be the primary of each slot.
     hints: Hints,
+    /// The slots for which the slot map of some cluster client may name this node.
+    mapped: ArcSwap<SlotSet>,
     /// The slot reports of this node and of its peers.
     reports: SlotReports,
     fence: Fence,
@@ -87,6 +93,7 @@ impl Roles {
             links: Arc::clone(links),
             observers: Arc::clone(observers),
             hints: Hints::new(context.options.me),
+            mapped: ArcSwap::default(),
             reports: SlotReports::new(context.options.generation),
             fence: Fence::new(context.clock.now()),
             custody_declined: CustodyDeclined::default(),

@@ -609,6 +609,12 @@ commands! {
         1302 ClusterGetKeysInSlot "cluster|getkeysinslot" 4, Keyspace, STALE,
             "3.0.0" "Return the names of keys in a slot"
             ["nondeterministic_output"];
+        1320 ClusterReplicas "cluster|replicas" 3, Node, ADMIN | STALE,
+            "5.0.0" "List the read-only replicas of a node, of which there are none"
+            ["nondeterministic_output"];
+        1321 ClusterSlaves "cluster|slaves" 3, Node, ADMIN | STALE,
+            "3.0.0" "List the read-only replicas of a node, of which there are none"
+            ["nondeterministic_output"];
         267 ClusterHelp "cluster|help" 2, Node, LOADING | STALE,
             "5.0.0" "Show helpful text about the different subcommands";
         268 ClusterAddSlots "cluster|addslots" -3, Node, ADMIN | STALE | NO_ASYNC_LOADING,

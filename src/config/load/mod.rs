@@ -14,7 +14,9 @@ use toml::de::{DeTable, DeValue};
 use crate::config::setting::Setting;
 use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
 use crate::config::value::{Kind, Raw, Value};
-use crate::config::{Acks, AcksShortfall, ClusterCommands, MinorityPolicy, SentinelConfig};
+use crate::config::{
+    Acks, AcksShortfall, ClusterCommands, ClusterEvents, MinorityPolicy, SentinelConfig,
+};
 use crate::config::{
     AdminConfig, ClientConfig, ClusterConfig, Compression, Config, GossipConfig, GossipProfile,
     LogConfig, LogFormat, MemoryConfig, MemoryPolicy, NodeConfig, PeerConfig, ReadPolicy,
@@ -259,6 +261,7 @@ fn blank_client() -> ClientConfig {
         buffers_limit: ByteSize(0),
         max_value_size: ByteSize(0),
         cluster_commands: ClusterCommands::Auto,
+        cluster_events: ClusterEvents::All,
         moving_address: false,
         danger_allow_anonymous: false,
     }

@@ -300,6 +300,9 @@ pub enum Request<'a> {
     ReadLease(LeaseRequest),
     /// Reports reads that the sender has served under a lease.
     Reads(Vec<ReportedRead>),
+    /// Reports that a cluster client was shown the receiver as the master of these slots. From
+    /// cluster level 3.
+    Mapped(SlotSet),
 }
 
 /// The request for the receipts of a bundle.

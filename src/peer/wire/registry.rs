@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use crate::types::{Generation, NodeId};
 
 /// The thing that an entry describes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -12,6 +12,33 @@ pub enum Subject {
     Setting(String),
     /// A function library, by its name.
     Library(String),
+    /// The master of a group of Sentinel clients. The value is a [`MasterAssignment`]. From cluster
+    /// level 3.
+    Master(u16),
+    /// The slot maps that cluster clients have read. If all showed the preferred primaries of one
+    /// placement, the value is its id in little-endian order. Otherwise it is empty. From cluster
+    /// level 3.
+    SlotMaps,
+}
+
+/// The node that a group of Sentinel clients is sent to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MasterAssignment {
+    /// The master.
+    pub node: NodeId,
+    /// The previous master with its generation, if a node in a minority replaced it. It may have
+    /// served its clients all along, so it has precedence unless it has restarted since.
+    pub displaced: Option<(NodeId, Generation)>,
+}
+
+impl MasterAssignment {
+    pub(crate) fn encode(&self) -> Option<Bytes> {
+        postcard::to_stdvec(self).ok().map(Bytes::from)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        postcard::from_bytes(bytes).ok()
+    }
 }
 
 /// The version of an entry. The higher one wins.

@@ -33,6 +33,8 @@ pub(in crate::server) enum Rejection {
     LimitedScript,
     /// The node sees no majority of its cluster.
     Minority(&'static CommandSpec),
+    /// The client's slot map is outdated. The text is the error reply.
+    Moved(String),
 }
 
 impl Rejection {
@@ -49,7 +51,7 @@ impl Rejection {
                  that it names",
                 row.name
             )),
-            Self::Level(error) => reply.error(error),
+            Self::Level(error) | Self::Moved(error) => reply.error(error),
             Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
             Self::Minority(_) => reply.error(errors::MINORITY),
             Self::PubSubOnly(row) => reply.error(errors::not_allowed_while_subscribed(row.name)),

@@ -251,6 +251,12 @@ impl Clients {
         self.connected().by_id.values().filter(|client| client.entrance.port == port).count()
     }
 
+    /// Returns the number of clients of a port that have sent a request within `span` before `now`.
+    pub(crate) fn count_active(&self, port: Port, now: Instant, span: Duration) -> usize {
+        let is_active = |it: &&Arc<Client>| it.entrance.port == port && it.is_active(now, span);
+        self.connected().by_id.values().filter(is_active).count()
+    }
+
     /// Returns the number of clients that wait in a blocking command, or for `CLIENT PAUSE` to end.
     pub(super) fn count_blocked(&self) -> usize {
         self.connected().by_id.values().filter(|client| client.is_blocked()).count()
@@ -453,6 +459,12 @@ impl Client {
     /// Returns whether the connection was asked to close.
     pub(super) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the client has sent a request within `span` before `now`.
+    fn is_active(&self, now: Instant, span: Duration) -> bool {
+        let idle = millis(now).saturating_sub(self.last_active.load(Ordering::Relaxed));
+        Duration::from_millis(idle) < span
     }
 
     /// Records the client's last command and its time.

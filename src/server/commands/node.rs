@@ -3,8 +3,8 @@
 use crate::command::number::parse_integer;
 use crate::command::{CommandError, CommandSpec, Id, REDIS_VERSION, glob};
 use crate::resp::{Encoder, errors};
-use crate::runtime::tasks::lock;
-use crate::server::CHICKADEE_VERSION;
+use crate::runtime::tasks::{BoxFuture, lock};
+use crate::server::clients::Client;
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, check_reply_size,
 };
@@ -13,10 +13,25 @@ use crate::server::commands::{
     acl, cluster_wide, command_docs, config, diagnostics, info, sentinel, topology,
 };
 use crate::server::stats::StatsBaseline;
+use crate::server::{Backend, CHICKADEE_VERSION};
 
 /// The error reply to `SWAPDB`.
 const NO_SWAP: &str = "ERR SWAPDB is not supported, because every key would have to be rewritten: \
                        use MOVE, or have the clients SELECT the other database";
+
+/// Returns a future to await before a command that sends its client to other nodes. It checks that
+/// those nodes answer.
+pub(in crate::server) fn preparation(
+    row: &CommandSpec,
+    client: &Client,
+    backend: &dyn Backend,
+) -> Option<BoxFuture<'static, ()>> {
+    if topology::shows_slot_map(row) {
+        backend.check_topology()
+    } else {
+        sentinel::preparation(row, client, backend)
+    }
+}
 
 /// Runs a command about the node and appends its reply.
 pub(in crate::server) fn run(

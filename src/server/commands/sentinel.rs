@@ -7,17 +7,52 @@ use std::fmt::Write as _;
 
 use crate::command::{CommandError, CommandSpec, Flags, Id};
 use crate::resp::{Encoder, errors};
+use crate::runtime::tasks::BoxFuture;
+use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext, ErrorReply};
 use crate::server::commands::help::help;
 use crate::server::commands::topology::is_stack_exchange;
 use crate::server::sentinel::view::NodeAddress;
-use crate::server::{Port, SentinelView};
+use crate::server::{Backend, ClientGroup, Port, SentinelView};
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const NO_MASTER: &str =
     "NOQUORUM this node knows no node that serves clients: ask another sentinel";
 const AUTOMATIC: &str = "ERR every node is a master, and fails over automatically; the service \
 is named by sentinel.name";
+
+const fn names_master(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::SentinelMasters | Id::SentinelMaster | Id::SentinelGetMasterAddr)
+}
+
+/// Returns whether `SENTINEL` exists for a client.
+fn is_enabled(client: &Client) -> bool {
+    let entrance = client.entrance();
+    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and concludes from a successful
+    // reply that the server is a sentinel, unless `INFO` says otherwise. So for that library, the
+    // command exists only on the sentinel port.
+    entrance.sentinel || entrance.port == Port::Client && !is_stack_exchange(&client.info())
+}
+
+/// Returns the check of the client's master, if the command names it.
+pub(super) fn preparation(
+    row: &CommandSpec,
+    client: &Client,
+    backend: &dyn Backend,
+) -> Option<BoxFuture<'static, ()>> {
+    (names_master(row) && is_enabled(client)).then(|| {
+        let group = ClientGroup::of(client.from().ip(), client.is_tls(), &backend.sentinel_view());
+        backend.confirm_masters(vec![group])
+    })
+}
+
+fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeAddress>) {
+    let client = context.client;
+    let masters = context.backend.sentinel_masters();
+    let master =
+        masters.master(ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view));
+    (masters.view, master)
+}
 
 /// Runs `SENTINEL`.
 ///
@@ -30,19 +65,13 @@ pub(in crate::server) fn run(
     context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<AfterCommand, ErrorReply> {
-    let entrance = context.client.entrance();
-    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and concludes from a successful
-    // reply that the server is a sentinel, unless `INFO` says otherwise. So for that library, the
-    // command exists only on the sentinel port.
-    let is_probe = !entrance.sentinel && is_stack_exchange(&context.client.info());
-    if context.port == Port::Cluster || is_probe {
+    if !is_enabled(context.client) {
         return Err(ErrorReply::Text(errors::unknown_command(args)));
     }
-    let view = context.backend.sentinel_view();
-    let master = view.master(entrance);
-    let sentinels = view.sentinels(entrance);
+    let (view, master) = view_and_master(context);
+    let sentinels = view.sentinels(context.client.entrance());
     let is_unknown = args.get(2).is_some_and(|name| *name != view.service.as_bytes());
-    if matches!(row.id, Id::SentinelMasters | Id::SentinelMaster | Id::SentinelGetMasterAddr) {
+    if names_master(row) {
         context.server.sentinel.note_use();
     }
     match (row.id, master) {
@@ -121,9 +150,8 @@ pub(in crate::server) fn role(context: &CommandContext<'_>, reply: &mut Encoder<
 
 /// Appends the lines of `INFO sentinel`.
 pub(in crate::server) fn write_info(context: &CommandContext<'_>, text: &mut String) {
-    let view = context.backend.sentinel_view();
+    let (view, master) = view_and_master(context);
     let entrance = context.client.entrance();
-    let master = view.master(entrance);
     let _writing_to_a_string_works =
         write!(text, "sentinel_masters:{}\r\nsentinel_tilt:0\r\n", u8::from(master.is_some()));
     if let Some(NodeAddress { address, .. }) = master {

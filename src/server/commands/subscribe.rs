@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::command::pubsub::{check_name, subscribes};
 use crate::command::{CommandError, CommandSpec, Id, glob};
+use crate::config::ClusterEvents;
 use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
 use crate::pubsub::{Mail, Mailbox};
 use crate::resp::{Encoder, errors};
@@ -46,6 +47,11 @@ pub(in crate::server) fn run(
                 context.backend.channels()
             };
             listening.delivery = Some((Arc::clone(channels), mailbox(context)));
+        }
+        if context.port == Port::Cluster {
+            let events = context.server.live().config.cluster_events;
+            mailbox_of(context.client, context.server)
+                .skip_remote_events(events == ClusterEvents::Own);
         }
         context.server.sentinel.note_subscriptions(context.client, kind, names, context.backend);
     }

@@ -4,8 +4,11 @@
 //! a node is gone, leaving or unresponsive, it is shown for no slot. Any node serves any slot, so a
 //! slot can always be assigned to an available node. Replies always include each node's IP address.
 //! Redis may leave that field empty, but an empty one crashes some client libraries.
+//!
+//! No replicas are listed. Clients expect a node to be either a master or a replica, and a replica
+//! to answer `SCAN` for the slots of its master.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
@@ -16,7 +19,7 @@ use crate::server::clients::ClientInfo;
 use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::commands::help::help;
 use crate::server::{Port, SlotRange, Topology, TopologyNode};
-use crate::types::{MemberState, SLOTS, Slot};
+use crate::types::{MemberState, NodeId, SLOTS, Slot, SlotSet};
 
 /// The error reply to commands that move slots.
 const AUTOMATIC: &str = "ERR slots are placed automatically; nodes join and leave by themselves";
@@ -51,6 +54,11 @@ fn is_enabled(context: &CommandContext<'_>) -> bool {
         }
 }
 
+/// Returns whether clients build their slot map from the command's reply.
+pub(super) const fn shows_slot_map(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::ClusterSlots | Id::ClusterShards | Id::ClusterNodes)
+}
+
 pub(in crate::server) fn run(
     row: &CommandSpec,
     args: &[&[u8]],
@@ -73,6 +81,10 @@ pub(in crate::server) fn run(
             reply.integer(i64::from(context.backend.slot_of(key).get()));
             return Ok(());
         }
+        Id::ClusterReplicas | Id::ClusterSlaves => {
+            let id = args.get(2).copied().unwrap_or_default();
+            return replicas(&context.backend.topology(), id, reply);
+        }
         Id::ClusterHelp => {
             help("cluster", reply);
             return Ok(());
@@ -84,23 +96,31 @@ pub(in crate::server) fn run(
         _ => return Err(ErrorReply::Fixed(AUTOMATIC)),
     };
     let topology = context.backend.topology();
-    let proto = reply.proto();
-    if !context.client.is_tls() {
-        let write = |out: &mut Vec<u8>| encode(&topology, &mut Encoder::new(out, proto));
-        let key = (row.id, proto, false);
-        reply.encoded(&context.server.cluster_replies.reply(&topology, key, write));
-        return Ok(());
+    if shows_slot_map(row) {
+        context.backend.note_slot_map(&topology);
     }
-    if my_tls_port(&topology).is_none() {
+    let proto = reply.proto();
+    let tls = context.client.is_tls();
+    if tls && my_tls_port(&topology).is_none() {
         // Not cached, because the reply depends on the address that the client connected to.
         encode(&over_tls(&topology, context.client.to()), reply);
         return Ok(());
     }
     let write = |out: &mut Vec<u8>| {
-        encode(&over_tls(&topology, context.client.to()), &mut Encoder::new(out, proto));
+        let with_tls = tls.then(|| over_tls(&topology, context.client.to()));
+        encode(with_tls.as_ref().unwrap_or(&topology), &mut Encoder::new(out, proto));
     };
-    let key = (row.id, proto, true);
-    reply.encoded(&context.server.cluster_replies.reply(&topology, key, write));
+    reply.encoded(&context.server.cluster_replies.reply(&topology, (row.id, proto, tls), write));
+    Ok(())
+}
+
+/// Runs `CLUSTER REPLICAS`.
+fn replicas(topology: &Topology, id: &[u8], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
+    let mut known = topology.nodes.iter().filter(|node| node.state != MemberState::Left);
+    if !known.any(|node| node.id.to_redis_hex().as_bytes() == id) {
+        return Err(ErrorReply::Text([b"ERR Unknown node ", id].concat()));
+    }
+    reply.array(0);
     Ok(())
 }
 
@@ -137,41 +157,31 @@ fn over_tls(topology: &Topology, here: SocketAddr) -> Topology {
     Topology { nodes, ranges, ..topology.clone() }
 }
 
-/// Consecutive slots, and the indexes of the nodes that serve them: the master, then its replicas.
+/// Consecutive slots, and the index of their master.
 struct SlotRun {
     first: u16,
     last: u16,
-    nodes: Vec<usize>,
+    master: usize,
 }
 
-impl SlotRun {
-    /// Returns the index of the master.
-    fn master(&self) -> usize {
-        self.nodes.first().copied().unwrap_or_default()
-    }
-}
-
-/// Returns the serving nodes of all slots, in ascending order: the available members of the replica
+/// Returns the masters of all slots, in ascending order: the first available member of the replica
 /// set, or any available node if there is none, or this node if no node is available. Adjacent
-/// slots with the same nodes form one run.
-fn runs(topology: &Topology, with_replicas: bool) -> Vec<SlotRun> {
-    let serves = |place: &usize| topology.nodes.get(*place).is_some_and(|node| node.is_serving);
+/// slots with the same master form one run.
+fn runs(topology: &Topology) -> Vec<SlotRun> {
+    let serves = |place: &usize| topology.serves(*place);
     let available: Vec<usize> = (0..topology.nodes.len()).filter(serves).collect();
     let me = topology.nodes.iter().position(|node| node.id == topology.me);
     let mut runs: Vec<SlotRun> = Vec::new();
     for (number, range) in topology.ranges.iter().enumerate() {
-        let mut nodes: Vec<usize> = range.nodes.iter().copied().filter(serves).collect();
-        if nodes.is_empty() {
-            nodes.extend(available.iter().copied().cycle().nth(number).or(me));
-        }
-        nodes.truncate(if with_replicas { usize::MAX } else { 1 });
+        let any = || available.iter().copied().cycle().nth(number).or(me);
+        let Some(master) = range.nodes.iter().copied().find(serves).or_else(any) else { continue };
         let first = range.first.get();
         let last = range.last.get();
         match runs.last_mut() {
-            Some(run) if run.nodes == nodes && run.last.saturating_add(1) == first => {
+            Some(run) if run.master == master && run.last.saturating_add(1) == first => {
                 run.last = last;
             }
-            _ => runs.push(SlotRun { first, last, nodes }),
+            _ => runs.push(SlotRun { first, last, master }),
         }
     }
     runs
@@ -181,50 +191,56 @@ impl Topology {
     /// Returns the node to which clients are sent for a slot.
     pub fn master(&self, slot: Slot) -> Option<&TopologyNode> {
         let has = |run: &SlotRun| (run.first..=run.last).contains(&slot.get());
-        let run = runs(self, false).into_iter().find(has)?;
-        self.nodes.get(run.master())
+        self.nodes.get(runs(self).into_iter().find(has)?.master)
+    }
+
+    /// Returns the slots for which clients are sent to each node.
+    pub(crate) fn slots_by_master(&self) -> BTreeMap<NodeId, SlotSet> {
+        let masters = ranges_by_master(self).into_iter().filter_map(|(master, ranges)| {
+            let numbers = ranges.into_iter().flat_map(|(first, last)| first..=last);
+            Some((self.nodes.get(master)?.id, numbers.filter_map(Slot::new).collect()))
+        });
+        masters.collect()
+    }
+
+    /// Returns whether the master of every slot is its preferred primary.
+    pub(crate) fn shows_preferred_primaries(&self) -> bool {
+        self.ranges.iter().filter_map(|range| range.nodes.first()).all(|node| self.serves(*node))
+    }
+
+    fn serves(&self, place: usize) -> bool {
+        self.nodes.get(place).is_some_and(|node| node.is_serving)
     }
 }
 
-/// Writes the reply to `CLUSTER SLOTS`. Clients assign a node the role in which they first see it,
-/// and skip replicas in commands for all masters (redis-py would send `DBSIZE`, `SCAN` and
-/// `FLUSHALL` to one node of three). In Chickadee a node is the master of some slots and a replica
-/// of others, so the reply begins with one slot range of each master, listed without replicas.
+/// Writes the reply to `CLUSTER SLOTS`.
 fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
-    let mut met = BTreeSet::new();
-    let (mut first_met, others): (Vec<SlotRun>, Vec<SlotRun>) =
-        runs(topology, true).into_iter().partition(|run| met.insert(run.master()));
-    for run in &mut first_met {
-        run.nodes.truncate(1);
-    }
-    reply.array(first_met.len().saturating_add(others.len()));
-    for run in first_met.iter().chain(&others) {
-        let nodes = run.nodes.iter().filter_map(|place| topology.nodes.get(*place));
-        reply.array(run.nodes.len().saturating_add(2));
+    let with_master = |run: SlotRun| Some((topology.nodes.get(run.master)?, run));
+    let runs: Vec<_> = runs(topology).into_iter().filter_map(with_master).collect();
+    reply.array(runs.len());
+    for (node, run) in runs {
+        reply.array(3);
         reply.integer(i64::from(run.first));
         reply.integer(i64::from(run.last));
-        for node in nodes {
-            reply.array(4);
-            reply.bulk(node.cluster.ip().to_string());
-            reply.integer(i64::from(node.cluster.port()));
-            reply.bulk(node.id.to_redis_hex());
-            reply.map(0);
-        }
+        reply.array(4);
+        reply.bulk(node.cluster.ip().to_string());
+        reply.integer(i64::from(node.cluster.port()));
+        reply.bulk(node.id.to_redis_hex());
+        reply.map(0);
     }
 }
 
 /// Returns the ranges of slots of each master, by its index.
 fn ranges_by_master(topology: &Topology) -> BTreeMap<usize, Vec<(u16, u16)>> {
     let mut ranges: BTreeMap<usize, Vec<(u16, u16)>> = BTreeMap::new();
-    for run in runs(topology, false) {
-        ranges.entry(run.master()).or_default().push((run.first, run.last));
+    for run in runs(topology) {
+        ranges.entry(run.master).or_default().push((run.first, run.last));
     }
     ranges
 }
 
 /// Writes the reply to `CLUSTER SHARDS`, with one shard (in the sense of Redis Cluster: a master
-/// and its replicas) for each master. Clients expect a node in only one shard, so no node is listed
-/// as a replica.
+/// and its replicas) for each master.
 fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
     let shards = ranges_by_master(topology);
     reply.array(shards.len());
@@ -301,13 +317,9 @@ fn info(topology: &Topology, reply: &mut Encoder<'_>) {
         u32::from(range.last.get().saturating_sub(range.first.get())).saturating_add(1)
     };
     let placed: u32 = topology.ranges.iter().map(width).sum();
-    let is_served = |range: &&SlotRange| {
-        let mut nodes = range.nodes.iter().filter_map(|place| topology.nodes.get(*place));
-        nodes.any(|node| node.is_serving)
-    };
+    let is_served = |range: &&SlotRange| range.nodes.iter().any(|node| topology.serves(*node));
     let served: u32 = topology.ranges.iter().filter(is_served).map(width).sum();
-    let masters: BTreeSet<usize> =
-        topology.ranges.iter().filter_map(|range| range.nodes.first().copied()).collect();
+    let masters = ranges_by_master(topology);
     let state = if topology.ready && served == u32::from(SLOTS) { "ok" } else { "fail" };
     let known = topology.nodes.iter().filter(|node| node.state != MemberState::Left).count();
     let mut text = String::new();

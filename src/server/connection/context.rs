@@ -15,7 +15,6 @@ use crate::server::commands::context::{AfterCommand, CommandContext};
 use crate::server::commands::{
     cluster_wide, connection as connection_commands, node as node_commands,
 };
-use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::Replies;
 use crate::server::session::Session;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
@@ -75,7 +74,6 @@ pub(super) struct RequestContext<'p, B> {
     pub(super) readings: &'p mut Readings,
     pub(super) key_position: Option<&'p KeyPlace>,
     pub(super) bundles: &'p Bundles,
-    pub(super) redirects: &'p mut Redirects,
     /// Whether this is the only request in the input buffer.
     pub(super) is_alone: bool,
     /// Receives the pending reply of a blocking command.

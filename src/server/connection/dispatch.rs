@@ -122,7 +122,6 @@ impl<B: Backend> RequestContext<'_, B> {
         let ReplyTarget { offset, limit, .. } = target;
         self.order.set_watching(self.session.watched_bytes > 0);
         self.order.set_read_scope(self.read_scope());
-        let may_redirect = self.may_redirect(row);
         let call = CommandCall {
             row,
             args,
@@ -134,7 +133,7 @@ impl<B: Backend> RequestContext<'_, B> {
             order: self.order,
             place: self.key_position,
             bundles: Some(self.bundles),
-            may_redirect,
+            may_redirect: false,
         };
         if row.runs == Runs::Script {
             return (self.run_script(&call, target), AfterCommand::Continue);
@@ -158,7 +157,6 @@ impl<B: Backend> RequestContext<'_, B> {
             tracking.record(row, args);
         }
         let route = self.add_reply(started, row, args, target);
-        self.record_route(row, route, may_redirect.then_some(offset));
         (route, AfterCommand::Continue)
     }
 
@@ -240,27 +238,6 @@ impl<B: Backend> RequestContext<'_, B> {
             StartResult::Waiting(reply) => {
                 self.replies.push_pending(reply, wanted);
                 Route::Proxied
-            }
-        }
-    }
-
-    /// Returns whether the command may be answered with a redirect, which makes the client refresh
-    /// an outdated slot map. Otherwise a command for another primary is proxied.
-    fn may_redirect(&self, row: &CommandSpec) -> bool {
-        self.port == Port::Cluster
-            && self.is_alone
-            && matches!(row.runs, Runs::Slot | Runs::FanOut(_))
-            && !self.session.is_subscribed
-            && self.redirects.are_due(self.server.clock.now())
-    }
-
-    /// Records where a command ran. If the reply may be a redirect, `from` is its offset.
-    fn record_route(&mut self, row: &CommandSpec, route: Route, from: Option<usize>) {
-        if self.port == Port::Cluster && matches!(row.runs, Runs::Slot | Runs::FanOut(_)) {
-            self.redirects.record(route);
-            let reply = from.and_then(|from| self.replies.ready.get(from..));
-            if reply.is_some_and(|reply| reply.starts_with(b"-MOVED")) {
-                self.redirects.redirected(self.server.clock.now());
             }
         }
     }

@@ -60,6 +60,7 @@ use crate::runtime::tasks::{self, BoxFuture};
 use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
+use crate::server::commands::node as node_commands;
 use crate::server::connection::barrier::Barrier;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
@@ -380,6 +381,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
         }
         self.io.consume_input(consumed);
+        if self.io.input.is_empty() {
+            self.redirects.end_pipeline();
+        }
         if self.await_replies().await.is_err() {
             return NextStep::End(CloseReason::Output);
         }
@@ -454,7 +458,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if ran != GroupProgress::All {
                 break;
             }
-            let room = self.wait_for_memory(request);
+            let room = self.preparation(request);
             let pauses = self.is_paused(request);
             let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
             if (room.is_some() || pauses || self.may_block(request)) && !is_first {
@@ -589,8 +593,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
-    /// available.
-    fn wait_for_memory(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+    /// available, or names other nodes that must be checked.
+    fn preparation(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+        if let Some(row) = request.row
+            && row.runs == Runs::Node
+            && self.session.authenticated
+        {
+            return node_commands::preparation(row, &self.client, self.backend);
+        }
         request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
         self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
     }
@@ -636,6 +646,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
     }
 
+    /// Adds a refused request to the ACL log, if the user's rights were the reason.
+    fn log_denial(&self, refused: &Rejection, args: &[&[u8]]) {
+        if let Some(denial) = self.session.denial(refused, args) {
+            self.server.log_denial(denial, &self.client);
+        }
+    }
+
     /// Returns whether the connection continues or closes after a request that was not admitted.
     fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
         let closes = matches!(refused, Rejection::Minority(_))
@@ -670,7 +687,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return (None, AfterCommand::Close);
         }
         let mut after = AfterCommand::Continue;
-        let admitted = self.admit(request, &args);
+        let mut admitted = self.admit(request, &args);
+        // A client that has turned its replies off would not learn that the request did not run.
+        if let (Port::Cluster, true, Ok(row)) = (self.port, wanted, &admitted) {
+            admitted = self.redirects.admit(row, &args, self.backend, self.client.is_tls());
+        }
         match admitted {
             Ok(row) if self.session.try_queue(row, &args, &mut self.replies.ready) => {
                 self.counts.count(row, Route::Local);
@@ -688,7 +709,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     readings: &mut self.readings,
                     key_position: self.requests.key_position(at),
                     bundles: &self.bundles,
-                    redirects: &mut self.redirects,
                     is_alone: request.range == (0..self.io.input.len()),
                     blocked: &mut self.blocked,
                 };
@@ -704,9 +724,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
-                if let Some(denial) = self.session.denial(refused, &args) {
-                    self.server.log_denial(denial, &self.client);
-                }
+                self.log_denial(refused, &args);
                 self.session.refuse(refused, &mut self.replies.ready);
                 after = self.after_rejection(refused);
             }

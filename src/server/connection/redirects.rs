@@ -1,50 +1,63 @@
-//! Occasional redirects that make a cluster client refresh its slot map.
+//! Answers `MOVED` on the cluster port, without changing the order of the commands on a key.
 //!
-//! Every node serves every key, so a client would never notice an outdated map, and its commands
-//! would keep being proxied. Only a client that routes by a map is redirected. A client is assumed
-//! to do so if most of its recent commands went to the right node: the primary of their keys.
+//! The backend decides whether a slot is redirected, and may decide otherwise a moment later. But a
+//! client resends a redirected command only after its pipeline, so a later command on the same key
+//! must not run here. A slot therefore stays redirected until the connection runs out of requests.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
-use crate::server::stats::Route;
-use crate::types::Instant;
+use crate::command::table::parse::keys;
+use crate::command::{CommandSpec, Runs};
+use crate::resp::errors;
+use crate::server::Backend;
+use crate::server::auth::permission::Rejection;
+use crate::types::Slot;
 
-/// The minimum time between two redirects of a connection.
-const INTERVAL: Duration = Duration::from_secs(2);
-/// The score from which a client is assumed to have a map. A command to the right node adds 1.
-const SCORE_MIN: u8 = 16;
-/// The highest score. The cap bounds the number of consecutive misrouted commands that bring the
-/// score below `SCORE_MIN`, however long the client has routed correctly before.
-const SCORE_MAX: u8 = 64;
-/// The amount by which a command to the wrong node lowers the score.
-const PENALTY: u8 = 4;
-
-/// The routing accuracy of a connection, and the time of its last redirect.
+/// The slots of the requests that were redirected in the current pipeline, and their destinations.
 #[derive(Debug, Default)]
-pub(super) struct Redirects {
-    score: u8,
-    last: Option<Instant>,
-}
+pub(super) struct Redirects(BTreeMap<Slot, SocketAddr>);
 
 impl Redirects {
-    /// Returns whether the next command may be answered with a redirect.
-    pub(super) fn are_due(&self, now: Instant) -> bool {
-        self.score >= SCORE_MIN
-            && self.last.is_none_or(|last| now.saturating_since(last) >= INTERVAL)
+    /// Refuses a request that is to be redirected. `SSUBSCRIBE` never is: it works at any node, and
+    /// some libraries do not read its reply.
+    pub(super) fn admit(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        backend: &impl Backend,
+        tls: bool,
+    ) -> Result<&'static CommandSpec, Rejection> {
+        if row.runs == Runs::Connection {
+            return Ok(row);
+        }
+        let slots = || keys(row, args).map(|key| backend.slot_of(key));
+        match self.decide(slots, |slot| backend.redirect(slot, tls)) {
+            Some((slot, address)) => Err(Rejection::Moved(errors::moved(slot, address))),
+            None => Ok(row),
+        }
     }
 
-    /// Records where a command on keys ran.
-    pub(super) const fn record(&mut self, route: Route) {
-        self.score = match route {
-            Route::Local if self.score < SCORE_MAX => self.score.saturating_add(1),
-            Route::Local => SCORE_MAX,
-            Route::Proxied => self.score.saturating_sub(PENALTY),
-        };
+    /// Returns the redirect for a request whose keys are in `slots`. `target` gives the backend's
+    /// decision for the first slot, by which clients route a request.
+    fn decide<I: Iterator<Item = Slot>>(
+        &mut self,
+        slots: impl Fn() -> I,
+        target: impl FnOnce(Slot) -> Option<SocketAddr>,
+    ) -> Option<(Slot, SocketAddr)> {
+        let first = slots().next()?;
+        let earlier =
+            if self.0.is_empty() { None } else { slots().find_map(|it| self.0.get(&it).copied()) };
+        let address = earlier.or_else(|| target(first))?;
+        self.0.extend(slots().map(|slot| (slot, address)));
+        Some((first, address))
     }
 
-    /// Records that the client was redirected.
-    pub(super) const fn redirected(&mut self, now: Instant) {
-        self.last = Some(now);
+    /// Records that all requests that have arrived are answered.
+    pub(super) fn end_pipeline(&mut self) {
+        if !self.0.is_empty() {
+            self.0.clear();
+        }
     }
 }
 
@@ -53,19 +66,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_client_with_a_map_is_redirected_and_rarely() {
+    fn no_request_overtakes_a_redirected_one_on_its_slots() {
+        let other = Some(SocketAddr::from(([10, 0, 0, 2], 16379)));
+        let decide = |redirects: &mut Redirects, slots: &[u16], target| {
+            let slots = || slots.iter().copied().filter_map(Slot::new);
+            redirects.decide(slots, |_| target).map(|(_, address)| address)
+        };
         let mut redirects = Redirects::default();
-        let now = Instant::default();
-        for number in 0..1_000 {
-            redirects.record(if number % 3 == 0 { Route::Local } else { Route::Proxied });
-            assert!(!redirects.are_due(now), "the client has no map");
+        assert_eq!(decide(&mut redirects, &[], other), None);
+        assert_eq!(decide(&mut redirects, &[1], other), other);
+        assert_eq!(decide(&mut redirects, &[2], None), None);
+        for slots in [&[1][..], &[2, 1], &[2]] {
+            assert_eq!(decide(&mut redirects, slots, None), other, "{slots:?}");
         }
-        (0..SCORE_MIN).for_each(|_| redirects.record(Route::Local));
-        assert!(redirects.are_due(now));
-        redirects.redirected(now);
-        assert!(!redirects.are_due(now + INTERVAL / 2) && redirects.are_due(now + INTERVAL));
-        (0..SCORE_MAX).for_each(|_| redirects.record(Route::Local));
-        (0..10).for_each(|_| redirects.record(Route::Proxied));
-        assert!(redirects.are_due(now + INTERVAL), "a part of the map is old");
+        redirects.end_pipeline();
+        assert_eq!(decide(&mut redirects, &[1], None), None);
     }
 }

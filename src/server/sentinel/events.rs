@@ -1,12 +1,9 @@
-//! Publishes `+sdown` and `+switch-master` when a node dies or stops.
+//! Publishes `+sdown` and `+switch-master` when a client's master changes.
 //!
-//! Every node that is ready names itself as the master to Sentinel clients. So any node may be some
-//! client's master, and the loss of any node is published. The events go only to this node's own
-//! clients, and bypass `pubsub`, because the addresses in an event depend on the port that a client
-//! uses. The nodes are checked for losses only while a client listens.
+//! Clients follow any such event, so each gets only those about its own master. The events
+//! therefore bypass `pubsub`. The masters are checked only while a client listens.
 
-use std::collections::BTreeMap;
-use std::mem;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -21,10 +18,9 @@ use crate::resp::Encoder;
 use crate::runtime::clock::sleep_until;
 use crate::runtime::tasks::{Stop, lock};
 use crate::server::clients::Client;
-use crate::server::listener_kind::ListenerKind;
-use crate::server::sentinel::view::{Availability, SentinelNode, SentinelView};
+use crate::server::sentinel::masters::{ClientGroup, Masters};
+use crate::server::sentinel::view::NodeAddress;
 use crate::server::{Backend, Port, Server};
-use crate::types::NodeId;
 use crate::types::channel::ChannelKind;
 
 const DOWN: &str = "+sdown";
@@ -33,10 +29,11 @@ const SWITCH: &str = "+switch-master";
 /// How often the nodes are checked while a client listens.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The clients that listen for Sentinel events, and the nodes that they may be using.
+/// The clients that listen for Sentinel events.
 #[derive(Debug, Default)]
 pub(in crate::server) struct SentinelEvents {
-    state: Mutex<Audience>,
+    /// The listening clients, by id.
+    listeners: Mutex<BTreeMap<u64, Listener>>,
     /// Notified when a client starts to listen.
     has_listener: Notify,
     /// The subscriptions on the sentinel port. They have a separate table, so that messages which
@@ -46,66 +43,47 @@ pub(in crate::server) struct SentinelEvents {
     is_in_use: AtomicBool,
 }
 
-#[derive(Debug, Default)]
-struct Audience {
-    /// The listening clients, by id.
-    listeners: BTreeMap<u64, Weak<Client>>,
-    tracker: LossTracker,
-}
-
-/// Finds the nodes that have stopped being usable from one `SentinelView` to the next. A node is
-/// *usable* while its clients need not move to another node.
-#[derive(Debug, Default)]
-struct LossTracker {
-    usable: BTreeMap<NodeId, SentinelNode>,
-}
-
-impl LossTracker {
-    /// Returns the nodes that were lost since the last call. While this node refuses commands it
-    /// has no master to name to its clients, so the losses are held back until it serves again.
-    fn take_lost(&mut self, view: &SentinelView) -> Vec<SentinelNode> {
-        if view.availability == Availability::Refusing {
-            return Vec::new();
-        }
-        let usable = view.usable_nodes().map(|node| (node.id, *node)).collect();
-        let before = mem::replace(&mut self.usable, usable);
-        before.into_values().filter(|node| !self.usable.contains_key(&node.id)).collect()
-    }
+/// A client that has subscribed to Sentinel events.
+#[derive(Debug)]
+struct Listener {
+    client: Weak<Client>,
+    group: ClientGroup,
+    /// The master that the client is assumed to use.
+    master: Option<NodeAddress>,
+    /// Whether its subscription may be an application's catch-all pattern. It then gets events only
+    /// once its address has asked for the master.
+    is_tentative: bool,
 }
 
 /// A message on one of the Sentinel channels.
-#[derive(Debug, PartialEq, Eq)]
 struct SentinelEvent {
     channel: &'static str,
     text: String,
 }
 
-/// Returns the events for the loss of a node, for a client that has connected to `entrance`.
-fn events_of(
-    lost: &SentinelNode,
-    view: &SentinelView,
-    entrance: ListenerKind,
-) -> Vec<SentinelEvent> {
-    let Some(old) = lost.as_master(entrance) else { return Vec::new() };
-    let words = |address: SocketAddr| format!("{} {}", address.ip(), address.port());
-    let old = format!("{} {}", view.service, words(old.address));
-    let down = SentinelEvent { channel: DOWN, text: format!("master {old}") };
-    let switch = view.master(entrance).map(|new| SentinelEvent {
-        channel: SWITCH,
-        text: format!("{old} {}", words(new.address)),
-    });
-    std::iter::once(down).chain(switch).collect()
+/// Returns the events for a change of the master from `old` to `new`.
+fn events_of(service: &str, [old, new]: [SocketAddr; 2]) -> [SentinelEvent; 2] {
+    let old = format!("{service} {} {}", old.ip(), old.port());
+    [
+        SentinelEvent { channel: DOWN, text: format!("master {old}") },
+        SentinelEvent { channel: SWITCH, text: format!("{old} {} {}", new.ip(), new.port()) },
+    ]
 }
 
-/// Returns whether a subscription gets the events of `channel`. On the client port, a pattern that
-/// begins with `*` gets none: it is assumed to be an application's catch-all pattern, and the
-/// application does not expect Sentinel events.
-fn receives(kind: ChannelKind, name: &[u8], channel: &str, entrance: ListenerKind) -> bool {
+/// Returns whether a pattern may be an application's, which expects no Sentinel events.
+fn is_catch_all(name: &[u8], client: &Client) -> bool {
+    name.starts_with(b"*") && !client.entrance().sentinel
+}
+
+/// Returns whether a subscription gets the events of `channel`. A catch-all pattern gets them only
+/// in Lettuce, which listens to sentinels in that way.
+fn receives(kind: ChannelKind, name: &[u8], channel: &str, client: &Client) -> bool {
+    let is_lettuce =
+        || client.entrance().port == Port::Client && client.info().library.starts_with(b"Lettuce");
     match kind {
         ChannelKind::Plain => name == channel.as_bytes(),
         ChannelKind::Pattern => {
-            (entrance.sentinel || !name.starts_with(b"*"))
-                && glob::matches(name, channel.as_bytes())
+            glob::matches(name, channel.as_bytes()) && (!is_catch_all(name, client) || is_lettuce())
         }
         ChannelKind::Shard => false,
     }
@@ -116,7 +94,7 @@ fn deliver(event: &SentinelEvent, client: &Client) {
     let subscriptions = client.subscriptions();
     let Some((_, mailbox)) = &subscriptions.delivery else { return };
     for kind in [ChannelKind::Plain, ChannelKind::Pattern] {
-        let is_wanted = |name: &&Bytes| receives(kind, name, event.channel, client.entrance());
+        let is_wanted = |name: &&Bytes| receives(kind, name, event.channel, client);
         for name in subscriptions.names.of(kind).iter().filter(is_wanted) {
             let mut out = Vec::new();
             let mut message = Encoder::new(&mut out, mailbox.proto());
@@ -163,42 +141,20 @@ impl SentinelEvents {
         names: &[&[u8]],
         backend: &dyn Backend,
     ) {
-        let is_for_events = |name: &&[u8]| {
-            [DOWN, SWITCH].iter().any(|channel| receives(kind, name, channel, client.entrance()))
+        let is_for_events = |name: &&&[u8]| {
+            [DOWN, SWITCH].iter().any(|channel| receives(kind, name, channel, client))
         };
-        if !names.iter().any(is_for_events) {
+        let mut names = names.iter().filter(is_for_events).peekable();
+        if names.peek().is_none() {
             return;
         }
-        let mut state = lock(&self.state);
-        if state.listeners.is_empty() {
-            state.tracker = LossTracker::default();
-            state.tracker.take_lost(&backend.sentinel_view());
-        }
-        state.listeners.insert(client.id(), Arc::downgrade(client));
-        drop(state);
+        let is_tentative = names.all(|name| is_catch_all(name, client));
+        let masters = backend.sentinel_masters();
+        let group = ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view);
+        let master = masters.master(group).filter(|_| !is_tentative || masters.is_in_use(group));
+        let listener = Listener { client: Arc::downgrade(client), group, master, is_tentative };
+        lock(&self.listeners).entry(client.id()).or_insert(listener).is_tentative &= is_tentative;
         self.has_listener.notify_one();
-    }
-
-    /// Publishes the losses since the last check. Returns whether any client still listens.
-    fn check(&self, view: impl FnOnce() -> SentinelView) -> bool {
-        let mut state = lock(&self.state);
-        state.listeners.retain(|_, client| client.strong_count() > 0);
-        if state.listeners.is_empty() {
-            return false;
-        }
-        let view = view();
-        let lost = state.tracker.take_lost(&view);
-        if lost.is_empty() {
-            return true;
-        }
-        let listeners: Vec<_> = state.listeners.values().filter_map(Weak::upgrade).collect();
-        drop(state);
-        for client in listeners {
-            for event in lost.iter().flat_map(|node| events_of(node, &view, client.entrance())) {
-                deliver(&event, &client);
-            }
-        }
-        true
     }
 }
 
@@ -211,7 +167,12 @@ impl Server {
     /// Publishes Sentinel events until `stop` is signalled.
     pub(crate) async fn run_sentinel<B: Backend>(self: Arc<Self>, backend: Arc<B>, mut stop: Stop) {
         loop {
-            let is_heard = self.sentinel.check(|| backend.sentinel_view());
+            let groups = self.unsettled_sentinel_groups(|| backend.sentinel_masters());
+            if !groups.is_empty() {
+                stop.until(backend.confirm_masters(groups.clone())).await;
+                self.publish_sentinel_events(&backend.sentinel_masters(), &groups);
+            }
+            let is_heard = !lock(&self.sentinel.listeners).is_empty();
             let next = self.clock.now() + CHECK_INTERVAL;
             tokio::select! {
                 biased;
@@ -222,57 +183,47 @@ impl Server {
         }
     }
 
-    /// Publishes the pending Sentinel events at once. A stopping node calls it before it closes its
-    /// connections.
-    pub(crate) fn publish_sentinel_events(&self, view: impl FnOnce() -> SentinelView) {
-        self.sentinel.check(view);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::server::sentinel::view::tests::{PLAIN, view};
-
-    #[test]
-    fn each_loss_is_reported_once_and_only_with_a_master_to_name() {
-        let mut tracker = LossTracker::default();
-        for (availability, others, expected) in [
-            (Availability::Ready, &[1, 3][..], &[][..]),
-            (Availability::NotReady, &[1, 3], &[]),
-            (Availability::Ready, &[3], &[1]),
-            (Availability::Ready, &[3], &[]),
-            (Availability::Refusing, &[], &[]),
-            (Availability::Ready, &[1], &[3]),
-            (Availability::Stopping, &[1], &[2]),
-        ] {
-            let lost = tracker.take_lost(&view(availability, others));
-            let lost: Vec<u128> = lost.iter().map(|node| node.id.0).collect();
-            assert_eq!(lost, expected, "{availability:?} with {others:?}");
+    /// Returns the groups of the listeners whose master has changed or needs a check, ascending.
+    pub(crate) fn unsettled_sentinel_groups(
+        &self,
+        masters: impl FnOnce() -> Masters,
+    ) -> Vec<ClientGroup> {
+        let mut listeners = lock(&self.sentinel.listeners);
+        listeners.retain(|_, listener| listener.client.strong_count() > 0);
+        if listeners.is_empty() {
+            return Vec::new();
         }
+        let masters = masters();
+        let mut states = BTreeMap::new();
+        let mut groups = BTreeSet::new();
+        for listener in listeners.values() {
+            let group = listener.group;
+            let state = || (masters.master(group), masters.is_settled(group));
+            let (master, is_settled) = *states.entry(group).or_insert_with(state);
+            let is_heard = !listener.is_tentative || masters.is_in_use(group);
+            if is_heard && master.is_some() && (master != listener.master || !is_settled) {
+                groups.insert(group);
+            }
+        }
+        groups.into_iter().collect()
     }
 
-    #[test]
-    fn events_have_the_format_of_redis() {
-        let lost = view(Availability::Ready, &[1]).others[0];
-        let texts = |availability, entrance| -> Vec<String> {
-            let events = events_of(&lost, &view(availability, &[]), entrance);
-            events.iter().map(|event| format!("{} {}", event.channel, event.text)).collect()
-        };
-        assert_eq!(
-            texts(Availability::Ready, ListenerKind::tls(Port::Client)),
-            [
-                "+sdown master cache 10.0.0.1 6380",
-                "+switch-master cache 10.0.0.1 6380 10.0.0.2 6380"
-            ]
-        );
-        assert_eq!(texts(Availability::Stopping, PLAIN), ["+sdown master cache 10.0.0.1 6379"]);
-    }
-
-    #[test]
-    fn a_catch_all_pattern_gets_events_only_on_the_sentinel_port() {
-        assert!(receives(ChannelKind::Pattern, b"[-+]sdown", DOWN, PLAIN));
-        assert!(receives(ChannelKind::Pattern, b"*", DOWN, ListenerKind::SENTINEL));
-        assert!(!receives(ChannelKind::Pattern, b"*", DOWN, PLAIN));
+    /// Tells the listeners in `groups`, whose masters have been confirmed, of any change.
+    pub(crate) fn publish_sentinel_events(&self, masters: &Masters, groups: &[ClientGroup]) {
+        let mut changes = Vec::new();
+        for listener in lock(&self.sentinel.listeners).values_mut() {
+            if groups.binary_search(&listener.group).is_ok()
+                && let Some(new) = masters.master(listener.group)
+                && let Some(old) = listener.master.replace(new)
+                && old.address != new.address
+            {
+                changes.extend(listener.client.upgrade().zip(Some([old.address, new.address])));
+            }
+        }
+        for (client, change) in changes {
+            for event in events_of(&masters.view.service, change) {
+                deliver(&event, &client);
+            }
+        }
     }
 }

@@ -1,16 +1,18 @@
 //! The node as a Redis Sentinel, through which a standalone client finds a node that works.
 //!
-//! Any node serves any key, so there is no master to agree on. A node that is ready reports itself
-//! as the master, and a client that loses its node asks the next node in its own list of sentinels.
-//! Such a client does not depend on the cluster's failure detection.
+//! Any node serves any key, so each client can have a master of its own. But some clients compare
+//! the answers of the sentinels, and take each difference for a failover. So all nodes name the
+//! same master to one client address, until that master fails or stops.
 //!
-//! - `view` decides which addresses a client is given.
-//! - `events` tells subscribed clients when a node dies or stops. Some clients ask for the master
+//! - `view` has the nodes and their addresses.
+//! - `masters` chooses the master of a client.
+//! - `events` tells subscribed clients when their master changes. Some clients ask for the master
 //!   only once, and then rely on these events.
 //!
 //! `commands::sentinel` writes the replies to `SENTINEL`.
 
 pub(super) mod events;
+pub(super) mod masters;
 pub(super) mod view;
 
 use crate::command::{CommandSpec, Id};

@@ -1,4 +1,4 @@
-//! The nodes that a Sentinel client may be sent to, and the choice among them.
+//! The nodes that a Sentinel client may be sent to.
 
 use std::net::SocketAddr;
 
@@ -21,14 +21,14 @@ pub struct SentinelView {
 /// The extent to which a node serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Availability {
-    /// It is ready, as `/readyz` reports it.
+    /// It is an active member.
     Ready,
-    /// It serves every key, but is not ready: for example, it is still syncing.
+    /// It serves every key, but is not active: for example, it is still joining.
     NotReady,
     /// It is about to close its connections.
     Stopping,
-    /// It refuses commands because it reaches only a minority of the cluster. The nodes that it
-    /// reaches are in the same minority, so it sends no client to them either.
+    /// It names no master: it refuses commands because it reaches only a minority of the cluster,
+    /// or it has not learned yet which masters the other nodes name.
     Refusing,
 }
 
@@ -51,9 +51,9 @@ pub(in crate::server) struct NodeAddress {
 }
 
 impl SentinelNode {
-    /// Returns its address as a master, for a client that has connected to `entrance`.
-    pub(in crate::server) fn as_master(&self, entrance: ListenerKind) -> Option<NodeAddress> {
-        let address = if entrance.tls { self.ports?.client_tls } else { self.client };
+    /// Returns its address as a master, with or without TLS.
+    pub(super) fn as_master(&self, tls: bool) -> Option<NodeAddress> {
+        let address = if tls { self.ports?.client_tls } else { self.client };
         Some(NodeAddress { id: self.id, address: address? })
     }
 
@@ -72,32 +72,14 @@ impl SentinelNode {
 }
 
 impl SentinelView {
-    /// Returns the master for a client that has connected to `entrance`, or `None` if this node
-    /// knows no node that would serve it.
-    pub(in crate::server) fn master(&self, entrance: ListenerKind) -> Option<NodeAddress> {
-        let me = self.me.as_master(entrance);
-        // Among the other nodes, each node prefers the one with the next higher id, so that no node
-        // gets the clients of all others.
-        let later = self.others.iter().filter(|node| node.id > self.me.id);
-        let other = later.chain(&self.others).find_map(|node| node.as_master(entrance));
-        match self.availability {
-            Availability::Ready => me.or(other),
-            Availability::NotReady => other.or(me),
-            Availability::Stopping => other,
-            Availability::Refusing => None,
-        }
-    }
-
     /// Returns the other sentinels for a client that has connected to `entrance`.
     pub(in crate::server) fn sentinels(&self, entrance: ListenerKind) -> Vec<NodeAddress> {
         self.others.iter().filter_map(|node| node.as_sentinel(entrance)).collect()
     }
 
-    /// Returns the nodes whose clients need not move to another node. This node is included even
-    /// while it is `NotReady`: every change of the placement makes all nodes sync, and clients
-    /// would otherwise move each time.
-    pub(super) fn usable_nodes(&self) -> impl Iterator<Item = &SentinelNode> {
-        let serves = matches!(self.availability, Availability::Ready | Availability::NotReady);
+    /// Returns the nodes that are active and answer, including this node.
+    pub(super) fn serving_nodes(&self) -> impl Iterator<Item = &SentinelNode> {
+        let serves = self.availability == Availability::Ready;
         serves.then_some(&self.me).into_iter().chain(&self.others)
     }
 }
@@ -132,22 +114,6 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_node_names_itself_while_it_is_the_best_choice() {
-        for (availability, others, master) in [
-            (Availability::Ready, &[1, 3][..], "10.0.0.2:6379"),
-            (Availability::NotReady, &[1, 3], "10.0.0.3:6379"),
-            (Availability::NotReady, &[1], "10.0.0.1:6379"),
-            (Availability::NotReady, &[], "10.0.0.2:6379"),
-            (Availability::Stopping, &[1, 3], "10.0.0.3:6379"),
-            (Availability::Stopping, &[], ""),
-            (Availability::Refusing, &[1], ""),
-        ] {
-            let named = text(view(availability, others).master(PLAIN));
-            assert_eq!(named, master, "{availability:?} with {others:?}");
-        }
-    }
-
-    #[test]
     fn a_client_gets_addresses_of_the_kind_that_it_uses() {
         let view = view(Availability::Ready, &[3]);
         for (entrance, master, sentinels) in [
@@ -156,7 +122,7 @@ pub(super) mod tests {
             (ListenerKind::SENTINEL, "10.0.0.2:6379", "10.0.0.3:26379"),
             (ListenerKind::SENTINEL_TLS, "10.0.0.2:6380", "10.0.0.3:26380"),
         ] {
-            assert_eq!(text(view.master(entrance)), master);
+            assert_eq!(text(view.me.as_master(entrance.tls)), master);
             assert_eq!(text(view.sentinels(entrance)), sentinels);
         }
     }
@@ -165,8 +131,8 @@ pub(super) mod tests {
     fn a_node_of_an_older_release_can_be_the_master_but_not_a_sentinel() {
         let mut view = view(Availability::Stopping, &[1, 3]);
         view.others[1].ports = None;
-        assert_eq!(text(view.master(PLAIN)), "10.0.0.3:6379");
-        assert_eq!(text(view.master(ListenerKind::tls(Port::Client))), "10.0.0.1:6380");
+        assert_eq!(text(view.others[1].as_master(false)), "10.0.0.3:6379");
+        assert_eq!(view.others[1].as_master(true), None);
         assert_eq!(text(view.sentinels(PLAIN)), "10.0.0.1:6379");
     }
 }

@@ -31,6 +31,7 @@ mod channels;
 mod clients;
 mod embedded;
 mod exporter;
+mod missing;
 mod modes;
 mod newer;
 mod notifications;

@@ -8,7 +8,9 @@ use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
-use crate::peer::wire::registry::{EntryVersion, RegistryAnswer, RegistryEntry, Subject};
+use crate::peer::wire::registry::{
+    EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
+};
 use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
 use crate::peer::wire::usage::{
@@ -50,6 +52,19 @@ fn registry_entries() -> Vec<RegistryEntry> {
         entry(Subject::Setting("s".to_owned()), Some("on".into())),
         entry(Subject::Library("l".to_owned()), None),
     ]
+}
+
+fn requests_about_masters() -> Vec<Request<'static>> {
+    let node = crate::types::NodeId;
+    let version = EntryVersion { clock: 430, origin: node(431) };
+    let entry = |subject, value| RegistryEntry { subject, version, value };
+    let master =
+        MasterAssignment { node: node(432), displaced: Some((node(433), Generation(434))) };
+    let entries = vec![
+        entry(Subject::Master(435), master.encode()),
+        entry(Subject::SlotMaps, Some("8 bytes.".into())),
+    ];
+    vec![Request::Registry { entries, digest: 436 }, Request::Mapped(slots(95))]
 }
 
 fn requests_of_clients() -> Vec<Request<'static>> {
@@ -188,7 +203,9 @@ fn requests_keep_their_bytes() {
     let mut golden = Golden::open("requests");
     let mut names = SampleNames::new("Request");
     let mut all = Vec::new();
-    for request in [requests_of_clients(), requests_of_the_cluster()].concat() {
+    for request in
+        [requests_of_clients(), requests_of_the_cluster(), requests_about_masters()].concat()
+    {
         let pinned = golden.check(&names.next(&request), &request.encode());
         assert_eq!(Request::decode(pinned.clone().leak()).as_ref(), Some(&request));
         all.push(pinned);
