@@ -1,8 +1,9 @@
-//! Tests of a cluster in its environment: Prometheus, a browser, and faults under load.
+//! Tests of a cluster in its environment: Prometheus, a browser, client libraries, and faults.
 //!
 //! Those that take minutes or need root are ignored by default; `.ci/release` runs them.
 
 mod faults;
+mod libraries;
 mod prometheus;
 mod seen;
 #[path = "../support/mod.rs"]
