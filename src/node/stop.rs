@@ -80,6 +80,7 @@ impl NodeState {
                 "slots could not be handed over: they have no primary until one of their nodes returns"
             );
         }
+        self.close_standalone_clients().await;
         let deadline = deadline + self.redirect_cluster_clients().await;
         self.close_clients().await;
         let saved = self.save_final_snapshot(awaited + stranded, deadline).await;
@@ -136,6 +137,7 @@ impl NodeState {
         if held > 0 {
             tracing::warn!(slots = held, "slots were not handed over in time");
         }
+        self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
         self.members.leave().await;
         self.close_clients().await;
@@ -258,14 +260,20 @@ impl NodeState {
     }
 
     /// Waits up to `MOVING_GRACE` for the clients that got a `MOVING` notification to disconnect,
-    /// then closes the others once they have their replies.
-    async fn close_clients(&self) {
+    /// then closes the others on the client port. They are not served during the redirects, because
+    /// Redisson can lose a blocking command when it leaves a master that still answers.
+    async fn close_standalone_clients(&self) {
         let deadline = self.clock.now() + MOVING_GRACE;
         self.wait_until(deadline, |inner| {
             let moving = inner.server.clients().still_moving();
             (moving == 0, moving)
         })
         .await;
+        self.server.clients().close_on(Port::Client);
+    }
+
+    /// Closes all clients once they have their replies.
+    async fn close_clients(&self) {
         self.server.clients().close_all();
         // Let running transactions finish, including scripts that run here for other nodes'
         // clients.

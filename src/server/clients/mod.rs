@@ -251,6 +251,11 @@ impl Clients {
         self.connected().by_id.values().filter(|client| client.entrance.port == port).count()
     }
 
+    /// Closes the clients of a port once they have their replies.
+    pub(crate) fn close_on(&self, port: Port) {
+        self.all().iter().filter(|it| it.entrance.port == port).for_each(|it| it.close());
+    }
+
     /// Returns the number of clients of a port that have sent a request within `span` before `now`.
     pub(crate) fn count_active(&self, port: Port, now: Instant, span: Duration) -> usize {
         let is_active = |it: &&Arc<Client>| it.entrance.port == port && it.is_active(now, span);
