@@ -19,6 +19,7 @@ pub struct Mailbox {
     client: u64,
     limit: usize,
     resp3: AtomicBool,
+    skips_remote_events: AtomicBool,
     is_closed: AtomicBool,
     must_disconnect: AtomicBool,
     queue: Mutex<MessageQueue>,
@@ -52,6 +53,7 @@ impl Mailbox {
             client,
             limit,
             resp3,
+            skips_remote_events: AtomicBool::new(false),
             is_closed,
             must_disconnect: AtomicBool::new(false),
             queue: Mutex::default(),
@@ -72,6 +74,15 @@ impl Mailbox {
     /// Sets the protocol in which later messages are encoded.
     pub fn set_proto(&self, proto: Proto) {
         self.resp3.store(proto == Proto::Resp3, Ordering::Relaxed);
+    }
+
+    /// Sets whether the client declines the keyspace notifications of other nodes.
+    pub(crate) fn skip_remote_events(&self, skips: bool) {
+        self.skips_remote_events.store(skips, Ordering::Relaxed);
+    }
+
+    pub(super) fn skips_remote_events(&self) -> bool {
+        self.skips_remote_events.load(Ordering::Relaxed)
     }
 
     /// Records that the client's connection takes no more messages.

@@ -63,6 +63,8 @@ pub(crate) enum Feature {
     LedgerAfterParts,
     /// Reads at replicas, under leases.
     ReadLeases,
+    /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
+    ClientDirections,
 }
 
 impl Feature {
@@ -87,6 +89,7 @@ impl Feature {
             | Self::ContinuousEvents
             | Self::ClientRequests
             | Self::AbsenceWatches
+            | Self::ClientDirections
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts

@@ -152,7 +152,7 @@ impl EventReader {
                 if !is_whole {
                     count_gap(self, node, source.next(), next, &mut reading.warnings);
                 }
-                let has_gap = self.deliver(events.0, &mut reading.flush_due).await;
+                let has_gap = self.deliver(node, events.0, &mut reading.flush_due).await;
                 let last = parts(events.0).last().map(Marker::decode);
                 let has_ended = last.map_or_else(|| source.has_ended(), |last| last == Marker::End);
                 source.handle_answer(next, has_ended, now);
@@ -167,7 +167,7 @@ impl EventReader {
     }
 
     /// Delivers encoded events to this node's clients. Returns whether they include a gap.
-    async fn deliver(&self, encoded: &[u8], flush_due: &mut Option<Instant>) -> bool {
+    async fn deliver(&self, from: NodeId, encoded: &[u8], flush_due: &mut Option<Instant>) -> bool {
         let channels = &self.observers.channels;
         let mut has_gap = false;
         for (number, entry) in parts(encoded).enumerate() {
@@ -175,7 +175,7 @@ impl EventReader {
             if let [kind, db, name @ ..] = entry
                 && let Some(event) = Event::numbered(*kind)
             {
-                channels.tell_event(event, *db, name, writer);
+                channels.tell_event_from(from == self.context.options.me, event, *db, name, writer);
                 if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
                     tokio::task::yield_now().await;
                 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::cluster::observers::event_handover::FinalExpiries;
 use crate::cluster::tests::{FixedMembers, clock, node_with, table_of};
 use crate::cluster::{ClusterHandle, CommandCall, CommandOrder, PeerService, ReadScope};
 use crate::command::table::parse::resolve;
@@ -194,7 +195,12 @@ async fn a_handover_waits_for_the_end_of_the_lease() {
     let primary = &scenario.nodes[PRIMARY].shared;
     primary.publish(members(0, Phase::Paused));
     let slots = SlotSet::from_iter([scenario.slot]);
-    let hand_over = || primary.ownership.hand_over(&primary.view(), NodeId(1), &slots).len();
+    let hand_over = || {
+        primary
+            .ownership
+            .hand_over(&primary.view(), NodeId(1), &slots, &mut FinalExpiries::default())
+            .len()
+    };
     assert_eq!(hand_over(), 0);
     assert!(!scenario.comes_to_replica(REPLICA).await);
     assert_eq!(hand_over(), 1);

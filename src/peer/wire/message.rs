@@ -320,6 +320,9 @@ pub enum Request<'a> {
         /// The channel name.
         channel: Raw<'a>,
     },
+    /// Reports that a cluster client was shown the receiver as the master of these slots. From
+    /// cluster level 3.
+    Mapped(SlotSet),
 }
 
 /// The request for the receipts of a bundle.

@@ -61,6 +61,7 @@ use crate::runtime::wake::when_woken;
 use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
+use crate::server::commands::node as node_commands;
 use crate::server::commands::tracking::find_target;
 use crate::server::connection::barrier::Barrier;
 use crate::server::connection::close_reason::CloseReason;
@@ -388,6 +389,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
         }
         self.io.consume_input(consumed);
+        if self.io.input.is_empty() {
+            self.redirects.end_pipeline();
+        }
         if self.await_replies().await.is_err() {
             return NextStep::End(CloseReason::Output);
         }
@@ -603,12 +607,18 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
-    /// available, or names a client of another node as the recipient of invalidations.
+    /// available, or names other nodes or their clients, which must be checked.
     fn prerequisite(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
         if request.row?.id == Id::ClientTracking && self.port == Port::Client {
             let args: Args<'_> = request.args(&self.io.input).collect();
             self.admit(request, &args).ok()?;
             return find_target(&args, self.server, self.backend, &self.client);
+        }
+        if let Some(row) = request.row
+            && row.runs == Runs::Node
+            && self.session.authenticated
+        {
+            return node_commands::preparation(row, &self.client, self.backend);
         }
         request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
         self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
@@ -655,6 +665,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
     }
 
+    /// Adds a refused request to the ACL log, if the user's rights were the reason.
+    fn log_denial(&self, refused: &Rejection, args: &[&[u8]]) {
+        if let Some(denial) = self.session.denial(refused, args) {
+            self.server.log_denial(denial, &self.client);
+        }
+    }
+
     /// Returns whether the connection continues or closes after a request that was not admitted.
     fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
         let closes = matches!(refused, Rejection::Minority(_))
@@ -689,7 +706,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             return (None, AfterCommand::Close);
         }
         let mut after = AfterCommand::Continue;
-        let admitted = self.admit(request, &args);
+        let mut admitted = self.admit(request, &args);
+        // A client that has turned its replies off would not learn that the request did not run.
+        if let (Port::Cluster, true, Ok(row)) = (self.port, wanted, &admitted) {
+            admitted = self.redirects.admit(row, &args, self.backend, self.client.is_tls());
+        }
         match admitted {
             Ok(row) if self.session.try_queue(row, &args, &mut self.replies.ready) => {
                 self.counts.count(row, Route::Local);
@@ -707,7 +728,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     readings: &mut self.readings,
                     key_position: self.requests.key_position(at),
                     bundles: &self.bundles,
-                    redirects: &mut self.redirects,
                     is_alone: request.range == (0..self.io.input.len()),
                     blocked: &mut self.blocked,
                 };
@@ -723,9 +743,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
-                if let Some(denial) = self.session.denial(refused, &args) {
-                    self.server.log_denial(denial, &self.client);
-                }
+                self.log_denial(refused, &args);
                 self.session.refuse(refused, &mut self.replies.ready);
                 after = self.after_rejection(refused);
             }
