@@ -23,7 +23,7 @@ pub mod member;
 pub mod node;
 pub mod notices;
 pub mod receipt;
-mod record;
+pub mod record;
 pub mod slot;
 pub mod text;
 pub mod text_file;
