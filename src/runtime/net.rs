@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::quic_socket::{OsQuicSocket, udp_socket};
+use crate::runtime::quic_socket::{OsQuicSocket, udp_socket};
 
 /// The network that a node uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

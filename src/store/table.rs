@@ -53,8 +53,8 @@ impl KeyReader<'_> {
 /// The handles of a range of key hashes.
 pub(super) struct Part {
     start: u64,
-    /// The C library holds the table, as the budget assumes. An allocator with size classes would add
-    /// a fifth, and could not reuse the memory of outgrown tables for larger ones.
+    /// The C library holds the table, as the budget assumes. An allocator with size classes adds
+    /// a fifth, and cannot reuse the memory of outgrown tables for larger ones.
     handles: HashTable<Handle, System>,
 }
 

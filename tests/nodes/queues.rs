@@ -28,12 +28,12 @@ fn contend(cluster: &Cluster, round: impl Fn(&mut Client, usize) + Sync) {
 }
 
 fn items(reply: Reply) -> Vec<Reply> {
-    let Reply::Array(Some(items)) = reply else { panic!("{reply:?} is no array") };
-    items
+    let items = if let Reply::Array(Some(items)) = reply { Ok(items) } else { Err(reply) };
+    items.expect("an array")
 }
 
 fn messages(listener: &mut Client, count: usize) -> Vec<Reply> {
-    (0..count).map(|_| items(listener.receive().unwrap()).remove(2)).collect()
+    (0..count).map(|_| items(listener.receive().expect("a message")).remove(2)).collect()
 }
 
 #[test]
@@ -155,4 +155,21 @@ fn the_first_round_locks_the_undeclared_keys_that_a_script_keeps_using() {
         assert_eq!(reply, Reply::Int(count));
     }
     assert!(cluster.nodes[0].metric("chickadee_transaction_reruns_total", "") <= 2.0);
+}
+
+#[test]
+fn a_pipelined_transaction_returns_a_large_reply() {
+    let cluster = Cluster::started(2, &[]);
+    let mut client = cluster.client(0);
+    let item = "i".repeat(4_096);
+    for length in 1..=400 {
+        assert_eq!(client.run(&["RPUSH", "list", &item]), Reply::Int(length));
+    }
+    client
+        .send_raw("MULTI\r\nLRANGE list 0 -1\r\nINCR n\r\nEXEC\r\n".repeat(8).as_bytes())
+        .unwrap();
+    for _ in 0..8 {
+        let [.., executed] = [(); 4].map(|()| client.receive().unwrap());
+        assert_eq!(items(items(executed).remove(0)).len(), 400);
+    }
 }

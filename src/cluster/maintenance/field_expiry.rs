@@ -70,7 +70,9 @@ impl Maintenance {
                     return;
                 }
             }
-            let Some(key) = self.observers.ends.pop_due(now) else { return };
+            // A field lives through the millisecond of its expiry.
+            let past = WallMillis(now.0.saturating_sub(1));
+            let Some(key) = self.observers.ends.pop_due(past) else { return };
             let mut cursor = 0;
             let mut next = None;
             let mut count = 0_usize;

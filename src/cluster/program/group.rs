@@ -80,7 +80,7 @@ impl Programs {
                 speculates: true,
                 history,
                 proto: program.proto,
-                reply_limit: program.reply_limit.min(BRIEF_MEMORY),
+                reply_limit: program.reply_limit,
             };
             let touched = draft.key_count();
             let run = program.with_step(|whole| self.run_member(whole, draft, options));

@@ -64,6 +64,8 @@ struct GroupCommitter<'c> {
     /// The other slots of the last group. Their locks are shared, so that the groups of other nodes
     /// do not wait for a key that nobody changes.
     read_only: BTreeSet<Slot>,
+    /// The number of programs in the last commit.
+    committing: usize,
 }
 
 fn add_keys(wanted: &mut WantedKeys, keys: &WantedKeys) {
@@ -161,6 +163,7 @@ impl Transactor {
             wanted: WantedKeys::new(),
             written: SlotSet::new(),
             read_only: BTreeSet::new(),
+            committing: 0,
         });
         let mut timeout = Some(self.group_timeout());
         loop {
@@ -273,6 +276,7 @@ impl<'c> GroupCommitter<'c> {
             .into_keys()
             .filter(|slot| !self.written.contains(*slot))
             .collect();
+        self.committing = replies.len();
         attempt.commit(writes, BTreeMap::new(), now, None, &messages).await?;
         Ok(replies)
     }
@@ -327,7 +331,8 @@ impl<'c> GroupCommitter<'c> {
                 replies
             }
             Err(Interruption::Unknown(why)) => {
-                let replies = errors_for(&self.programs(), &errors::outcome_unknown(why));
+                let replies =
+                    errors_for(&self.programs()[..self.committing], &errors::outcome_unknown(why));
                 metrics.transactions.unknown.increment(replies.len() as u64);
                 metrics.cluster.outcome_unknown.increment(replies.len() as u64);
                 replies

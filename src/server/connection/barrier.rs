@@ -73,6 +73,18 @@ impl Barrier {
         }
     }
 
+    /// Makes later requests wait for an `EXEC` that loads or removes scripts. In a backlog
+    /// they would look up their scripts too early.
+    #[inline]
+    pub(super) fn record_queued(&mut self, row: &CommandSpec, session: &Session) {
+        let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
+        if row.id == Id::Exec && queued.any(|(row, _)| row.runs == Runs::Nodes && !is_message(row))
+        {
+            self.has_wide = true;
+            self.since_program = None;
+        }
+    }
+
     pub(super) const fn has_leased_write(&self) -> bool {
         self.has_leased_write
     }
@@ -112,7 +124,8 @@ impl Barrier {
     pub(super) fn may_join_backlog(&self, row: &CommandSpec, session: &Session) -> bool {
         let Some(commands) = self.since_program else { return false };
         // These states of the connection depend on the replies in flight.
-        let is_unsettled = session.former_db.is_some()
+        let is_unsettled = self.has_leased_write
+            || session.former_db.is_some()
             || session.is_subscribed
             || session.tracking.as_ref().is_some_and(|it| it.options.has_noloop);
         // `EXEC` runs commands about the connection or the node at once.

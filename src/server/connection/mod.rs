@@ -717,6 +717,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 self.readings.end_lap(self.server);
             }
             Ok(row) => {
+                self.barrier.record_queued(row, &self.session);
                 let mut parts = RequestContext {
                     server: self.server,
                     backend: self.backend,
@@ -748,9 +749,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 after = self.after_rejection(refused);
             }
         }
-        if let (Some(tracking), None) = (&mut self.session.tracking, &self.session.queue) {
-            tracking.end_exception(admitted.as_ref().ok().copied());
-        }
+        self.session.end_request(admitted.as_ref().ok().copied());
         self.count_failure(request, from, admitted.is_err());
         // Subscription confirmations count as messages, so `CLIENT REPLY` does not suppress them.
         let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));

@@ -129,6 +129,14 @@ impl Session {
         }
     }
 
+    /// Ends the effect of `CLIENT CACHING` after a request, unless a `MULTI` is open.
+    #[inline]
+    pub(super) fn end_request(&mut self, row: Option<&'static CommandSpec>) {
+        if let (Some(tracking), None) = (&mut self.tracking, &self.queue) {
+            tracking.end_exception(row);
+        }
+    }
+
     /// Returns whether only pub/sub commands are allowed. In RESP2, a subscribed client cannot
     /// distinguish replies from messages.
     pub(super) fn is_pubsub_only(&self) -> bool {

@@ -71,7 +71,7 @@ impl Router {
         }
     }
 
-    /// Sends the datagrams at the start of `buffer`. Returns `false` if the socket's buffer is full.
+    /// Sends the datagrams at the start of `buffer`. Returns `false` if the socket is full.
     pub(super) fn send(&self, transmit: &Transmit, buffer: &[u8]) -> bool {
         let result = self.socket.try_send(&udp::Transmit {
             destination: transmit.destination,
