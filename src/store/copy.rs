@@ -60,12 +60,22 @@ pub struct SlotCopy {
     /// the current term.
     has_promised: bool,
     is_doubtful: bool,
-    /// Whether the copy serves no reads under a lease until the primary has compared it.
-    is_suspended: bool,
+    leased_reads: LeasedReads,
     as_of: u64,
     writes: u32,
     /// Whether `writes` came from the primary of the current term.
     is_counted: bool,
+}
+
+/// Whether a copy may serve reads under a lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LeasedReads {
+    #[default]
+    Allowed,
+    /// The copy may lack data.
+    Suspended,
+    /// It may lack data, and a comparison has begun since the last loss.
+    InComparison,
 }
 
 /// Initial states for tests.
@@ -88,7 +98,7 @@ impl SlotCopy {
             claimed: Moment(0),
             has_promised: false,
             is_doubtful: false,
-            is_suspended: false,
+            leased_reads: LeasedReads::Allowed,
             as_of: 0,
             writes: 0,
             is_counted: false,
@@ -137,7 +147,7 @@ impl SlotCopy {
 
     /// Returns whether the copy needs a repair before it serves reads under a lease.
     pub(crate) const fn is_suspended(&self) -> bool {
-        self.is_suspended
+        !matches!(self.leased_reads, LeasedReads::Allowed)
     }
 
     /// Returns whether the copy was in sync until the others continued without it.
@@ -228,7 +238,7 @@ impl SlotCopy {
         if !self.is_in_sync() {
             self.state = CopyState::InSync;
             self.is_doubtful = false;
-            self.is_suspended = false;
+            self.leased_reads = LeasedReads::Allowed;
         }
     }
 
@@ -237,13 +247,23 @@ impl SlotCopy {
     pub const fn confirm(&mut self) -> bool {
         let was_doubtful = self.is_doubtful();
         self.is_doubtful = false;
-        self.is_suspended = false;
+        if matches!(self.leased_reads, LeasedReads::InComparison) {
+            self.leased_reads = LeasedReads::Allowed;
+        }
         was_doubtful
     }
 
     /// Records that the copy may lack data although it is in sync. The state does not change.
     pub(crate) const fn suspend_reads(&mut self) {
-        self.is_suspended = true;
+        self.leased_reads = LeasedReads::Suspended;
+    }
+
+    /// Records that the primary has asked for the digest. [`Self::confirm`] covers only what the
+    /// copy has lost until now.
+    pub(crate) const fn begin_comparison(&mut self) {
+        if self.is_suspended() {
+            self.leased_reads = LeasedReads::InComparison;
+        }
     }
 
     /// *Out of sync* → *primary*: the slot starts empty while members that may have its data are
@@ -268,7 +288,7 @@ impl SlotCopy {
         if may_take {
             self.state = CopyState::Primary;
             self.is_doubtful = false;
-            self.is_suspended = false;
+            self.leased_reads = LeasedReads::Allowed;
             let newest = Term { counter: newest, node: 0 };
             self.set_term(self.highest_term().max(newest).next(me.tag()));
             self.set_successor(Some(me));

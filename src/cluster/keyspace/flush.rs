@@ -158,7 +158,12 @@ impl KeyspaceCommands {
             }
             let is_empty = header.is_flushed(db) && !header.is_guarded();
             if is_whole && is_empty && self.roles.are_replicas_in_sync(&view, slot) {
-                flushed.insert(slot);
+                // The floor of an earlier flush may still be on its way to a replica that reads.
+                if let Some(held) = self.replication.held_write(slot) {
+                    waiting.push((slot, held));
+                } else {
+                    flushed.insert(slot);
+                }
                 continue;
             }
             let term = header.copy.term();

@@ -196,7 +196,16 @@ impl Primary {
     ) -> ExecutionResult {
         self.usage.observe_operation(shard, operation, reply.len());
         let Some(items) = items else {
-            return self.end_without_writes(shard, operation, reply, to_drive);
+            // The write may have changed nothing only because of one that a replica still lacks.
+            return match self.end_without_writes(shard, operation, reply, to_drive) {
+                ExecutionResult::Done => self
+                    .replication
+                    .held_write(operation.run.slot)
+                    .map_or(ExecutionResult::Done, |it| {
+                        ExecutionResult::Waiting(it.with_lease(true))
+                    }),
+                waiting => waiting,
+            };
         };
         let slot = operation.run.slot;
         debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");

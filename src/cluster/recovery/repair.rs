@@ -495,8 +495,9 @@ fn arrived_clock(clock: &SharedClock) -> u64 {
 /// Returns the digests and terms of those of `slots` that are in sync here.
 pub(in crate::cluster) fn digests(store: &Store, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
     let digest = |slot| {
-        let shard = store.lock(slot);
-        let header = shard.header(slot);
+        let mut shard = store.lock(slot);
+        let header = shard.header_mut(slot);
+        header.copy.begin_comparison();
         header.copy.is_in_sync().then(|| (slot, header.digest(), header.copy.term()))
     };
     slots.iter().filter_map(digest).collect()

@@ -244,3 +244,28 @@ async fn the_primary_counts_the_reads_of_its_replica() {
     assert_eq!(uses(), 2);
     assert!(frequency() > before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_changes_nothing_waits_for_the_write_before_it() {
+    let scenario = Scenario::leased().await;
+    scenario.replicates.send_replace(false);
+    let _write = scenario.run(PRIMARY, "set _ new");
+    let mut second = scenario.run(PRIMARY, "setnx _ other");
+    assert_eq!(within(STEP, &mut second).await, None);
+    scenario.replicates.send_replace(true);
+    assert_eq!(within(STEP, second).await.unwrap(), ":0\r\n");
+}
+
+#[test]
+fn a_repair_does_not_cover_a_loss_after_its_comparison() {
+    let mut copy = SlotCopy::IN_SYNC;
+    copy.suspend_reads();
+    for loses_more in [true, false] {
+        copy.begin_comparison();
+        if loses_more {
+            copy.suspend_reads();
+        }
+        copy.confirm();
+        assert_eq!(copy.is_suspended(), loses_more);
+    }
+}
