@@ -21,6 +21,8 @@ use harness::table::Table;
 use support::resp::Client;
 
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/perf/instructions.txt");
+/// Read leases are off, because the share of reads that they cover depends on timing.
+const SETTINGS: [&str; 3] = ["node.threads=1", "memory.limit=1GiB", "client.reads=primary"];
 const ROUNDS: usize = 3;
 const PIPELINES_PER_ROUND: u32 = 1_000;
 /// The numbers of nodes, each with the growth that it tolerates. Two nodes vary more, because their
@@ -93,8 +95,7 @@ fn compare(options: &Options) -> Result<(), String> {
     let mut lines = Vec::new();
     let mut grown = Vec::new();
     for (nodes, tolerance) in CLUSTERS {
-        let sides =
-            [Deployment::chickadee(&launcher, nodes, &["node.threads=1", "memory.limit=1GiB"])];
+        let sides = [Deployment::chickadee(&launcher, nodes, &SETTINGS)];
         fill(&sides, SET);
         control(&sides[0], &["instrumentation", "on"]);
         for (template, pipeline) in [(SET, 1), (SET, 16), (GET, 1), (GET, 16)] {

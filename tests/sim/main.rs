@@ -79,17 +79,18 @@ const BROKEN_RULE_SEEDS: u64 = 50;
 /// The seeds that are tried first for a disabled rule, where seed 0 does not notice it. An outdated
 /// entry costs only time. `a_broken_rule_is_found` prints the current seeds.
 const LAST_KNOWN_SEEDS: &[(Rule, u64)] = &[
-    (Rule::DirtyBits, 7),
+    (Rule::DirtyBits, 4),
     (Rule::FailoverPings, 7),
     (Rule::Fence, 1),
-    (Rule::FormerReplicaKeeps, 1),
+    (Rule::FormerReplicaKeeps, 5),
     (Rule::HeldReads, 5),
-    (Rule::InvalidateAfterGap, 1),
+    (Rule::InvalidateAfterGap, 9),
     (Rule::PartsFollowChanges, 7),
     (Rule::PrimaryRole, 2),
+    (Rule::Receipts, 5),
     (Rule::RedirectBlocked, 1),
-    (Rule::RepeatOnlyHarmless, 7),
-    (Rule::StaleCommands, 5),
+    (Rule::RepeatOnlyHarmless, 4),
+    (Rule::StaleCommands, 7),
     (Rule::UnknownIsReported, 4),
     (Rule::WakeBlocked, 1),
 ];
