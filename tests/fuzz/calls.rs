@@ -138,7 +138,7 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
         former: BTreeSet::new(),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
-reads: ReadPolicy::Nearest,
+        reads: ReadPolicy::Nearest,
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),
