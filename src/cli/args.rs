@@ -26,7 +26,7 @@ macro_rules! examples {
 }
 
 /// The verbs by topic, as the help lists them.
-const GROUPS: &[(&str, &[&str])] = &[
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
     ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
     ("See what fills it", &["usage", "hotkeys"]),

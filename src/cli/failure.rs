@@ -3,6 +3,16 @@
 /// The exit code for wrong arguments or settings.
 pub(super) const USAGE: u8 = 2;
 
+/// The meaning of each exit code of [`Failure::code`].
+pub(super) const EXIT_CODES: &[(&str, &str)] = &[
+    ("0", "Done."),
+    ("1", "The operation failed, or the inspected node is unhealthy."),
+    ("2", "Wrong arguments or settings."),
+    ("3", "No node answers at the address."),
+    ("4", "The operation timed out."),
+    ("128+N", "Signal N ended the verb early. For serve and import, that is the second signal."),
+];
+
 /// The reason why a verb ended early or failed.
 #[derive(Debug)]
 pub(super) enum Failure {

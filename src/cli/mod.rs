@@ -42,6 +42,8 @@ mod lenient;
 mod logging;
 mod output;
 mod pages;
+#[cfg(test)]
+mod reference;
 mod reload;
 mod renamed;
 mod report;

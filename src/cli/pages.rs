@@ -11,21 +11,12 @@ use clap_mangen::Man;
 use roff::{Roff, bold, roman};
 
 use crate::cli::args::Args;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{EXIT_CODES, Failure};
 use crate::cli::output;
 use crate::config::describe::{ManPage, NO_DATE};
 
 /// The name of the program.
 const PROGRAM: &str = "chickadee";
-
-/// The meaning of each exit code of [`Failure::code`].
-const EXIT_STATUS: &[(&str, &str)] = &[
-    ("0", "Done."),
-    ("1", "The operation failed, or the inspected node is unhealthy."),
-    ("2", "Wrong arguments or settings."),
-    ("3", "No node answers at the address."),
-    ("4", "The operation timed out."),
-];
 
 /// Runs `completions`.
 pub(super) fn completions(shell: Shell) -> Result<(), Failure> {
@@ -75,7 +66,7 @@ fn write_page(folder: &Path, verb: &Command, end: &Roff) -> io::Result<()> {
 fn endings() -> Roff {
     let mut page = Roff::new();
     page.control("SH", ["EXIT STATUS"]);
-    for (code, meaning) in EXIT_STATUS {
+    for (code, meaning) in EXIT_CODES {
         page.control("TP", []).text([bold(*code)]).text([roman(*meaning)]);
     }
     page.extend([see_also(&["chickadee-serve(1)", "chickadee.toml(5)"])]);

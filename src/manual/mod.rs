@@ -4,56 +4,21 @@
 //! |---|---|
 //! | write an application | [`clients`], [`commands`], [`guarantees`] |
 //! | run a cluster | [`operations`], [`migrating`], [`upgrading`], [`monitoring`], [`security`], [`performance`] |
-//! | look up a name | [`settings`], [`metrics`], [`glossary`] |
-//! | change the code | [`architecture`], [`protocol`], [`transactions`], [`decisions`], [`testing`] |
+//! | look up a name | [`verbs`], [`settings`], [`metrics`], [`glossary`] |
+//! | change the code | [`architecture`], [`membership`], [`protocol`], [`routing`], [`transactions`], [`decisions`], [`testing`] |
 
-#[doc = include_str!("clients.md")]
-pub mod clients {}
+/// Declares a module for each page.
+macro_rules! pages {
+    ($($page:ident)*) => {$(
+        #[doc = include_str!(concat!(stringify!($page), ".md"))]
+        #[doc = include_str!("links.html")]
+        pub mod $page {}
+    )*};
+}
 
-#[doc = include_str!("commands.md")]
-pub mod commands {}
-
-#[doc = include_str!("guarantees.md")]
-pub mod guarantees {}
-
-#[doc = include_str!("operations.md")]
-pub mod operations {}
-
-#[doc = include_str!("migrating.md")]
-pub mod migrating {}
-
-#[doc = include_str!("upgrading.md")]
-pub mod upgrading {}
-
-#[doc = include_str!("monitoring.md")]
-pub mod monitoring {}
-
-#[doc = include_str!("security.md")]
-pub mod security {}
-
-#[doc = include_str!("performance.md")]
-pub mod performance {}
-
-#[doc = include_str!("settings.md")]
-pub mod settings {}
-
-#[doc = include_str!("metrics.md")]
-pub mod metrics {}
-
-#[doc = include_str!("glossary.md")]
-pub mod glossary {}
-
-#[doc = include_str!("architecture.md")]
-pub mod architecture {}
-
-#[doc = include_str!("protocol.md")]
-pub mod protocol {}
-
-#[doc = include_str!("transactions.md")]
-pub mod transactions {}
-
-#[doc = include_str!("decisions.md")]
-pub mod decisions {}
-
-#[doc = include_str!("testing.md")]
-pub mod testing {}
+pages! {
+    clients commands guarantees
+    operations migrating upgrading monitoring security performance
+    verbs settings metrics glossary
+    architecture membership protocol routing transactions decisions testing
+}
