@@ -24,30 +24,31 @@ use harness::load::{GET, KEYS, Load, Request, SET, fill, require_generator};
 use harness::options::{self, Options};
 use harness::pipelines::{Pipelines, Routes};
 use harness::table::Table;
-use harness::{alternate, peers};
+use harness::{alternate, chart, peers};
 use support::Node;
 
 fn compare_with_peers(options: &Options) -> Result<(), String> {
-    let sides = Deployment::side_by_side(&options.program, &peers::find()?, 2);
+    let sides = Deployment::with_baseline(options, &peers::find()?, 2);
     fill(&sides, SET);
     let comparison = Comparison::begin("two copies", &sides, options);
-    for template in [SET, GET] {
-        for load in Load::ALL {
-            comparison.measure(template, load);
-        }
-    }
-    Ok(())
+    let panels =
+        [SET, GET].map(|template| Load::ALL.map(|load| comparison.measure(template, load)));
+    let Some(path) = &options.chart else { return Ok(()) };
+    let names: Vec<&str> = sides.iter().map(|side| side.name.as_str()).collect();
+    let title = "CPU time of a command with two copies, in µs (less is better)";
+    std::fs::write(path, chart::draw(title, &names, panels.as_flattened()))
+        .map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn compare_with_waiting_peers(options: &Options) -> Result<(), String> {
-    let sides = Deployment::side_by_side(&options.program, &peers::find()?, 2);
+    let sides = Deployment::with_baseline(options, &peers::find()?, 2);
     fill(&sides, SET);
     let comparison = Comparison::begin("others with `WAIT 1`", &sides, options);
     for load in [Load::UNPIPELINED, Load::PIPELINED] {
         comparison.measure_with(SET, load, |side, load| {
             let routes = &Routes::single(&sides[side]);
-            let pipelines =
-                Pipelines { routes, request: &Request::new(SET), keys: KEYS, waits: side > 0 };
+            let waits = sides[side].nodes().is_empty();
+            let pipelines = Pipelines { routes, request: &Request::new(SET), keys: KEYS, waits };
             load.cost_of(&sides[side], || pipelines.send(load))
         });
     }
@@ -55,7 +56,7 @@ fn compare_with_waiting_peers(options: &Options) -> Result<(), String> {
 }
 
 fn compare_large_values(options: &Options) -> Result<(), String> {
-    let sides = Deployment::side_by_side(&options.program, &peers::find()?, 2);
+    let sides = Deployment::with_baseline(options, &peers::find()?, 2);
     let comparison = Comparison::begin("values of 10 KB", &sides, options);
     let set = format!("SET key:# {}", "v".repeat(10_000));
     compare_pipelines(&comparison, &sides, Routes::single, &set, 10_000, 16_000);
@@ -65,6 +66,7 @@ fn compare_large_values(options: &Options) -> Result<(), String> {
 fn compare_clusters(options: &Options) -> Result<(), String> {
     let mut sides = vec![Deployment::chickadee(&options.program, 3, &[])];
     sides.extend(peers::find()?.iter().map(Deployment::peer_cluster));
+    sides.extend(Deployment::baseline(options, 3));
     let comparison = Comparison::begin("cluster clients", &sides, options);
     compare_pipelines(&comparison, &sides, Routes::by_slot, SET, KEYS, Load::PIPELINED.commands);
     Ok(())

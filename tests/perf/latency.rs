@@ -24,7 +24,7 @@ use harness::deployment::Deployment;
 use harness::load::{GET, KEYS, Request, SET, fill, value};
 use harness::options::{self, Options};
 use harness::table::Table;
-use harness::{alternate, median, peers};
+use harness::{WARM_UP, alternate, median, peers};
 use support::{WAIT_TIMEOUT, now};
 
 const DEFAULT_RATE: u32 = 5_000;
@@ -184,8 +184,11 @@ fn run_round(servers: &Deployment, commands: &[Command]) -> Samples {
 /// Prints the median of each percentile over the rounds, for each side.
 fn compare(title: &str, sides: &[Deployment], rate: u32, options: &Options) {
     let commands = schedule(rate, if options.is_short { 1 } else { 3 });
-    let results =
-        alternate(sides, options.rounds(), |side| run_round(side, &commands).percentiles());
+    let warm_up = &commands[..commands.partition_point(|command| command.due < WARM_UP)];
+    let results = alternate(sides, options.rounds(), |side| {
+        run_round(side, warm_up);
+        run_round(side, &commands).percentiles()
+    });
     let title = format!("{title}, {rate} commands a second, µs");
     let table = Table::begin(&[[title.as_str()].as_slice(), COLUMNS.as_slice()].concat());
     for (side, rounds) in sides.iter().zip(results) {
@@ -204,7 +207,7 @@ fn main() -> ExitCode {
         }
         let peers = peers::find()?;
         for (copies, title) in [(1, "one node"), (2, "two copies")] {
-            let sides = Deployment::side_by_side(&options.program, &peers, copies);
+            let sides = Deployment::with_baseline(options, &peers, copies);
             fill(&sides, SET);
             for rate in &rates {
                 compare(title, &sides, *rate, options);

@@ -81,7 +81,7 @@ fn main() -> ExitCode {
         require_generator()?;
         let peers = peers::find()?;
         for part in parts {
-            let sides = Deployment::side_by_side(&options.program, &peers, 1);
+            let sides = Deployment::with_baseline(options, &peers, 1);
             if part == "strings" {
                 compare_strings(&sides, options);
             } else {

@@ -4,11 +4,13 @@
 //! A *round* measures each server once. Ratios compare measurements of the same round, so the
 //! machine and its other load matter little.
 
+use super::chart::Panel;
 use super::deployment::Deployment;
-use super::load::Load;
+use super::load::{GET, Load};
 use super::options::Options;
 use super::table::Table;
-use super::{alternate, median};
+use super::{WARM_UP, alternate, median};
+use crate::support::now;
 
 /// A table with Chickadee's CPU time per command, and its ratio to that of each peer.
 pub(crate) struct Comparison<'a> {
@@ -26,9 +28,9 @@ impl<'a> Comparison<'a> {
         Self { sides, options, table: Table::begin(&columns) }
     }
 
-    /// Measures a command on all sides, and prints its row.
-    pub(crate) fn measure(&self, template: &str, load: Load) {
-        self.measure_with(template, load, |side, load| load.cost(&self.sides[side], template));
+    /// Measures a command on all sides, prints its row, and returns the median of each side.
+    pub(crate) fn measure(&self, template: &str, load: Load) -> Panel {
+        self.measure_with(template, load, |side, load| load.cost(&self.sides[side], template))
     }
 
     /// Like [`Self::measure`]. `cost` runs the load on the side with the given index.
@@ -37,18 +39,29 @@ impl<'a> Comparison<'a> {
         template: &str,
         load: Load,
         cost: impl Fn(usize, Load) -> f64,
-    ) {
+    ) -> Panel {
         let load = load.sized_for(self.options);
         let sides: Vec<usize> = (0..self.sides.len()).collect();
-        let costs = alternate(&sides, self.options.rounds(), |side| cost(*side, load));
+        let costs = alternate(&sides, self.options.rounds(), |side| {
+            let began = now();
+            while template == GET && now() - began < WARM_UP {
+                cost(*side, Load { commands: load.commands / 20, ..load });
+            }
+            cost(*side, load)
+        });
+        let command = template.split(' ').next().unwrap_or_default();
         let own = &costs[0];
         let mut cells = vec![
-            format!("`{}`", template.split(' ').next().unwrap_or_default()),
+            format!("`{command}`"),
             load.pipeline.to_string(),
             format!("{:.2}", median(own.iter().copied())),
         ];
         cells.extend(costs[1..].iter().map(|peer| ratio(own, peer)));
         self.table.row(&cells);
+        Panel {
+            title: format!("{command}, pipeline of {}", load.pipeline),
+            values: costs.into_iter().map(median).collect(),
+        }
     }
 }
 

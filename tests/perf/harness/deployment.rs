@@ -10,6 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::delay::delayed_port;
+use super::options::Options;
 use super::peers::Peer;
 use crate::support::resp::{Client, Reply, ok};
 use crate::support::{Cluster, Node, free_port, wait_for};
@@ -154,6 +155,19 @@ impl Deployment {
         sides
     }
 
+    /// Starts the baseline program with its default settings, if the options name one.
+    pub(crate) fn baseline(options: &Options, nodes: usize) -> Option<Self> {
+        let cluster = Self::chickadee(options.baseline.as_ref()?, nodes, &[]);
+        Some(Self { name: "baseline".to_owned(), ..cluster })
+    }
+
+    /// Like [`Self::side_by_side`], followed by the baseline.
+    pub(crate) fn with_baseline(options: &Options, peers: &[Peer], copies: usize) -> Vec<Self> {
+        let mut sides = Self::side_by_side(&options.program, peers, copies);
+        sides.extend(Self::baseline(options, copies));
+        sides
+    }
+
     /// Returns the Chickadee nodes. A peer has none.
     pub(crate) fn nodes(&self) -> &[Node] {
         match &self.processes {
@@ -176,9 +190,18 @@ impl Deployment {
 
     /// Returns the resident memory of all processes, in KiB.
     pub(crate) fn resident_kib(&self) -> f64 {
+        self.status_kib("VmRSS:")
+    }
+
+    /// Returns the sum of the highest resident memory that each process has had, in KiB.
+    pub(crate) fn peak_resident_kib(&self) -> f64 {
+        self.status_kib("VmHWM:")
+    }
+
+    fn status_kib(&self, field: &str) -> f64 {
         let resident = |pid| {
             let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+            let line = status.lines().find_map(|line| line.strip_prefix(field))?;
             line.split_whitespace().next()?.parse::<f64>().ok()
         };
         self.pids().into_iter().map(|pid| resident(pid).expect("the server runs")).sum()

@@ -9,9 +9,11 @@
 //! - `pipelines`: sends commands with `WAIT`, or as a cluster client.
 //! - `comparison`: alternates between the sides, and computes ratios.
 //! - `table`: prints results as Markdown.
+//! - `chart`: draws results as SVG.
 
 #![allow(dead_code, clippy::allow_attributes, reason = "each benchmark uses another part")]
 
+pub(crate) mod chart;
 pub(crate) mod comparison;
 pub(crate) mod delay;
 pub(crate) mod deployment;
@@ -22,6 +24,10 @@ pub(crate) mod pipelines;
 pub(crate) mod table;
 
 use std::time::Duration;
+
+/// The duration of the unmeasured load before a round with reads. A replica's read lease lapses
+/// while other sides are measured, and takes 100 ms of reads to return.
+pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
 
 /// Sleeps for a fixed period of a measurement, such as the time over which idle cost is counted.
 #[expect(clippy::disallowed_methods, reason = "the time itself is what is measured")]

@@ -10,7 +10,10 @@ use crate::support::{PROGRAM, program_at};
 
 const VARIABLES: &str = "\
 BENCH_PROGRAM=PATH  measures this program instead of the one that Cargo built
+BENCH_BASELINE=PATH compares with this Chickadee program too (redis, copies, latency)
+BENCH_CHART=PATH    writes a chart as SVG (copies, part peers)
 BENCH_SHORT=1       runs fewer and shorter rounds
+BENCH_ROUNDS=N      runs this odd number of rounds
 BENCH_REDIS7=PATH, BENCH_REDIS8=PATH, BENCH_VALKEY9=PATH
                     name the servers to compare with, if they are not in PATH";
 
@@ -18,31 +21,51 @@ BENCH_REDIS7=PATH, BENCH_REDIS8=PATH, BENCH_VALKEY9=PATH
 pub(crate) struct Options {
     /// The Chickadee program to measure.
     pub(crate) program: PathBuf,
+    /// Another Chickadee program to compare it with, such as the last release.
+    pub(crate) baseline: Option<PathBuf>,
+    /// The file for the chart.
+    pub(crate) chart: Option<PathBuf>,
+    rounds: usize,
     /// Whether to trade precision for time.
     pub(crate) is_short: bool,
     /// The arguments, without the one that Cargo adds.
     pub(crate) arguments: Vec<String>,
 }
 
+/// Returns the path if it is that of a Chickadee program.
+fn checked(program: PathBuf) -> Result<PathBuf, String> {
+    let version = program_at(&program).arg("version").output();
+    let version = version.map_err(|error| format!("{}: {error}", program.display()))?;
+    if !version.stdout.starts_with(b"chickadee") {
+        return Err(format!("{} is not a Chickadee program", program.display()));
+    }
+    Ok(program)
+}
+
 impl Options {
     fn read(arguments: Vec<String>) -> Result<Self, String> {
-        let program = env::var_os("BENCH_PROGRAM").map_or_else(|| PROGRAM.into(), PathBuf::from);
-        let version = program_at(&program).arg("version").output();
-        let version = version.map_err(|error| format!("{}: {error}", program.display()))?;
-        if !version.stdout.starts_with(b"chickadee") {
-            return Err(format!("{} is not a Chickadee program", program.display()));
-        }
+        let path = |variable| env::var_os(variable).map(PathBuf::from);
+        let program = checked(path("BENCH_PROGRAM").unwrap_or_else(|| PROGRAM.into()))?;
+        let baseline = path("BENCH_BASELINE").map(checked).transpose()?;
         let is_short = match env::var_os("BENCH_SHORT") {
             Some(value) if value == "1" => true,
             Some(value) if value != "0" => return Err("BENCH_SHORT must be 0 or 1".to_owned()),
             _ => false,
         };
-        Ok(Self { program, is_short, arguments })
+        let rounds = match env::var_os("BENCH_ROUNDS") {
+            Some(text) => {
+                let rounds = text.to_string_lossy().parse::<usize>().ok();
+                rounds.filter(|it| it % 2 == 1).ok_or("BENCH_ROUNDS must be an odd number")?
+            }
+            None if is_short => 3,
+            None => 9,
+        };
+        Ok(Self { program, baseline, chart: path("BENCH_CHART"), rounds, is_short, arguments })
     }
 
     /// Returns the number of rounds of a measurement.
     pub(crate) const fn rounds(&self) -> usize {
-        if self.is_short { 3 } else { 9 }
+        self.rounds
     }
 
     /// Returns the arguments as positive numbers, or `default` if there are none.

@@ -1,0 +1,90 @@
+//! Compares the resident memory of one node with Redis and Valkey:
+//! `cargo bench --bench memory [-- entries|churn]`.
+//!
+//! The figures come from the kernel, because each server counts `used_memory` differently.
+
+mod harness;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::iter::once;
+use std::process::ExitCode;
+
+use harness::deployment::Deployment;
+use harness::load::{KEYS, fill};
+use harness::options::{self, Options};
+use harness::peers::{self, Peer};
+use harness::table::Table;
+use support::resp::{Client, ok};
+
+/// The number of times that [`fill`] runs for one kind of entry.
+const BATCHES: u32 = 5;
+/// The commands that add an entry. `@` stands for the batch, so each name has 16 bytes.
+const ENTRIES: [(&str, &str); 4] = [
+    ("a string", "SET key@# VALUE"),
+    ("a string with an expiry", "SET key@# VALUE EX 3600"),
+    ("a field of one large hash", "HSET hash key@# VALUE"),
+    ("a member of one large sorted set", "ZADD sorted # key@#"),
+];
+
+const LIMIT_MIB: u32 = 256;
+/// The size of the values in each phase of the churn. The first phase exceeds the limit, and
+/// changing sizes fragment the memory.
+const VALUE_SIZES: [usize; 4] = [1_500, 100, 400, 1_000];
+
+fn begin_table(title: &str, peers: &[Peer]) -> Table {
+    let mut columns = vec![title, "Chickadee"];
+    columns.extend(peers.iter().map(|peer| peer.name.as_str()));
+    Table::begin(&columns)
+}
+
+fn measure_entries(options: &Options, peers: &[Peer]) {
+    let table = begin_table("resident bytes for", peers);
+    for (name, template) in ENTRIES {
+        let sides = Deployment::side_by_side(&options.program, peers, 1);
+        let empty: Vec<f64> = sides.iter().map(Deployment::resident_kib).collect();
+        for batch in 0..BATCHES {
+            fill(&sides, &template.replace('@', &batch.to_string()));
+        }
+        let cells = sides.iter().zip(empty).map(|(side, empty)| {
+            format!("{:.0}", (side.resident_kib() - empty) * 1024.0 / f64::from(BATCHES * KEYS))
+        });
+        table.row(&once(name.to_owned()).chain(cells).collect::<Vec<_>>());
+    }
+}
+
+fn measure_churn(options: &Options, peers: &[Peer]) {
+    let limit = format!("memory.limit={LIMIT_MIB}MiB");
+    let mut sides = vec![Deployment::chickadee(&options.program, 1, &[&limit])];
+    for peer in peers {
+        let side = Deployment::peer(peer, 1);
+        let limit = format!("{LIMIT_MIB}mb");
+        let evict = ["CONFIG", "SET", "maxmemory", &limit, "maxmemory-policy", "allkeys-lru"];
+        assert_eq!(Client::connect(side.address).run(&evict), ok());
+        sides.push(side);
+    }
+    let table = begin_table(&format!("resident MiB, with a limit of {LIMIT_MIB}"), peers);
+    let print = |title: &str, read: fn(&Deployment) -> f64| {
+        let cells = sides.iter().map(|side| format!("{:.0}", read(side) / 1024.0));
+        table.row(&once(title.to_owned()).chain(cells).collect::<Vec<_>>());
+    };
+    print("empty", Deployment::resident_kib);
+    for size in VALUE_SIZES {
+        fill(&sides, &format!("SET {size}:# {}", "v".repeat(size)));
+    }
+    print("peak under churn", Deployment::peak_resident_kib);
+}
+
+fn main() -> ExitCode {
+    options::run("memory [-- entries|churn]", |options| {
+        let parts = options.parts(&["entries", "churn"])?;
+        let peers = peers::find()?;
+        for part in parts {
+            match part {
+                "entries" => measure_entries(options, &peers),
+                _ => measure_churn(options, &peers),
+            }
+        }
+        Ok(())
+    })
+}
