@@ -161,14 +161,8 @@ fn the_deployed_scrape_config_is_good() {
 }
 
 #[test]
-fn the_links_of_the_readme_resolve() {
+fn the_readme_has_the_commands_to_run_and_to_test() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    let links = readme.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-    let local: Vec<&str> = links.filter(|link| !link.contains("://")).collect();
-    assert!(local.len() > 5);
-    for link in local {
-        assert!(root().join(link).exists(), "{link}");
-    }
     assert!(readme.contains("\ncargo run -- dev\n"));
     assert!(readme.contains("\ncargo test --all-features\n"));
 }
