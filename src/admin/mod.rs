@@ -90,6 +90,11 @@ pub trait AdminSource: Actions {
     /// Checks whether the node is ready. The error lists every reason why it is not.
     fn ready(&self) -> Result<(), Vec<String>>;
 
+    /// Like [`Self::ready`], but accepts an active node that is syncing additional slots.
+    fn serving(&self) -> Result<(), Vec<String>> {
+        self.ready()
+    }
+
     /// Returns a description of the problem if the node reaches only a minority of its cluster, and
     /// `None` if it reaches a majority.
     fn minority(&self) -> Option<String> {

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::cli::file_report;
 use crate::cli::reload::Reload;
 use crate::cli::service::ServiceManager;
-use crate::config::Config;
+use crate::config::{Config, StopPolicy};
 use crate::node::{Error, Node};
 use crate::persist::NodeFileError;
 use crate::runtime::tasks::{BoxFuture, Latch};
@@ -37,7 +37,7 @@ impl NodeFailure {
 }
 
 /// Runs a node until it leaves the cluster, or until `stop` is signalled. On `stop`, the node
-/// pauses: it stops and stays on the ring. Reloads its settings on SIGHUP.
+/// pauses or leaves, as `cluster.on_stop` says. Reloads its settings on SIGHUP.
 pub(super) fn run_node(
     config: Config,
     stop: Latch,
@@ -45,7 +45,11 @@ pub(super) fn run_node(
 ) -> BoxFuture<'static, Result<(), NodeFailure>> {
     Box::pin(async move {
         let manager = ServiceManager::default();
-        let stop_timeout = config.cluster.leave_timeout;
+        let stop_timeout = match config.cluster.on_stop {
+            StopPolicy::Pause => config.cluster.leave_timeout,
+            // A leave that times out is followed by a pause.
+            StopPolicy::Leave => config.cluster.leave_timeout * 2,
+        };
         let secret_file = config.security.secret_file.clone();
         let started = Node::start(config).await;
         let node = started.map_err(|error| NodeFailure::of(&error, secret_file.as_deref()))?;
@@ -53,7 +57,7 @@ pub(super) fn run_node(
             tokio::select! {
                 biased;
                 () = node.stopped() => Ok(()),
-                () = stop.opened() => node.pause().await,
+                () = stop.opened() => node.stop().await,
                 () = reload.follow(&node, &manager) => Ok(()),
             }
         };

@@ -93,7 +93,7 @@ impl Signals {
         let number = self.next().await;
         info!(
             signal = number,
-            "signal received, pausing; another signal, a second or more from now, forces an exit"
+            "signal received, stopping; another signal, a second or more from now, forces an exit"
         );
         stop.open();
         // When a whole process group is terminated, its leader may get the signal twice. That

@@ -246,6 +246,8 @@ pub struct ClusterConfig {
     pub repair_interval: Duration,
     /// `cluster.leave_timeout`: how long leaving and pausing may take.
     pub leave_timeout: Duration,
+    /// `cluster.on_stop`.
+    pub on_stop: StopPolicy,
     /// `cluster.upgrade_grace`: how long a rollback stays possible after the last node's upgrade.
     pub upgrade_grace: Duration,
 }
@@ -288,6 +290,15 @@ pub enum MinorityPolicy {
     Serve,
     /// Answer `CLUSTERDOWN` until a majority is back.
     Refuse,
+}
+
+/// The effect of SIGTERM, SIGINT and `Node::shutdown` on a node's membership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum StopPolicy {
+    /// Write a snapshot and stay on the ring, for a restart.
+    Pause,
+    /// Hand all data over and leave the cluster. Pause if the other nodes cannot take the data.
+    Leave,
 }
 
 /// Trust between nodes.

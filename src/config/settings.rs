@@ -11,7 +11,7 @@ use crate::config::setting::{BLANK, Change, Setting};
 use crate::config::value::{Kind, Value};
 use crate::config::{
     Acks, AcksShortfall, ClusterCommands, ClusterEvents, Compression, GossipProfile, LogFormat,
-    MemoryPolicy, MinorityPolicy, ReadPolicy,
+    MemoryPolicy, MinorityPolicy, ReadPolicy, StopPolicy,
 };
 use crate::types::{ByteSize, Notices, Weight};
 
@@ -25,6 +25,8 @@ const SHORTFALL: [(&str, AcksShortfall); 2] =
     [("accept", AcksShortfall::Accept), ("error", AcksShortfall::Error)];
 const MINORITY: [(&str, MinorityPolicy); 2] =
     [("serve", MinorityPolicy::Serve), ("refuse", MinorityPolicy::Refuse)];
+const ON_STOP: [(&str, StopPolicy); 2] =
+    [("pause", StopPolicy::Pause), ("leave", StopPolicy::Leave)];
 const READS: [(&str, ReadPolicy); 2] =
     [("nearest", ReadPolicy::Nearest), ("primary", ReadPolicy::Primary)];
 const PROFILE: [(&str, GossipProfile); 2] =
@@ -294,6 +296,18 @@ pub const SETTINGS: &[Setting] = &[
         doc: "The timeout for handing slots over when the node leaves or pauses.",
         put: |c, v| c.cluster.leave_timeout = v.span(),
         get: |c| Value::Span(c.cluster.leave_timeout),
+        ..BLANK
+    },
+    Setting {
+        key: "cluster.on_stop",
+        kind: Kind::Choice(&["pause", "leave"]),
+        default: "pause",
+        doc: "Whether a stopped node keeps its position for a restart, or leaves the cluster.",
+        more: "Use `leave` for nodes that do not return, as under an autoscaler. If no other node \
+               takes the data within `cluster.leave_timeout`, the node pauses after all. So does \
+               the last node.",
+        put: |c, v| c.cluster.on_stop = chosen(&ON_STOP, v),
+        get: |c| word(&ON_STOP, c.cluster.on_stop),
         ..BLANK
     },
     Setting {

@@ -394,6 +394,11 @@ impl AdminSource for NodeSource {
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }
 
+    fn serving(&self) -> Result<(), Vec<String>> {
+        let reasons = self.0.reasons_not_serving();
+        if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+    }
+
     fn minority(&self) -> Option<String> {
         self.0.minority.minority().map(|minority| minority.to_string())
     }

@@ -328,13 +328,15 @@ impl Node {
     /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
     /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops
     /// anyway.
+    ///
+    /// If `cluster.on_stop` is `leave`, the node leaves instead, unless that would lose keys.
     pub async fn shutdown(&self) {
-        let _failure_is_logged = self.pause().await;
+        let _failure_is_logged = self.stop().await;
     }
 
     /// Like [`Node::shutdown`], but fails if the node stopped without its snapshot.
-    pub(crate) async fn pause(&self) -> Result<(), stop::PauseError> {
-        Arc::clone(&self.inner).pause().await
+    pub(crate) async fn stop(&self) -> Result<(), stop::PauseError> {
+        self.inner.stop().await
     }
 
     /// Waits until the node has stopped, whether by a method call or by an admin action.
@@ -374,6 +376,19 @@ impl NodeState {
 
     /// Returns the reasons why the node is not ready.
     fn reasons(&self) -> Vec<String> {
+        let mut reasons = self.reasons_not_serving();
+        let progress = self.shared.progress();
+        let is_syncing = progress.in_sync < progress.assigned || progress.assigned == 0;
+        if is_syncing && self.shared.view().table.formed {
+            let missing = progress.assigned - progress.in_sync;
+            reasons.push(format!("{missing} of {} slots are not in sync", progress.assigned));
+        }
+        reasons
+    }
+
+    /// Returns the reasons why clients should use another node. Syncing is none of them: an active
+    /// node proxies the commands for the slots that it lacks.
+    fn reasons_not_serving(&self) -> Vec<String> {
         let view = self.shared.view();
         let mut reasons = Vec::new();
         if self.stopping.is_open() {
@@ -391,11 +406,6 @@ impl NodeState {
         }
         if let Some(why) = self.shared.fenced() {
             reasons.push(format!("fenced: {why}"));
-        }
-        let progress = self.shared.progress();
-        if progress.in_sync < progress.assigned || progress.assigned == 0 {
-            let missing = progress.assigned - progress.in_sync;
-            reasons.push(format!("{missing} of {} slots are not in sync", progress.assigned));
         }
         if !self.shared.registry().has_caught_up() {
             reasons.push("the cluster's settings and functions have not arrived".to_owned());

@@ -12,8 +12,9 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::cluster::Port;
+use crate::config::StopPolicy;
 use crate::runtime::tasks::lock;
-use crate::types::{Instant, MemberState, Phase};
+use crate::types::{Instant, MemberState, Phase, SlotSet};
 
 use super::NodeState;
 use super::snapshots::SnapshotError;
@@ -40,19 +41,51 @@ pub(crate) struct PauseError {
 }
 
 impl NodeState {
-    /// Hands the primary roles over to the next in-sync replicas and stops. The node keeps its
-    /// position on the ring.
+    /// Pauses or leaves, as `cluster.on_stop` says.
     ///
     /// The node stops even if its snapshot fails. Only the call that began the stop gets the error.
-    pub(super) async fn pause(self: Arc<Self>) -> Result<(), PauseError> {
+    pub(super) async fn stop(&self) -> Result<(), PauseError> {
         if self.stopping.is_open() {
             self.stopped.opened().await;
             return Ok(());
         }
         self.stopping.open();
-        tracing::info!("pausing: handing over slots");
         self.listeners.stop();
         self.send_clients_away().await;
+        let leaves = self.config.cluster.on_stop == StopPolicy::Leave && self.try_to_drain().await;
+        let stopped = if leaves {
+            self.depart().await;
+            Ok(())
+        } else {
+            self.pause().await
+        };
+        self.end().await;
+        stopped
+    }
+
+    /// Hands all data over, if possible. Returns whether the node can leave without losing keys.
+    async fn try_to_drain(&self) -> bool {
+        if !self.has_successors() || self.shared.has_unproved_copies() {
+            tracing::info!("not leaving: this node may have the only copy of some slots");
+            return false;
+        }
+        tracing::info!("leaving: handing over slots");
+        let held = self.hand_everything_over(None, || false).await;
+        if held == 0 {
+            return true;
+        }
+        tracing::warn!(slots = held, "copies were not handed over");
+        // A slow or dead replica keeps this node from dropping its copies. The primaries can
+        // restore those without this node.
+        self.has_successors()
+            && self.shared.primary_slots().is_empty()
+            && self.shared.unclaimed(&SlotSet::full()) == (0, 0)
+    }
+
+    /// Hands the primary roles over to the next in-sync replicas, writes the snapshot and stops the
+    /// tasks. The node keeps its position on the ring.
+    async fn pause(&self) -> Result<(), PauseError> {
+        tracing::info!("pausing: handing over slots");
         let had = Mutex::new(self.shared.primary_slots());
         self.members.set_phase(Phase::Paused).await;
         let timeout = self.config.cluster.leave_timeout;
@@ -86,7 +119,6 @@ impl NodeState {
         self.close_clients().await;
         let saved = self.save_final_snapshot(awaited + stranded, deadline).await;
         self.stop_tasks().await;
-        self.end().await;
         saved
     }
 
@@ -138,13 +170,18 @@ impl NodeState {
         if held > 0 {
             tracing::warn!(slots = held, "slots were not handed over in time");
         }
+        self.depart().await;
+        held
+    }
+
+    /// Announces that the node has left, closes its clients and stops the tasks.
+    async fn depart(&self) {
         self.control.end_event_log().await;
         self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
         self.members.leave().await;
         self.close_clients().await;
         self.stop_tasks().await;
-        held
     }
 
     /// Runs `withdraw` if all data can be handed over within the timeout. Otherwise the node stays

@@ -79,3 +79,66 @@ fn a_node_that_cannot_leave_in_time_stays_unless_it_is_forced() {
     assert_eq!(cluster.nodes[0].cli(&["leave", "--force"]).status.code(), Some(1));
     assert_eq!(cluster.nodes[0].wait_exit(), Some(0));
 }
+
+#[test]
+fn nodes_that_leave_on_a_signal_are_not_missed_and_the_last_one_keeps_the_data() {
+    let mut cluster = Cluster::started(3, &["cluster.on_stop=leave", "cluster.ring_grace=20m"]);
+    write(&mut cluster.client(0), "kept");
+    cluster.nodes[1].signal("INT");
+    assert_eq!(cluster.nodes[2].terminate(), Some(0));
+    assert_eq!(cluster.nodes[1].wait_exit(), Some(0));
+    cluster.wait_settled(1);
+    wait_for("Prometheus has one target", || {
+        (cluster.nodes[0].json("/v1/sd")?.as_array()?.len() == 1).then_some(())
+    });
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    cluster.nodes[0].start();
+    wait_for("the node has formed the cluster again", || {
+        let is_ready = cluster.nodes[0].status()?["ready"] == true;
+        is_ready.then_some(())
+    });
+    check(&mut cluster.client(0), "kept");
+}
+
+#[test]
+fn nodes_that_all_try_to_leave_at_once_keep_the_data() {
+    let mut cluster = Cluster::started(3, &["cluster.on_stop=leave"]);
+    write(&mut cluster.client(0), "kept");
+    for node in &cluster.nodes {
+        node.signal("TERM");
+    }
+    for node in &mut cluster.nodes {
+        assert_eq!(node.wait_exit(), Some(0));
+    }
+    for node in &mut cluster.nodes {
+        node.start();
+    }
+    cluster.wait_settled(3);
+    check(&mut cluster.client(0), "kept");
+}
+
+/// The sync rate keeps the leave from finishing, and the remaining nodes from getting ready.
+#[test]
+fn the_remaining_nodes_serve_while_they_sync_the_slots_of_a_leaving_one() {
+    let cluster = Cluster::started(3, &["cluster.on_stop=leave", "peer.sync_rate=1MiB"]);
+    write(&mut cluster.client(0), &"v".repeat(64_000));
+    cluster.nodes[2].signal("TERM");
+    let code = |number: usize, path| Some(cluster.nodes[number].http(path)?.0);
+    wait_for("a node serves without being ready", || {
+        let codes = [code(0, "/readyz")?, code(0, "/readyz?serving")?, code(0, "/readyz")?];
+        (codes == [503, 200, 503]).then_some(())
+    });
+    assert_ne!(code(2, "/readyz?serving"), Some(200));
+    assert_eq!(code(0, "/readyz?serving=maybe"), Some(400));
+}
+
+#[test]
+fn an_empty_node_takes_the_name_of_a_paused_one_without_being_refused() {
+    let mut cluster = Cluster::started(3, &["cluster.ring_grace=20m"]);
+    write(&mut cluster.client(0), "kept");
+    assert_eq!(cluster.nodes[2].terminate(), Some(0));
+    let new = cluster.add(&["node.name=n2"]);
+    cluster.wait_agreed(&[0, 1, new], 3);
+    assert!(!cluster.nodes[new].log().contains("seed refused this node"));
+    check(&mut cluster.client(new), "kept");
+}

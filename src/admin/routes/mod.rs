@@ -2,7 +2,7 @@
 //! page.
 //!
 //! - `GET /` the status page · `/metrics` Prometheus text · `/healthz` 200 while the process works
-//!   · `/readyz[?majority]` 200, or 503 with one reason per line
+//!   · `/readyz[?majority&serving]` 200, or 503 with one reason per line
 //! - `GET /v1/overview` the whole cluster · `/v1/events` the same each second, as server-sent
 //!   events
 //! - `GET /v1/status` · `/v1/members` · `/v1/ring` · `/v1/ring/locate?key=` ·
@@ -161,12 +161,18 @@ fn large(answer: Option<Bytes>, kind: &'static str) -> Response {
 const UNREAD: &str = "too many large responses are requested or unread: try again in a minute";
 
 async fn readyz(State(node): Node, RawQuery(query): RawQuery) -> Response {
-    let minority = match Query::of(query).bytes("majority") {
+    let query = Query::of(query);
+    let minority = match query.bytes("majority") {
         None | Some(b"false" | b"0") => None,
         Some(b"" | b"true" | b"1") => node.source.minority(),
         Some(_) => return refusal(StatusCode::BAD_REQUEST, "majority is true or false"),
     };
-    let mut reasons = node.source.ready().err().unwrap_or_default();
+    let readiness = match query.bytes("serving") {
+        None | Some(b"false" | b"0") => node.source.ready(),
+        Some(b"" | b"true" | b"1") => node.source.serving(),
+        Some(_) => return refusal(StatusCode::BAD_REQUEST, "serving is true or false"),
+    };
+    let mut reasons = readiness.err().unwrap_or_default();
     if let Some(minority) = minority.filter(|minority| !reasons.contains(minority)) {
         reasons.push(minority);
     }

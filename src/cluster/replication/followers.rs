@@ -31,6 +31,8 @@ impl Replication {
         peers: &BTreeMap<NodeId, PeerReport>,
         to_drive: &mut ToDrive,
     ) -> bool {
+        // While all members are leaving, no replica set replaces the former copies.
+        let has_ring = !view.placement.members().is_empty();
         let primary = self.roles.own_report().primary;
         let mut is_waiting = false;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
@@ -45,7 +47,7 @@ impl Replication {
             if peer.report.placement != view.placement.id().get() {
                 continue;
             }
-            let is_spare = |slot: &Slot| is_held_by_set(view, peers, *slot);
+            let is_spare = |slot: &Slot| has_ring && is_held_by_set(view, peers, *slot);
             let spare = held.iter().filter(is_spare).collect();
             let done = self.arrived_everywhere(view, *node, &spare);
             is_waiting |= done.len() < spare.len();

@@ -15,7 +15,7 @@ use crate::config::setting::Setting;
 use crate::config::settings::{BUFFERS_MAX, SETTINGS, find};
 use crate::config::value::{Kind, Raw, Value};
 use crate::config::{
-    Acks, AcksShortfall, ClusterCommands, ClusterEvents, MinorityPolicy, SentinelConfig,
+    Acks, AcksShortfall, ClusterCommands, ClusterEvents, MinorityPolicy, SentinelConfig, StopPolicy,
 };
 use crate::config::{
     AdminConfig, ClientConfig, ClusterConfig, Compression, Config, GossipConfig, GossipProfile,
@@ -294,6 +294,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             tombstone_grace: zero,
             repair_interval: zero,
             leave_timeout: zero,
+            on_stop: StopPolicy::Pause,
             upgrade_grace: zero,
         },
         security: SecurityConfig::default(),

@@ -10,12 +10,12 @@ use crate::membership::service::FormError;
 use crate::membership::service::admission::{admit, same_cluster};
 use crate::membership::service::facts::founding;
 use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, SeedState};
-use crate::membership::service::peer_calls::{Outcome, SeedReport};
+use crate::membership::service::peer_calls::{Outcome, PING_BUDGET, SeedReport, Target};
 use crate::membership::service::task::MembershipTask;
 use crate::membership::service::upgrade::levels_of_join;
-use crate::peer::Caller;
 use crate::peer::wire::member::{Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState};
-use crate::types::{Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
+use crate::peer::{CallError, Caller};
+use crate::types::{Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
 
 /// The interval at which a starter (a node that is still looking for a cluster) asks its seeds.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -300,6 +300,15 @@ impl MembershipTask {
             return MemberAnswer::Starter { node: me, first };
         }
         self.look_for_predecessor(&join);
+        if let Some(holder) = self.stopping_holder_of_name(&join) {
+            // A refusal would keep the joiner from ever forming a cluster if all members stop.
+            self.check_stopped(holder);
+            return MemberAnswer::Busy;
+        }
+        self.admit_or_refuse(now, join)
+    }
+
+    fn admit_or_refuse(&mut self, now: Instant, join: Join) -> MemberAnswer {
         match admit(&join, &self.core, &self.own, &self.metas) {
             Err(refusal) => self.refuse(now, &join, refusal),
             Ok(replaced) => {
@@ -354,6 +363,45 @@ impl MembershipTask {
                 let is_there = asking.await == Some(node);
                 if is_there { Outcome::Successor { at, node } } else { Outcome::Done }
             });
+        }
+    }
+
+    /// Returns the live member that has the joiner's name and has announced its stop. That may be
+    /// this node.
+    fn stopping_holder_of_name(&self, join: &Join) -> Option<Identity> {
+        let alive = self.core.members().filter(|member| !member.is_gone());
+        let mut identities = alive.map(|member| &member.identity).chain([self.core.identity()]);
+        let holder = identities.find(|identity| {
+            matches!(identity.phase, Phase::Paused | Phase::Leaving)
+                && identity.node != join.identity.node
+                && self.metas.get(identity.node).is_some_and(|meta| meta.name == join.meta.name)
+        });
+        holder.cloned()
+    }
+
+    /// Pings a paused member in the background. It answers for as long as it hands over its slots.
+    /// A leaving member needs no ping, because it announces that it has left.
+    fn check_stopped(&mut self, member: Identity) {
+        let is_paused_peer = member.phase == Phase::Paused && member.node != self.own.node;
+        if !is_paused_peer || self.in_flight >= MEMBER_CALLS_MAX {
+            return;
+        }
+        let ping = MemberRequest::Ping { suspected: None };
+        let call = self.client.clone().call(Target::Member(member.node), ping, PING_BUDGET);
+        self.spawn(async move {
+            match call.await {
+                Err(CallError::Unreachable(_) | CallError::TimedOut | CallError::Lost) => {
+                    Outcome::Stopped(member)
+                }
+                Ok(_) | Err(_) => Outcome::Done,
+            }
+        });
+    }
+
+    /// Declares a paused member dead ahead of gossip, unless it has returned meanwhile.
+    pub(super) fn handle_stopped(&mut self, now: Instant, stopped: &Identity) {
+        if self.core.member(stopped.node).is_some_and(|member| member.identity == *stopped) {
+            self.core.declare_dead(now, stopped.node);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::membership::swim::Pong;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::{CallError, Caller, Peers};
 use crate::runtime::rng::Randomness;
-use crate::types::NodeId;
+use crate::types::{Identity, NodeId};
 
 /// The timeout of a call to a seed or a member.
 pub(super) const CALL_BUDGET: Duration = Duration::from_secs(1);
@@ -33,6 +33,8 @@ pub(super) enum Outcome {
     /// A joining node has answered at the peer address of an existing member, so that member no
     /// longer runs there.
     Successor { at: SocketAddr, node: NodeId },
+    /// A member that had announced its stop under this identity did not answer a ping.
+    Stopped(Identity),
     /// A key ring exchange with a member.
     Keys(Result<MemberAnswer, CallError>),
     /// A call that needs no follow-up.

@@ -347,6 +347,7 @@ impl MembershipTask {
                 }
             }
             Outcome::Successor { at, node } => self.handle_successor(now, at, node),
+            Outcome::Stopped(identity) => self.handle_stopped(now, &identity),
             Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
             // A failed exchange of key rings is ignored: the peer may run an older release that
             // does not know the request. The next push-pull tries again.
