@@ -1,0 +1,56 @@
+{{/*
+The largest memory.limit that fits into the container. A node needs 1.25 times that limit, 150 MiB for
+the process, and client.buffers_limit: by default a quarter of the limit, and at least 128 MiB.
+*/}}
+{{- define "chickadee.memoryLimit" -}}
+{{- $quantity := .Values.resources.limits.memory | toJson | trimAll "\"" -}}
+{{- $number := regexFind "^[0-9]+(\\.[0-9]+)?" $quantity -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $mebibytes := divf (mulf $number (get $units (trimPrefix $number $quantity))) 1048576 | int -}}
+{{- if lt $mebibytes 320 -}}
+  {{- fail (printf "resources.limits.memory is %s: give at least 320Mi, in a form such as 512Mi or 4Gi" $quantity) -}}
+{{- end -}}
+{{- min (divf (sub $mebibytes 150) 1.5) (divf (sub $mebibytes 278) 1.25) }}MiB
+{{- end -}}
+
+{{/* All settings of a node by key, as YAML. Kubernetes expands $(VARIABLE) in the values. */}}
+{{- define "chickadee.settings" -}}
+{{- $name := include "chickadee.name" . -}}
+{{- $any := ternary "[::]" "0.0.0.0" .Values.ipv6 -}}
+{{- $own := ternary "[$(POD_IP)]" "$(POD_IP)" .Values.ipv6 -}}
+{{- $fixed := dict
+  "node.name" "$(POD_NAME)"
+  "node.data_dir" "/var/lib/chickadee"
+  "cluster.leave_timeout" (printf "%ds" (int .Values.leaveTimeoutSeconds))
+  "security.secret_file" "/run/secrets/secret"
+  "client.password_file" "/run/secrets/password"
+  "gossip.listen" (print $own ":7400")
+  "peer.listen" (print $own ":7401")
+  "client.listen" (print $any ":6379")
+  "client.cluster_listen" (print $any ":16379")
+  "admin.listen" (print $any ":9400")
+-}}
+{{- $settings := dict
+  "node.zone" "$(POD_ZONE)"
+  "cluster.name" $name
+  "cluster.join" (printf "%s-nodes.%s.svc" $name .Release.Namespace)
+  "cluster.on_stop" (ternary "pause" "leave" .Values.persistence.enabled)
+  "client.advertise" (print $own ":6379")
+  "client.cluster_advertise" (print $own ":16379")
+  "memory.limit" (include "chickadee.memoryLimit" .)
+-}}
+{{- range $section, $values := .Values.settings -}}
+  {{- range $key, $value := $values -}}
+    {{- $key = print $section "." $key -}}
+    {{- if hasKey $fixed $key -}}
+      {{- fail (printf "settings.%s is set by the chart: see values.yaml for what can be changed" $key) -}}
+    {{- else if kindIs "slice" $value -}}
+      {{- $value = join "," $value -}}
+    {{- else if not (kindIs "string" $value) -}}
+      {{- $value = toJson $value -}}
+    {{- end -}}
+    {{- $_ := set $settings $key $value -}}
+  {{- end -}}
+{{- end -}}
+{{- merge $settings $fixed | toYaml -}}
+{{- end -}}

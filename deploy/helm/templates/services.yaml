@@ -1,0 +1,32 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "chickadee.name" . }}
+  {{- include "chickadee.metadata" . | nindent 2 }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  type: {{ .Values.service.type }}
+  selector:
+    {{- include "chickadee.selector" . | nindent 4 }}
+  ports:
+    - {name: client, port: 6379, targetPort: client}
+    - {name: cluster, port: 16379, targetPort: cluster}
+    {{- range .Values.service.extraPorts }}
+    - {{ toJson . }}
+    {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "chickadee.name" . }}-nodes
+  {{- include "chickadee.metadata" . | nindent 2 }}
+    app.kubernetes.io/component: nodes
+spec:
+  clusterIP: None
+  # This name is the seed, and no node is ready before the nodes have found each other.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "chickadee.selector" . | nindent 4 }}
+  ports:
+    - {name: peer, port: 7401, targetPort: peer, protocol: UDP}
+    - {name: admin, port: 9400, targetPort: admin}
