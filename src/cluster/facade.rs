@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::call::bundle::{Bundles, SentBundle};
+use crate::cluster::call::bundle::{Bundles, ReplySink, SentBundle};
 use crate::cluster::call::outcome::{finish, unknown_outcome};
 use crate::cluster::call::plan::Port;
 use crate::cluster::call::{CommandCall, StartResult};
@@ -561,6 +562,16 @@ impl ClusterHandle {
     /// call.
     pub fn send_bundles(&self, bundles: &Bundles) -> Vec<SentBundle> {
         self.services.coordinator.send_bundles(bundles)
+    }
+
+    /// Like [`Self::send_bundles`], but passes the replies to `sink` instead of making futures.
+    pub fn poll_bundles(
+        &self,
+        bundles: &Bundles,
+        context: &mut Context<'_>,
+        sink: ReplySink<'_>,
+    ) -> Poll<()> {
+        self.services.coordinator.poll_bundles(bundles, context, sink)
     }
 
     /// Reads the current state of keys for `WATCH`. The error is the encoded reply to send to the

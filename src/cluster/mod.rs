@@ -84,7 +84,7 @@ pub(crate) use crate::store::KeyPlace;
 #[expect(deprecated, reason = "the aliases stay public")]
 pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
-pub use call::bundle::{BundlePosition, BundleReply, Bundles, SentBundle};
+pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBundle};
 pub(crate) use call::ordering::ReadScope;
 pub use call::ordering::{CommandOrder, LockWait};
 pub use call::plan::Port;
@@ -95,7 +95,7 @@ pub use coordinator::watch::WatchedKey;
 pub use keyspace::explain::CopyFacts;
 pub use link::peer_health::Liveness;
 pub use link::quorum::PendingWrite;
-pub(crate) use link::quorum::acknowledgements;
+
 pub use ownership::agreement::{Agreement, MemberProblem};
 pub use ownership::progress::Progress;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};

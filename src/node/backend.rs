@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::{
-    Bundles, ClusterHandle, CommandCall, Port, RemoteClients, SaveMode, SentBundle, StartResult,
+    Bundles, ClusterHandle, CommandCall, Port, RemoteClients, ReplySink, SaveMode, StartResult,
     Transaction, WatchedKey,
 };
 use crate::peer::Directory;
@@ -65,8 +66,13 @@ impl Backend for FrontEnd {
         self.cache.start_script(call, context, out, details)
     }
 
-    fn send(&self, bundles: &Bundles) -> Vec<SentBundle> {
-        self.cache.send_bundles(bundles)
+    fn poll_bundles(
+        &self,
+        bundles: &Bundles,
+        context: &mut Context<'_>,
+        sink: ReplySink<'_>,
+    ) -> Poll<()> {
+        self.cache.poll_bundles(bundles, context, sink)
     }
 
     fn unknown_outcome(&self, awaited: &PendingWrite, proto: Proto) -> Option<Bytes> {

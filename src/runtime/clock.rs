@@ -31,6 +31,12 @@ pub trait Clock: Send + Sync + 'static {
     }
     /// Converts `at` to the runtime's instant, for use with its timers.
     fn timer(&self, at: Instant) -> tokio::time::Instant;
+    /// Returns the time that the runtime's timers have counted since the origin. It differs from
+    /// [`Clock::now`] only by the suspensions that a simulation adds.
+    fn timer_elapsed(&self) -> Duration {
+        self.timer(self.now()).duration_since(self.timer(Instant::ORIGIN))
+    }
+
     /// Returns the CPU time that the process has used, or `None` if this clock does not know it.
     fn cpu_time(&self) -> Option<Duration> {
         None
@@ -96,6 +102,10 @@ impl Clock for SystemClock {
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {
         self.origin + at.since_origin()
+    }
+
+    fn timer_elapsed(&self) -> Duration {
+        self.now().since_origin()
     }
 
     #[cfg(target_os = "linux")]
@@ -217,10 +227,7 @@ impl Clock for SteadyClock {
     }
 
     fn wall_micros(&self) -> u64 {
-        // Measure with the runtime's timer clock rather than `now`. `SimulatedClock::skip` advances
-        // `now`, but must not advance the wall-clock time.
-        let began = self.system.timer(Instant::ORIGIN);
-        let passed = self.system.timer(self.system.now()).duration_since(began).as_micros();
+        let passed = self.system.timer_elapsed().as_micros();
         let passed = u64::try_from(passed).unwrap_or(u64::MAX);
         passed.saturating_add_signed(self.origin_micros.load(Ordering::Relaxed))
     }

@@ -7,9 +7,11 @@
 //! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
 //! - `stripe`: values with one copy for each thread.
+//! - `buffer_pool`: the reusable buffers of each thread.
 //! - `wake`: cheap polling of futures that rarely progress.
 
 pub(crate) mod beat;
+pub(crate) mod buffer_pool;
 pub mod clock;
 pub(crate) mod input_file;
 pub mod net;

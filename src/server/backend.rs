@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use crate::types::{
 
 pub(crate) use crate::cluster::{
     Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, ReadScope,
-    SentBundle, acknowledgements,
+    ReplySink, SentBundle,
 };
 pub use crate::cluster::{
     CommandCall, OperationContext, OperationReply, Port, Queued, RemoteClients, ReplyDetails,
@@ -68,8 +69,19 @@ pub trait Backend: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Sends the bundled commands, and passes the replies that have arrived to `sink`. Is ready once
+    /// all have arrived. The default implementation polls the futures of [`Backend::send`].
+    fn poll_bundles(
+        &self,
+        bundles: &Bundles,
+        context: &mut Context<'_>,
+        sink: ReplySink<'_>,
+    ) -> Poll<()> {
+        bundles.poll_futures(self.send(bundles), context, sink)
+    }
+
     /// If a write's outcome is unknown, returns the encoded error to send in place of its reply.
-    /// Call it after the write's [`acknowledgements`] have been awaited.
+    /// Call it after the write's acknowledgements have been awaited.
     fn unknown_outcome(&self, _awaited: &PendingWrite, _proto: Proto) -> Option<Bytes> {
         None
     }

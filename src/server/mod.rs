@@ -63,7 +63,7 @@ pub use backend::{
     Topology, TopologyNode, Transaction, WatchedKey,
 };
 pub(crate) use backend::{
-    BundlePosition, BundleReply, Bundles, CommandOrder, PendingWrite, SentBundle, acknowledgements,
+    BundlePosition, BundleReply, Bundles, CommandOrder, PendingWrite, ReplySink,
 };
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;

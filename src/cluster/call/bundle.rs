@@ -1,6 +1,8 @@
 //! Bundles: the commands of one connection that go to the same node in one call.
 
+use std::ops::Range;
 use std::sync::Mutex;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 
@@ -8,8 +10,10 @@ use crate::cluster::call::identity::OpenCall;
 use crate::command::{CommandSpec, Runs};
 use crate::peer::Call;
 use crate::peer::wire::envelope::ReplyDecoder;
-use crate::runtime::tasks::BoxFuture;
+use crate::runtime::buffer_pool::PooledBuffer;
+use crate::runtime::tasks::{BoxFuture, lock};
 use crate::types::NodeId;
+use smallvec::SmallVec;
 
 use super::ordering::OrderGuard;
 
@@ -25,11 +29,37 @@ pub(in crate::cluster) const fn may_be_bundled(row: &CommandSpec) -> bool {
 #[derive(Default)]
 pub struct Bundles(pub(in crate::cluster) Mutex<BundleList>);
 
+/// The receiver of the results of bundled commands. Those of one bundle arrive in order.
+pub type ReplySink<'a> = &'a mut dyn FnMut(BundlePosition, BundleReply);
+
+impl Bundles {
+    /// Polls `sent` and the bundles of earlier calls. Is ready once all are answered.
+    pub(crate) fn poll_futures(
+        &self,
+        sent: Vec<SentBundle>,
+        context: &mut Context<'_>,
+        sink: ReplySink<'_>,
+    ) -> Poll<()> {
+        let futures = &mut lock(&self.0).futures;
+        futures.extend(sent);
+        futures.retain_mut(|sent| {
+            let Poll::Ready(replies) = sent.replies.as_mut().poll(context) else { return true };
+            for (index, reply) in replies.into_iter().enumerate() {
+                sink(BundlePosition { bundle: sent.number, index }, reply);
+            }
+            false
+        });
+        if futures.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
 #[derive(Default)]
 pub(in crate::cluster) struct BundleList {
     /// The unsent bundles: at most one for each node.
     pub(in crate::cluster) open: Vec<Bundle>,
     pub(in crate::cluster) sent: Vec<BundleCall>,
+    /// The bundles that are awaited through their futures.
+    pub(in crate::cluster) futures: Vec<SentBundle>,
     /// The number of the next bundle.
     pub(in crate::cluster) next: u32,
 }
@@ -39,8 +69,8 @@ pub(in crate::cluster) struct Bundle {
     pub(in crate::cluster) to: NodeId,
     /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
     /// header.
-    pub(in crate::cluster) request: Vec<u8>,
-    pub(in crate::cluster) members: Vec<BundledCommand>,
+    pub(in crate::cluster) request: PooledBuffer,
+    pub(in crate::cluster) members: SmallVec<[BundledCommand; 1]>,
 }
 
 /// A command of a bundle.
@@ -81,7 +111,11 @@ pub(in crate::cluster) struct BundleCall {
     pub(in crate::cluster) number: u32,
     pub(in crate::cluster) to: NodeId,
     pub(in crate::cluster) request: Bytes,
-    pub(in crate::cluster) members: Vec<BundledCommand>,
+    /// The range of the encoded operations in `request`.
+    pub(in crate::cluster) operations: Range<usize>,
+    /// The positions of the commands whose receipts are chained, in ascending order.
+    pub(in crate::cluster) chained: Vec<u16>,
+    pub(in crate::cluster) members: SmallVec<[BundledCommand; 1]>,
     /// The number of calls that the node had answered when this one was made.
     pub(in crate::cluster) answers: u64,
     pub(in crate::cluster) call: Call,

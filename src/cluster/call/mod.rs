@@ -112,7 +112,7 @@ pub enum StartResult<R = Bytes> {
     Written(PendingWrite),
     /// In flight: the future returns the encoded reply.
     Waiting(BoxFuture<'static, R>),
-    /// Added to a bundle: `ClusterHandle::send_bundles` returns the future of the replies.
+    /// Added to a bundle: `ClusterHandle::poll_bundles` delivers the reply.
     Bundled(BundlePosition),
 }
 

@@ -2,22 +2,26 @@
 //!
 //! When a connection has read several commands at once, it starts all of them before it waits for
 //! any. The commands for other nodes are collected here. They are sent when the connection waits,
-//! or before a request that must not overtake them. One future returns all replies of a bundle.
+//! or before a request that must not overtake them. The connection polls the calls itself, and
+//! each reply fills its numbered place.
 //!
 //! A command that was not executed is retried outside any bundle, as if it had been sent alone.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 
 use crate::cluster::call::CommandCall;
 use crate::cluster::call::bundle::{
     Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
-    INITIAL_CAPACITY, SentBundle, may_be_bundled,
+    INITIAL_CAPACITY, ReplySink, SentBundle, may_be_bundled,
 };
-use crate::cluster::call::identity::OpenCall;
+use crate::runtime::buffer_pool::PooledBuffer;
+use smallvec::SmallVec;
+
 use crate::cluster::call::ordering::{CommandOutcome, Route};
 use crate::cluster::call::outcome::not_sent;
 use crate::cluster::roles::route::Target;
@@ -31,8 +35,8 @@ use crate::peer::wire::operation::{OperationContext, ReplyForm};
 use crate::peer::wire::raw::Raw;
 use crate::resp::Proto;
 use crate::runtime::tasks::lock;
+use crate::types::Slot;
 use crate::types::level::Feature;
-use crate::types::{NodeId, Slot};
 
 use super::Coordinator;
 use super::retry::AttemptResult;
@@ -74,19 +78,21 @@ impl Coordinator {
         }
         let turn = call.order.join_as(run.slot, Some(route), call.row.is_write());
         let mut gathered = lock(&bundles.0);
-        let BundleList { open, sent, next } = &mut *gathered;
+        let BundleList { open, sent, next, .. } = &mut *gathered;
         let index = open.iter().position(|bundle| bundle.to == route.node).unwrap_or_else(|| {
             let number = *next;
             *next = next.wrapping_add(1);
-            let mut request = Vec::with_capacity(INITIAL_CAPACITY);
+            let mut request = PooledBuffer::with_capacity(INITIAL_CAPACITY);
             request.extend_from_slice(&[0; HEAD_MAX]);
-            let members = Vec::with_capacity(READ_AHEAD_MAX);
-            open.push(Bundle { number, to: route.node, request, members });
+            open.push(Bundle { number, to: route.node, request, members: SmallVec::new() });
             open.len() - 1
         });
         let bundle = open.get_mut(index)?;
         let level = || self.context.level();
         let decoder = put(&mut bundle.request, |out| put_part(out, call.row, run, context, level));
+        if bundle.members.len() == 1 {
+            bundle.members.reserve_exact(READ_AHEAD_MAX - 1);
+        }
         bundle.members.push(BundledCommand { row: call.row, turn, decoder });
         let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
         if bundle.request.len() >= BUNDLE_MAX {
@@ -105,6 +111,26 @@ impl Coordinator {
     /// call.
     pub(in crate::cluster) fn send_bundles(self: &Arc<Self>, bundles: &Bundles) -> Vec<SentBundle> {
         self.send_bundles_as(bundles)
+    }
+
+    /// Sends the connection's open bundles, and passes on the replies that have arrived. Is ready
+    /// once all bundles are answered.
+    pub(in crate::cluster) fn poll_bundles(
+        self: &Arc<Self>,
+        bundles: &Bundles,
+        context: &mut Context<'_>,
+        sink: ReplySink<'_>,
+    ) -> Poll<()> {
+        let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
+        if !open.is_empty() {
+            sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle, false)));
+        }
+        sent.retain_mut(|bundle| {
+            let Poll::Ready(answer) = bundle.call.poll_unpin(context) else { return true };
+            self.split_answer(bundle, &answer, sink);
+            false
+        });
+        if sent.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Like [`Self::send_bundles`], for replies of any form.
@@ -130,26 +156,29 @@ impl Coordinator {
             .map_or_else(Vec::new, |first| first.turn.order().chained(turns, is_early));
         let needs_receipts = !chained.is_empty() || members.iter().any(|it| it.row.is_write());
         let identity = if needs_receipts { self.calls.open_call(to) } else { None };
-        let start = match &identity {
-            Some(open) => Request::run_all_once_in_place(
-                &mut request,
-                &BundleReceipts { call: open.id, chained },
-            ),
+        let end = request.len();
+        let receipts = identity.as_ref().map(|open| BundleReceipts { call: open.id, chained });
+        let start = match &receipts {
+            Some(receipts) => Request::run_all_once_in_place(&mut request, receipts),
             None => Request::run_all_in_place(&mut request),
         };
-        let request = Bytes::from(request).slice(start..);
+        let chained = receipts.map(|receipts| receipts.chained).unwrap_or_default();
+        let operations = HEAD_MAX - start..end - start;
+        let mut request = Bytes::from_owner(request);
+        request.advance(start);
         let answers = self.links.answers_of(to);
         let call = self.calls.call(to, &request, false, Duration::ZERO);
-        BundleCall { number, to, request, members, answers, call, identity }
+        BundleCall { number, to, request, operations, chained, members, answers, call, identity }
     }
 
-    fn await_bundle<R: ReplyForm>(self: &Arc<Self>, bundle: BundleCall) -> SentBundle<R> {
-        let BundleCall { number, to, request, members, answers, call, identity } = bundle;
+    fn await_bundle<R: ReplyForm>(self: &Arc<Self>, mut bundle: BundleCall) -> SentBundle<R> {
+        let number = bundle.number;
         let coordinator = Arc::clone(self);
         let replies = Box::pin(async move {
-            let answer = call.await;
-            coordinator.calls.note_call(to, answers, &answer);
-            coordinator.split_answer(to, &request, members, identity, &answer)
+            let answer = (&mut bundle.call).await;
+            let mut replies = Vec::with_capacity(bundle.members.len());
+            coordinator.split_answer(&mut bundle, &answer, &mut |_, reply| replies.push(reply));
+            replies
         });
         SentBundle { number, replies }
     }
@@ -157,26 +186,22 @@ impl Coordinator {
     /// Splits a bundle's answer into one result per command: its reply, or a retry if it got none.
     fn split_answer<R: ReplyForm>(
         self: &Arc<Self>,
-        to: NodeId,
-        request: &[u8],
-        members: Vec<BundledCommand>,
-        mut identity: Option<OpenCall>,
+        bundle: &mut BundleCall,
         answer: &Answer,
-    ) -> Vec<BundleReply<R>> {
-        let mut replies = Vec::with_capacity(members.len());
+        sink: &mut dyn FnMut(BundlePosition, BundleReply<R>),
+    ) {
+        let to = bundle.to;
+        self.calls.note_call(to, bundle.answers, answer);
         let response = answer.as_ref().ok().and_then(|bytes| match Response::decode(bytes) {
             Some(Response::All(Raw(answers))) => Some(answers),
             _ => None,
         });
         let mut answers = parts(response.unwrap_or_default());
-        let (request, chained) = match Request::decode(request) {
-            Some(Request::RunAll(Raw(runs))) => (runs, Vec::new()),
-            Some(Request::RunAllOnce(Raw(runs), receipts)) => (runs, receipts.chained),
-            _ => Default::default(),
-        };
+        let runs = parts(&bundle.request[bundle.operations.clone()]);
         let mut shared_identity = None;
         let mut served = 0;
-        for ((mut member, run), index) in members.into_iter().zip(parts(request)).zip(0..) {
+        for ((mut member, run), index) in bundle.members.drain(..).zip(runs).zip(0_u16..) {
+            let position = BundlePosition { bundle: bundle.number, index: index.into() };
             let part = answers.next().unwrap_or_default();
             if let Ok(bytes) = answer
                 && let Some(reply) = member.decoder.part_reply(bytes, part)
@@ -187,25 +212,24 @@ impl Coordinator {
                 } else {
                     CommandOutcome::Read
                 });
-                replies.push(BundleReply::Reply(reply));
+                sink(position, BundleReply::Reply(reply));
                 continue;
             }
             let tried = failure_of(answer, part);
             let Some(envelope) = Envelope::of_part(run) else {
-                replies.push(BundleReply::Reply(not_sent(Proto::Resp2).into()));
+                sink(position, BundleReply::Reply(not_sent(Proto::Resp2).into()));
                 continue;
             };
             let target = Target { node: Some(to), term: envelope.run.term, failover: false };
             let mut command = self.proxied_command(&envelope, |_| member.turn);
-            if member.row.is_write() || chained.binary_search(&index).is_ok() {
-                shared_identity = shared_identity.or_else(|| identity.take().map(Arc::new));
+            if member.row.is_write() || bundle.chained.binary_search(&index).is_ok() {
+                shared_identity = shared_identity.or_else(|| bundle.identity.take().map(Arc::new));
                 command.identity = shared_identity.clone().map(|call| (call, index));
             }
             let retry = command.retry(Some((target, tried))).map(R::from);
-            replies.push(BundleReply::Retry(Box::pin(retry)));
+            sink(position, BundleReply::Retry(Box::pin(retry)));
         }
         self.context.metrics.cluster.proxied_ok.increment(served);
-        replies
     }
 }
 

@@ -22,6 +22,7 @@ use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
 use crate::peer::wire::operation::ReceiptRequest;
 use crate::peer::wire::operation::ReplyDetails;
 use crate::resp::Proto;
+use crate::runtime::buffer_pool::PooledBuffer;
 use crate::store::{Access, KeyPlace};
 use crate::types::{Slot, WallMillis, WriteId};
 
@@ -31,15 +32,15 @@ use super::SlotExecutor;
 #[derive(Default)]
 pub(super) struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
-    out: Vec<u8>,
+    out: PooledBuffer,
     /// The transient memory of long replies. Each reply has its own permit. One permit for all
     /// replies could grow without bound, because a permit may exceed the node's limit of transient
     /// memory as long as all other permits together hold little.
     permits: Vec<MemoryPermit>,
     /// Writes that await acknowledgements.
-    written: Vec<PendingWrite>,
+    written: SmallVec<[PendingWrite; 1]>,
     /// For each write in `written`, its position in the bundle and the protocol of its reply.
-    numbers: Vec<(usize, Proto)>,
+    numbers: SmallVec<[(usize, Proto); 1]>,
     /// Slots in which a command found its keys locked and could not wait in the slot's queue for
     /// key locks, because no ticket could be issued. Later commands of the bundle on such a slot
     /// are refused too, so that they do not overtake that command.
@@ -62,7 +63,7 @@ impl SlotExecutor {
         receipts: Option<&BundleReceipts>,
     ) -> BundleAnswer {
         let store = &self.context.store;
-        let mut out = Vec::with_capacity(INITIAL_CAPACITY.max(2 * bundle.len()));
+        let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
         out.resize(HEAD_MAX, 0);
         let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
         let mut runs = parts(bundle).peekable();
@@ -83,7 +84,9 @@ impl SlotExecutor {
             let writes = next.iter().flatten().filter(|one| one.row.is_write()).count();
             answering.written.reserve(writes);
             answering.numbers.reserve(writes);
-            store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
+            if places.len() > 1 {
+                store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
+            }
             let now = self.context.clock.wall();
             let mut began = self.context.clock.roughly();
             for (one, place) in next.iter_mut().zip(&places) {
@@ -173,7 +176,7 @@ impl BundleAnswer {
         &self.written
     }
 
-    pub(super) const fn fits_lane(&self) -> bool {
+    pub(super) fn fits_lane(&self) -> bool {
         self.out.len() <= LANE_PAYLOAD_MAX
     }
 
@@ -231,7 +234,7 @@ impl BundleAnswer {
                 None => out.extend_from_slice(part),
             });
         }
-        self.out = out;
+        *self.out = out;
     }
 
     fn finish(self, executor: &Arc<SlotExecutor>) -> Bytes {
@@ -240,8 +243,8 @@ impl BundleAnswer {
         let permits = permits.into_iter().reduce(MemoryPermit::join);
         let permit = permits.or_else(|| executor.context.transient_memory.charge(out.len()));
         let bytes = match permit {
-            Some(permit) => permit.hold(out),
-            None => out.into(),
+            Some(permit) => permit.hold(std::mem::take(&mut out)),
+            None => Bytes::from_owner(out),
         };
         bytes.slice(start..)
     }

@@ -6,6 +6,7 @@ use crate::cluster::transient_memory::MemoryPermit;
 use crate::limits::{REPLICATION_BATCH_MAX, UNCHUNKED_MAX};
 use crate::peer::wire::message::{HEAD_MAX, Request};
 use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
+use crate::runtime::buffer_pool::PooledBuffer;
 use crate::store::SlotHeader;
 use crate::types::{BodyRef, Slot};
 
@@ -19,7 +20,7 @@ pub(in crate::cluster) fn is_large(body: BodyRef<'_>) -> bool {
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Group {
     /// The items, after space for the header that [`Request::replicate_in_place`] writes.
-    bytes: Vec<u8>,
+    bytes: PooledBuffer,
     /// The offset of the last item in `bytes`.
     last: usize,
     pub(in crate::cluster) count: usize,
@@ -51,7 +52,7 @@ impl Group {
 
     /// Creates an empty group with capacity for `bytes` bytes.
     pub(in crate::cluster) fn with_capacity(bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
+        Self { bytes: PooledBuffer::with_capacity(bytes), ..Self::default() }
     }
 
     /// Appends an item.
@@ -100,7 +101,7 @@ impl Group {
     /// peer has received it.
     pub(in crate::cluster) fn make_standalone(&mut self, permit: Option<MemoryPermit>) {
         if let Some(room) = permit.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
-            let mut bytes = std::mem::take(&mut self.bytes);
+            let mut bytes = std::mem::take(&mut *self.bytes);
             let start = Request::replicate_in_place(&mut bytes);
             let bytes = room.hold(bytes);
             let items = bytes.slice(HEAD_MAX..);

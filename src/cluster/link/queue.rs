@@ -13,12 +13,13 @@ use crate::peer::wire::message::{HEAD_MAX, Request};
 use super::group::{Batch, Group};
 use super::quorum::AckCounter;
 
-/// The capacity in bytes that an empty queue retains.
-const RETAINED_BYTES: usize = 4 * 1024;
-
 #[derive(Debug, Default)]
 pub(super) struct Queue {
+    /// The encoded groups, after `HEAD_MAX` bytes for the header of a message; or else empty. If
+    /// all groups fit into one message, this buffer becomes that message.
     waiting: VecDeque<u8>,
+    /// The size of the last message, as an estimate for the next.
+    last_bytes: usize,
     /// The groups in `waiting`, in order.
     groups: VecDeque<QueuedGroup>,
     /// The groups of the message in flight.
@@ -108,6 +109,11 @@ impl Queue {
     /// Appends encoded items. The buffer's capacity doubles, but stops at each multiple of
     /// `REPLICATION_QUEUE_MAX`, where the queue may become full.
     fn append(&mut self, items: &[u8]) {
+        if self.waiting.is_empty() && !items.is_empty() {
+            self.waiting
+                .reserve_exact(HEAD_MAX + items.len().max(self.last_bytes + self.last_bytes / 4));
+            self.waiting.extend(&[0; HEAD_MAX]);
+        }
         let length = self.waiting.len() + items.len();
         let capacity = self.waiting.capacity();
         if length > capacity {
@@ -139,16 +145,25 @@ impl Queue {
             count += 1;
         }
         self.sent.extend(self.groups.drain(..count));
-        let (front, back) = self.waiting.as_slices();
-        let front = &front[..cut.min(front.len())];
-        let mut bytes = [&[0; HEAD_MAX], front, &back[..cut - front.len()]].concat();
-        self.waiting.drain(..cut);
-        if self.waiting.is_empty() {
-            self.waiting.shrink_to(RETAINED_BYTES);
-        }
+        let mut bytes = self.split_waiting(cut);
         let start = Request::replicate_in_place(&mut bytes);
         let bytes = Bytes::from(bytes);
         Some(Batch { items: bytes.slice(HEAD_MAX..), request: bytes.slice(start..) })
+    }
+
+    /// Removes the first `cut` bytes of the groups, and returns them after space for a header.
+    fn split_waiting(&mut self, cut: usize) -> Vec<u8> {
+        self.last_bytes = cut.min(REPLICATION_BATCH_MAX);
+        let end = HEAD_MAX + cut;
+        if end >= self.waiting.len() {
+            self.waiting.resize(end, 0);
+            return std::mem::take(&mut self.waiting).into();
+        }
+        let (front, back) = self.waiting.as_slices();
+        let front = &front[..end.min(front.len())];
+        let bytes = [front, &back[..end - front.len()]].concat();
+        self.waiting.drain(..cut);
+        bytes
     }
 
     /// Sets the reminder of the message in flight.
@@ -185,6 +200,7 @@ impl Queue {
 
     pub(super) fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<QueuedGroup>) {
         self.ended += self.groups.len() as u64;
+        self.waiting.drain(..HEAD_MAX.min(self.waiting.len()));
         (std::mem::take(&mut self.waiting).into(), std::mem::take(&mut self.groups))
     }
 
@@ -209,6 +225,18 @@ impl Drop for Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_take_the_waiting_bytes_in_order() {
+        let mut queue = Queue::default();
+        queue.append(b"onetwo");
+        assert_eq!(&queue.split_waiting(3)[HEAD_MAX..], b"one");
+        queue.append(b"three");
+        assert_eq!(&queue.split_waiting(8)[HEAD_MAX..], b"twothree");
+        assert_eq!(queue.waiting.capacity(), 0);
+        queue.append(b"four");
+        assert_eq!(queue.clear_waiting().0, b"four");
+    }
 
     #[test]
     fn a_queue_takes_no_more_memory_than_it_may_hold() {

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant as TimerInstant, Sleep, sleep_until};
 
 use crate::peer::wire::message::ApplyOutcome;
-use crate::runtime::clock::within;
+use crate::runtime::clock::{Alarm, timer_now, within};
 use crate::runtime::tasks::lock;
 
 /// The result of waiting for a write's acknowledgements.
@@ -26,7 +27,11 @@ pub(in crate::cluster) enum Verdict {
 
 /// The acknowledgement counter of one write, shared by the queues to its replicas.
 #[derive(Debug)]
-pub(in crate::cluster) struct AckCounter(Mutex<AckState>);
+pub(in crate::cluster) struct AckCounter {
+    state: Mutex<AckState>,
+    /// Whether an answer has released the verdict `Enough`, which can then be read without the lock.
+    is_confirmed: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct AckState {
@@ -78,7 +83,10 @@ impl PendingWrite {
 
     /// Returns the verdict, or `None` if there is none yet.
     pub(in crate::cluster) fn verdict(&self) -> Option<Verdict> {
-        lock(&self.acks.0).released_verdict()
+        if self.acks.is_confirmed.load(Ordering::Acquire) {
+            return Some(Verdict::Enough);
+        }
+        lock(&self.acks.state).released_verdict()
     }
 
     /// Records whether the write's slot was under a read lease.
@@ -94,7 +102,7 @@ impl PendingWrite {
     /// Returns the identity of the write's counter, if one copy is left to answer, and its
     /// acknowledgement completes the write.
     pub(in crate::cluster) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
-        let state = lock(&self.acks.0);
+        let state = lock(&self.acks.state);
         matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, is_missed: false, .. })
             .then(|| Arc::as_ptr(&self.acks))
     }
@@ -114,8 +122,31 @@ impl PendingWrite {
         .await;
     }
 
+    /// Like [`acknowledgements`], with a timer that the caller keeps from one batch to the next.
+    pub(crate) async fn await_all(mut writes: &[Self], alarm: &mut Alarm) {
+        let Some(timeout) = writes.iter().map(Self::timeout).max() else { return };
+        let deadline = timer_now() + timeout;
+        poll_fn(|context| match Self::poll_all(&mut writes, context) {
+            Poll::Ready(()) => Poll::Ready(()),
+            Poll::Pending => alarm.poll_until(context, deadline),
+        })
+        .await;
+    }
+
+    /// Removes the writes with a verdict from the front of `writes`. Is ready once none is left.
+    fn poll_all(writes: &mut &[Self], context: &mut Context<'_>) -> Poll<()> {
+        while let [next, rest @ ..] = *writes {
+            ready!(next.poll(context));
+            *writes = rest;
+        }
+        Poll::Ready(())
+    }
+
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
-        let mut state = lock(&self.acks.0);
+        if self.acks.is_confirmed.load(Ordering::Acquire) {
+            return Poll::Ready(());
+        }
+        let mut state = lock(&self.acks.state);
         if let AckState { verdict: Some(_), hold: Some(hold), .. } = &mut *state {
             let timer = hold.timer.get_or_insert_with(|| Box::pin(sleep_until(hold.end)));
             if timer.as_mut().poll(context).is_ready() {
@@ -131,16 +162,9 @@ impl PendingWrite {
 }
 
 /// Waits until all these writes have a verdict, or the longest of their timeouts has passed.
-pub(crate) async fn acknowledgements(of: &[PendingWrite]) {
+pub(in crate::cluster) async fn acknowledgements(mut of: &[PendingWrite]) {
     let Some(timeout) = of.iter().map(|awaited| awaited.timeout).max() else { return };
-    let mut known = 0;
-    let all = poll_fn(|context| {
-        while let Some(next) = of.get(known) {
-            ready!(next.poll(context));
-            known += 1;
-        }
-        Poll::Ready(())
-    });
+    let all = poll_fn(|context| PendingWrite::poll_all(&mut of, context));
     let _timed_out = within(timeout, all).await;
 }
 
@@ -176,19 +200,19 @@ impl AckCounter {
     pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
         let mut state = AckState { needed, waiting, ..AckState::default() };
         state.conclude();
-        Arc::new(Self(Mutex::new(state)))
+        Arc::new(Self { state: Mutex::new(state), is_confirmed: AtomicBool::new(false) })
     }
 
     /// Creates a counter that needs the answer of one copy, in sync or not.
     pub(in crate::cluster) fn for_any_copy() -> Arc<Self> {
         let counter = Self::new(1, 1);
-        lock(&counter.0).accepts_any_copy = true;
+        lock(&counter.state).accepts_any_copy = true;
         counter
     }
 
     /// Returns whether the answer of an out-of-sync copy counts.
     pub(in crate::cluster) fn accepts_any_copy(&self) -> bool {
-        lock(&self.0).accepts_any_copy
+        lock(&self.state).accepts_any_copy
     }
 
     /// Creates a second counter, for the answers of the write's followers. `self` waits for all
@@ -199,19 +223,19 @@ impl AckCounter {
     /// waits for them, because a former replica may have the only other in-sync copy.
     pub(in crate::cluster) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
         let counter = Self::new(followers, followers);
-        lock(&counter.0).parent = Some(Arc::clone(self));
+        lock(&counter.state).parent = Some(Arc::clone(self));
         counter
     }
 
     /// Withholds the verdict until all copies have answered, or until `end`.
     pub(in crate::cluster) fn hold_until(&self, end: TimerInstant) {
-        lock(&self.0).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
+        lock(&self.state).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
     }
 
     /// Returns a counter whose verdict is `Enough` once this one is no longer held; `None` if it is
     /// not held now.
     pub(in crate::cluster) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
         let observer = Self::new(0, 1);
         observer.hold_until(hold.end);
@@ -221,7 +245,7 @@ impl AckCounter {
 
     /// Counts a replica's answer.
     pub(in crate::cluster) fn record_answer(&self, applied: ApplyOutcome) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.waiting = state.waiting.saturating_sub(1);
         match applied {
             ApplyOutcome::InSync
@@ -238,11 +262,13 @@ impl AckCounter {
             ApplyOutcome::Deposed { .. } => state.decide(Verdict::Deposed),
         }
         state.conclude();
+        self.is_confirmed
+            .store(state.released_verdict() == Some(Verdict::Enough), Ordering::Release);
     }
 
     /// Marks the write's outcome as unknown, because this node may have lost its role.
     pub(in crate::cluster) fn disown(&self) {
-        lock(&self.0).decide(Verdict::Deposed);
+        lock(&self.state).decide(Verdict::Deposed);
     }
 
     /// Stops waiting for one of the replicas.
@@ -252,7 +278,7 @@ impl AckCounter {
 
     /// Ends the wait for one party that provides no acknowledgement.
     fn end_one(&self, is_missed: bool) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.is_missed |= is_missed;
         state.waiting = state.waiting.saturating_sub(1);
         state.conclude();
@@ -267,7 +293,7 @@ impl AckState {
     fn release(&mut self) {
         let Some(hold) = self.hold.take() else { return };
         for observer in hold.observers {
-            lock(&observer.0).release();
+            lock(&observer.state).release();
         }
         if let Some(waker) = self.waker.take() {
             waker.wake();

@@ -71,7 +71,9 @@ impl Replication {
             if next.is_empty() {
                 break;
             }
-            prefetch(&self.context.store, next.iter().flatten().flat_map(|group| &group.items));
+            if next.len() > 1 {
+                prefetch(&self.context.store, next.iter().flatten().flat_map(|group| &group.items));
+            }
             for group in &next {
                 let group = match group {
                     Ok(group) => group,

@@ -353,11 +353,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut last = None;
         let mut next = NextStep::Run;
         let mut shares = None;
-        for _group in 0..limits::BATCH_REQUESTS_MAX / limits::READ_AHEAD_MAX {
+        for group in 0..limits::BATCH_REQUESTS_MAX / limits::READ_AHEAD_MAX {
             let db = self.session.db;
             let input = &self.io.input;
             let (end, stop) = self.requests.read(consumed, input, db, self.backend);
-            match self.run_group(&mut last).await {
+            let now = if group == 0 { began } else { self.server.clock.now() };
+            match self.run_group(now, &mut last).await {
                 GroupProgress::All => {
                     consumed = end;
                     next = self.next_step(stop);
@@ -395,7 +396,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.await_replies().await.is_err() {
             return NextStep::End(CloseReason::Output);
         }
-        self.adapt_in_flight_max();
         self.note_arrived();
         if let Some(row) = last {
             let span = self.server.clock.now().saturating_since(began);
@@ -416,12 +416,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         true
     }
 
-    /// Adds long waits for key locks to the slow log, and counts the errors among the replies that
-    /// were awaited.
+    /// Examines the replies that were awaited: their sizes, their errors, and long waits for key
+    /// locks, which go to the slow log.
     fn note_arrived(&mut self) {
-        if self.replies.arrived().next().is_some() {
-            self.server.log_lock_waits(&self.order, &self.client);
+        if self.replies.are_all_immediate() {
+            return;
         }
+        self.adapt_in_flight_max();
+        self.server.log_lock_waits(&self.order, &self.client);
         for (row, failure) in self.replies.failures() {
             self.server.stats.count_error(failure);
             self.server.stats.command_failed(row, false);
@@ -455,12 +457,16 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Runs the parsed group of requests, and stores the last command that ran in `last`.
-    async fn run_group(&mut self, last: &mut Option<&'static CommandSpec>) -> GroupProgress {
+    async fn run_group(
+        &mut self,
+        now: Instant,
+        last: &mut Option<&'static CommandSpec>,
+    ) -> GroupProgress {
         self.readings = Readings::of(self.server);
         if self.reloads != self.server.limits.reloads() {
             self.refresh_rights();
         }
-        let mut has_stalled = self.has_stalled();
+        let mut has_stalled = self.has_stalled(now);
         let mut ahead = mem::take(&mut self.requests.group);
         let authenticated = self.session.authenticated;
         let mut ran = GroupProgress::All;
@@ -488,7 +494,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     return GroupProgress::End(CloseReason::Output);
                 }
                 self.readings = Readings::of(self.server);
-                has_stalled = self.has_stalled();
+                has_stalled = self.has_stalled(self.server.clock.now());
             }
             if has_stalled {
                 Encoder::new(&mut self.replies.ready, self.session.proto)
@@ -532,8 +538,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Returns whether the node has stalled since the connection was made. If so, the connection's
     /// requests may have waited in the socket or the network during the stall, and the client may
     /// have given up on them.
-    fn has_stalled(&self) -> bool {
-        self.backend.stall_count(self.server.clock.now()) != self.stalls
+    fn has_stalled(&self, now: Instant) -> bool {
+        self.backend.stall_count(now) != self.stalls
     }
 
     /// Returns the next step after a group has run completely.
@@ -551,15 +557,19 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
     async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
         self.barrier = Barrier::default();
-        if !self.replies.are_all_immediate() {
-            for sent in self.backend.send(&self.bundles) {
-                self.replies.add_bundle(sent);
-            }
-        }
+
         let limit = self.server.limits.output();
-        let Self { replies, io, session, .. } = self;
+        if !self.replies.awaits_peers() && self.replies.ready.len() as u64 <= limit {
+            self.session.end_transaction(&self.client);
+            return Ok(());
+        }
+        let Self { replies, io, session, backend, bundles, .. } = self;
         let queued = session.queued_bytes();
-        let all = replies.await_all(limit, |bytes| io.set_other_bytes(bytes + queued));
+        let all = replies.await_all(
+            limit,
+            |bytes| io.set_other_bytes(bytes + queued),
+            |context, sink| backend.poll_bundles(bundles, context, sink),
+        );
         // Each poll may receive large replies, so poll only while the node is within its limit for
         // all client buffers.
         let result = self.server.within_buffer_budget(all).await;

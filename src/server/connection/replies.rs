@@ -1,9 +1,9 @@
 //! The replies to one *batch*, the pipelined commands that a connection runs together. They are
 //! kept in request order, and some may still be in flight.
 //!
-//! Immediate replies are appended to one buffer. A reply in flight is a future with an offset into
-//! that buffer. [`Replies::await_all`] polls only the futures that were woken, until all are
-//! complete, so the retry of one command never waits for another.
+//! Immediate replies are appended to one buffer. A reply in flight has an offset into that buffer,
+//! and is either a place in a bundle or a future. [`Replies::await_all`] polls only the futures
+//! that were woken, until all are complete, so the retry of one command never waits for another.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -14,13 +14,14 @@ use std::task::{Context, Poll, Wake, Waker};
 use crate::command::CommandSpec;
 use crate::command::script_trace::Lookups;
 use crate::limits;
+use crate::runtime::clock::Alarm;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::{Review, ScriptReview};
 use crate::server::lookups::Read;
 use crate::server::stats::Route;
-use crate::server::{BundlePosition, BundleReply, PendingWrite, SentBundle, acknowledgements};
+use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink};
 use bytes::Bytes;
 
 /// The error that a client has more unsent replies or messages than its limit allows.
@@ -33,13 +34,14 @@ pub(super) struct Replies {
     /// The immediate replies, concatenated.
     pub(super) ready: Vec<u8>,
     waiting: Vec<DeferredReply>,
-    /// The bundles of commands that were sent to other nodes and are not answered yet.
-    bundles: Vec<PendingBundle>,
+
     /// Writes whose replies are already in `ready`. Such a reply is valid only once replicas have
     /// acknowledged its write.
     writes: Vec<PendingWrite>,
     /// The ranges of those replies in `ready`.
     write_ranges: Vec<Range<usize>>,
+    /// The timer of the wait for those acknowledgements.
+    ack_alarm: Alarm,
     parent: Arc<TaskWaker>,
 }
 
@@ -53,12 +55,6 @@ struct DeferredReply {
     review: Option<Review>,
     /// The command that it answers.
     row: Option<&'static CommandSpec>,
-}
-
-/// A bundle of commands whose replies arrive together.
-struct PendingBundle {
-    sent: SentBundle,
-    waker: Arc<ReplyWaker>,
 }
 
 enum ReplyState {
@@ -184,11 +180,6 @@ impl Replies {
         })
     }
 
-    /// Adds a sent bundle whose replies must be awaited.
-    pub(super) fn add_bundle(&mut self, sent: SentBundle) {
-        self.bundles.push(PendingBundle { sent, waker: ReplyWaker::new(&self.parent) });
-    }
-
     /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
     /// write.
     pub(super) fn require_acks(&mut self, awaited: PendingWrite, from: usize) {
@@ -212,7 +203,7 @@ impl Replies {
     /// Waits for the acknowledgements of all writes. If `of` returns an error reply for a write,
     /// because its outcome is unknown, that error replaces the write's reply.
     pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&PendingWrite) -> Option<Bytes>) {
-        acknowledgements(&self.writes).await;
+        PendingWrite::await_all(&self.writes, &mut self.ack_alarm).await;
         // Go backwards, so that a replacement does not shift the remaining ranges.
         for (awaited, range) in self.writes.drain(..).zip(self.write_ranges.drain(..)).rev() {
             let Some(text) = of(&awaited).filter(|_| !range.is_empty()) else { continue };
@@ -244,47 +235,58 @@ impl Replies {
         &mut self,
         max: u64,
         mut holds: impl FnMut(usize),
+        mut poll_bundles: impl FnMut(&mut Context<'_>, ReplySink<'_>) -> Poll<()>,
     ) -> Result<(), OutputLimitExceeded> {
-        if !self.waiting.is_empty() {
-            return poll_fn(|context| self.poll_all(context, max, &mut holds)).await;
-        }
-        holds(self.ready.len());
-        if self.ready.len() as u64 <= max { Ok(()) } else { Err(OutputLimitExceeded) }
+        poll_fn(|context| {
+            let mut is_pending = false;
+            if !self.waiting.is_empty() {
+                let mut cursor = 0;
+                let mut sink = |position, reply| self.fill(&mut cursor, position, reply);
+                is_pending = poll_bundles(context, &mut sink).is_pending();
+                is_pending |= self.poll_futures(context).is_pending();
+            }
+            let length = self.len();
+            holds(length);
+            if length as u64 > max {
+                Poll::Ready(Err(OutputLimitExceeded))
+            } else if is_pending {
+                Poll::Pending
+            } else {
+                Poll::Ready(Ok(()))
+            }
+        })
+        .await
     }
 
-    fn poll_all(
-        &mut self,
-        context: &Context<'_>,
-        max: u64,
-        holds: &mut impl FnMut(usize),
-    ) -> Poll<Result<(), OutputLimitExceeded>> {
+    /// Stores the result of a bundled command. `cursor` is the index after the previous result, from
+    /// where the search continues within a bundle.
+    fn fill(&mut self, cursor: &mut usize, position: BundlePosition, reply: BundleReply) {
+        let from = if position.index == 0 { 0 } else { *cursor };
+        let found = self
+            .waiting
+            .iter_mut()
+            .enumerate()
+            .skip(from)
+            .find(|(_, it)| matches!(it.state, ReplyState::InBundle(own) if own == position));
+        *cursor = found.as_ref().map_or(from, |(index, _)| index + 1);
+        let Some((_, waiting)) = found else { return };
+        waiting.state = match reply {
+            BundleReply::Retry(reply) => ReplyState::Pending(reply, ReplyWaker::new(&self.parent)),
+            BundleReply::Reply(reply) if waiting.wanted => ReplyState::Done(reply),
+            BundleReply::Reply(_) => ReplyState::Done(Bytes::new()),
+        };
+    }
+
+    /// Is ready once all replies that have a future of their own have arrived.
+    fn poll_futures(&mut self, context: &Context<'_>) -> Poll<()> {
+        let has_future = |it: &DeferredReply| {
+            matches!(it.state, ReplyState::Pending(..) | ReplyState::Script(..))
+        };
+        let Some(first) = self.waiting.iter().position(has_future) else { return Poll::Ready(()) };
         *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(context.waker().clone());
-        let Self { bundles: together, waiting, parent, .. } = self;
-        together.retain_mut(|PendingBundle { sent, waker: alarm }| {
-            let Poll::Ready(came) = alarm.poll(&mut sent.replies) else { return true };
-            let mut came = came.into_iter().enumerate();
-            for waiting in &mut *waiting {
-                let ReplyState::InBundle(BundlePosition { bundle, index: at }) = waiting.state
-                else {
-                    continue;
-                };
-                if bundle == sent.number {
-                    waiting.state = match came.find(|(nth, _)| *nth == at).map(|(_, came)| came) {
-                        Some(BundleReply::Retry(reply)) => {
-                            ReplyState::Pending(reply, ReplyWaker::new(parent))
-                        }
-                        Some(BundleReply::Reply(reply)) if waiting.wanted => {
-                            ReplyState::Done(reply)
-                        }
-                        _ => ReplyState::Done(Bytes::new()),
-                    };
-                }
-            }
-            false
-        });
-        let mut pending = !together.is_empty();
-        for waiting in waiting {
+        let mut pending = false;
+        for waiting in &mut self.waiting[first..] {
             let polled = match &mut waiting.state {
                 ReplyState::Pending(future, alarm) => alarm.poll(future),
                 ReplyState::Script(future, alarm) => alarm.poll(future).map(|reply| {
@@ -301,15 +303,7 @@ impl Replies {
                 Poll::Pending => pending = true,
             }
         }
-        let length = self.len();
-        holds(length);
-        if length as u64 > max {
-            Poll::Ready(Err(OutputLimitExceeded))
-        } else if pending {
-            Poll::Pending
-        } else {
-            Poll::Ready(Ok(()))
-        }
+        if pending { Poll::Pending } else { Poll::Ready(()) }
     }
 
     /// Returns the deferred replies that have arrived.
@@ -361,7 +355,7 @@ impl Replies {
         self.ready.clear();
         self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
         self.waiting.clear();
-        self.bundles.clear();
+
         self.writes.clear();
         self.write_ranges.clear();
     }
@@ -396,7 +390,7 @@ mod tests {
             tokio::task::yield_now().await;
             first.send("1").unwrap();
         };
-        let (within, ()) = tokio::join!(replies.await_all(5, |_| {}), late);
+        let (within, ()) = tokio::join!(replies.await_all(5, |_| {}, |_, _| Poll::Ready(())), late);
         assert_eq!(within, Ok(()));
         let mut outbox = Outbox::default();
         let mut out = Vec::new();
@@ -416,7 +410,10 @@ mod tests {
         replies.push_pending(reply(never_reply), true);
         large.send("more than that").unwrap();
         let mut held = 0;
-        assert_eq!(replies.await_all(5, |bytes| held = bytes).await, Err(OutputLimitExceeded));
+        assert_eq!(
+            replies.await_all(5, |bytes| held = bytes, |_, _| Poll::Ready(())).await,
+            Err(OutputLimitExceeded)
+        );
         assert_eq!(held, 14);
     }
 }

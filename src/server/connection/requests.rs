@@ -120,6 +120,10 @@ impl Requests {
         };
         // Remove the placeholder of an incomplete request.
         self.group.pop_if(|one| one.range.is_empty());
+        // A single key has no others whose memory could be fetched at the same time.
+        if self.group.len() < 2 {
+            return (at, stop);
+        }
         let mut keys = [None; limits::READ_AHEAD_MAX];
         let mut writes = false;
         for (key, one) in keys.iter_mut().zip(&self.group) {

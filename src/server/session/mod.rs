@@ -64,6 +64,8 @@ pub(super) struct Session {
     pub(super) monitor: Option<MonitorGuard>,
     /// The state that other connections see; `None` until it is first published.
     published: Option<SessionSummary>,
+    /// Whether `published` is the default state, which most connections never leave.
+    was_plain: bool,
 }
 
 /// The mode set by `CLIENT REPLY`.
@@ -101,6 +103,7 @@ impl Session {
             tracking: None,
             monitor: None,
             published: None,
+            was_plain: false,
         };
         session.update_unrestricted();
         session
@@ -108,6 +111,14 @@ impl Session {
 
     /// Updates the state that `CLIENT LIST` shows for this connection.
     pub(super) fn publish(&mut self, client: &Client) {
+        let is_plain = self.tracking.is_none()
+            && self.queue.is_none()
+            && self.monitor.is_none()
+            && self.watched_bytes == 0
+            && !self.reads_replicas;
+        if std::mem::replace(&mut self.was_plain, is_plain) && is_plain {
+            return;
+        }
         let options = self.tracking.as_ref().map(|tracking| &tracking.options);
         let redirect = options.and_then(|options| options.redirect.as_ref());
         let summary = SessionSummary {

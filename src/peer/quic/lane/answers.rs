@@ -39,11 +39,13 @@ impl Confirmations {
         self.due
     }
 
-    pub(super) fn move_to(&mut self, out: &mut BytesMut) {
-        if self.due.take().is_some() {
-            out.extend_from_slice(&self.frames);
-            self.frames.clear();
-        }
+    /// Returns the frames, in a buffer with space for `more` bytes.
+    pub(super) fn take(&mut self, more: usize) -> BytesMut {
+        let mut out = BytesMut::with_capacity(self.frames.len() + more);
+        out.extend_from_slice(&self.frames);
+        self.frames.clear();
+        self.due = None;
+        out
     }
 }
 

@@ -26,14 +26,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::limits::{
     BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
     LANE_QUEUED_MAX, LARGE_CALLS_MAX, REQUEST_STALE,
 };
-use crate::peer::wire::frame::{FrameHeader, encode_frame};
+use crate::peer::wire::frame::{FrameHeader, HEADER_LEN, encode_frame};
 use crate::peer::wire::hello::Purpose;
 use crate::peer::{Call, CallError};
 use crate::runtime::clock::{Alarm, sleep_until};
@@ -420,7 +420,7 @@ impl Lane {
     ) -> Result<(), ReadError> {
         let timer = self.timer(connection);
         let _noticed_by_the_first_write = send.set_priority(URGENT);
-        let mut out = BytesMut::new();
+
         let mut alarm = Alarm::default();
         loop {
             let goes_now = poll_fn(|context| self.poll_work(context, &mut alarm)).await;
@@ -430,16 +430,12 @@ impl Lane {
             if !goes_now {
                 self.gather().await;
             }
-            self.encode_waiting(connection, &mut out);
+            let out = self.encode_waiting(connection);
             if !out.is_empty() {
                 // A write that waits for flow control sends nothing, so the module `silence`, which
                 // looks for unacknowledged packets, cannot tell whether the peer is still there.
                 // The write therefore needs its own timeout.
-                timer
-                    .within(REQUEST_STALE, send.write(Bytes::copy_from_slice(&out)))
-                    .await
-                    .ok_or(ReadError::Stalled)??;
-                out.clear();
+                timer.within(REQUEST_STALE, send.write(out)).await.ok_or(ReadError::Stalled)??;
             }
         }
     }
@@ -473,14 +469,16 @@ impl Lane {
         }
     }
 
-    /// Encodes queued calls into `out`, up to the size of one write.
-    fn encode_waiting(self: &Arc<Self>, connection: &Connection, out: &mut BytesMut) {
+    /// Encodes queued calls, up to the size of one write.
+    fn encode_waiting(self: &Arc<Self>, connection: &Connection) -> Bytes {
         let now = self.context.clock.now();
         let mut large = Vec::new();
         let mut late = Vec::new();
-        {
+        let out = {
             let mut state = self.lock();
-            state.confirmations.move_to(out);
+            let calls = state.waiting_bytes + state.waiting.len() * HEADER_LEN;
+            let mut out =
+                state.confirmations.take(calls.min(LANE_FLUSH_MAX + HEADER_LEN + LANE_PAYLOAD_MAX));
             while out.len() < LANE_FLUSH_MAX
                 && let Some(mut call) = state.pop()
             {
@@ -499,18 +497,19 @@ impl Lane {
                 } else {
                     let id = state.in_flight.insert(call.deadline, call.waiter);
                     let header = FrameHeader::request(id, budget, stamp(now), call.payload.len());
-                    encode_frame(header, &call.payload, out);
+                    encode_frame(header, &call.payload, &mut out);
                 }
             }
             state.large -= late.iter().filter(|call| call.is_large()).count();
-        }
-
+            out
+        };
         for call in large {
             let lane = Arc::clone(self);
             let connection = connection.clone();
             self.context.tasks.spawn("large call", lane.large_call(connection, call));
         }
         self.expired(late.into_iter().map(|call| call.waiter), &unsent());
+        out.freeze()
     }
 
     fn timer(&self, connection: &Connection) -> PeerTimer {
