@@ -18,9 +18,9 @@ use bytes::Bytes;
 use crate::cluster::call::outcome::finish;
 use crate::cluster::call::owned_call::OwnedCall;
 use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, StartResult, null_reply};
+use crate::cluster::call::{CommandCall, StartResult, args_len, null_reply};
 use crate::cluster::coordinator::watch::are_equal;
-use crate::cluster::observers::wait_groups::{Awaited, Wakeup};
+use crate::cluster::observers::wait_groups::{Awaited, WaitList, Wakeup};
 use crate::command::table::parse::{keys, streams};
 use crate::command::{CommandSpec, Id, blocking};
 use crate::peer::wire::legacy::outcome_of;
@@ -30,10 +30,15 @@ use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture};
-use crate::types::{Instant, Key, Kind};
+use crate::types::{Instant, Key, Kind, Slot, put_block};
 
 use super::Dispatcher;
 use super::wait_request::{RETRY_PAUSE, UNAVAILABLE_PAUSE};
+
+/// Timeouts of at least this length end on a tick, so that a thread wakes once for many clients.
+const COARSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The interval of those ticks. It divides a second.
+const TICK_NANOS: u32 = 40_000_000;
 
 /// The function that starts one attempt of a blocking command.
 type AttemptFn =
@@ -61,7 +66,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
     ) -> StartResult {
         let until = match blocking::timeout(call.row, call.args) {
-            Ok(timeout) => timeout.map(|timeout| self.context.clock.now() + timeout),
+            Ok(timeout) => timeout.map(|timeout| deadline_of(self.context.clock.now(), timeout)),
             Err(error) => {
                 error.encode(&mut Encoder::new(out, call.proto));
                 return StartResult::Done;
@@ -194,11 +199,18 @@ impl BlockingCommand {
     async fn attempt(
         &self,
         has_waited: bool,
-        awaited: &[Awaited],
+        list: &WaitList,
         wakeup: Option<&Wakeup>,
     ) -> Bytes {
-        let can_skip = |keys: &Awaited| awaited.len() > 1 && self.can_skip(keys, wakeup);
-        if !awaited.is_empty() && awaited.iter().all(can_skip) {
+        let awaited = &list.slots;
+        let blocked = &self.dispatcher.observers.blocked;
+        // A stream exists even without new entries.
+        let may_skip = awaited.len() > 1 && self.kind != Kind::Stream;
+        let required = [wakeup.map(|wakeup| wakeup.slot), self.checked_slot()];
+        let can_skip = |keys: &Awaited| {
+            may_skip && !required.contains(&Some(keys.slot)) && blocked.is_absent(keys)
+        };
+        if may_skip && required == [None; 2] && blocked.are_absent(list) {
             return null_reply(self.owned.proto);
         }
         let of_key = |key: &[u8]| {
@@ -250,8 +262,8 @@ impl BlockingCommand {
         }
     }
 
-    /// Returns what the command waits for in each slot, in the order of the slots.
-    fn awaited(&self) -> Vec<Awaited> {
+    /// Returns what the command waits for. The order of its keys makes no difference.
+    fn awaited(&self) -> Arc<WaitList> {
         let args = self.owned.command.borrowed_args();
         let row = self.owned.command.row;
         let args = blocking::without_repeated_options(row, &args);
@@ -262,6 +274,16 @@ impl BlockingCommand {
         names.sort_unstable();
         // Each marker holds a copy of the group's name, which may be long.
         names.dedup();
+        let marker = ids.first().map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
+        let mut identity = Vec::with_capacity(args_len(&args) + 4 * args.len());
+        identity.extend([self.kind.number(), self.owned.command.db.get()]);
+        put_block(&mut identity, &marker);
+        for (_, key, id) in &names {
+            put_block(&mut identity, key);
+            if let Some(id) = id {
+                put_block(&mut identity, id);
+            }
+        }
         let of_slots = names.chunk_by(|one, other| one.0 == other.0).map(|names| {
             let keys = names.iter().map(|(_, key, id)| {
                 let mark = id.map_or_else(Vec::new, |id| blocking::wait_marker(row, &args, id));
@@ -269,24 +291,18 @@ impl BlockingCommand {
             });
             Awaited { slot: names[0].0, kind: self.kind, keys: keys.collect() }
         });
-        of_slots.collect()
+        self.dispatcher.observers.blocked.list(identity, || of_slots.collect())
     }
 
-    /// Returns whether an attempt can skip the keys of one slot.
-    fn can_skip(&self, keys: &Awaited, wakeup: Option<&Wakeup>) -> bool {
-        // The options of `BLMPOP` and `BZMPOP` are checked by running them on their first key.
+    /// Returns the slot of the first key of `BLMPOP` or `BZMPOP`, which checks their options.
+    fn checked_slot(&self) -> Option<Slot> {
         let command = &self.owned.command;
-        let checked =
-            command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
-        let tried = [wakeup.map(|wakeup| wakeup.slot), checked.map(|key| slot_of(key))];
-        // A stream exists even without new entries.
-        self.kind != Kind::Stream
-            && !tried.contains(&Some(keys.slot))
-            && self.dispatcher.observers.blocked.is_absent(keys)
+        let first = command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
+        first.map(|key| slot_of(key))
     }
 
     /// Waits until there may be data, the deadline passes, or the client is unblocked.
-    async fn wait_for_data(&self, awaited: &[Awaited]) -> Option<Wakeup> {
+    async fn wait_for_data(&self, awaited: &Arc<WaitList>) -> Option<Wakeup> {
         let (mut membership, created) =
             self.dispatcher.observers.blocked.join(self.ticket, awaited);
         for group in created {
@@ -304,6 +320,16 @@ impl BlockingCommand {
             None => woken.await,
         }
     }
+}
+
+/// Returns the end of a timeout that begins at `now`.
+fn deadline_of(now: Instant, timeout: Duration) -> Instant {
+    let exact = now + timeout;
+    if timeout < COARSE_TIMEOUT_MIN {
+        return exact;
+    }
+    let nanos = exact.since_origin().subsec_nanos();
+    exact + Duration::from_nanos((nanos.next_multiple_of(TICK_NANOS) - nanos).into())
 }
 
 /// Merges replies for one stream each into a single reply.
@@ -325,4 +351,17 @@ fn merge_stream_replies(replies: Vec<Bytes>, proto: Proto) -> Bytes {
 fn is_split(call: &CommandCall<'_>) -> bool {
     let slots = keys(call.row, call.args).map(slot_of);
     call.port == Port::Client && blocking::may_split(call.row) && !are_equal(slots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_timeouts_end_together_and_never_early() {
+        let at = |millis| Instant::from_origin(Duration::from_millis(millis));
+        for (now, timeout, end) in [(1, 2_000, 2_040), (40, 2_000, 2_040), (1, 100, 101)] {
+            assert_eq!(deadline_of(at(now), Duration::from_millis(timeout)), at(end));
+        }
+    }
 }

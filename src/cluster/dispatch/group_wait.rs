@@ -45,12 +45,13 @@ impl Dispatcher {
 
     async fn wake_clients(self: &Arc<Self>, group: &WaitGroup) {
         let awaited = &group.awaited;
+        let blocked = &self.observers.blocked;
         let only_read = awaited.kind == Kind::Stream
             && awaited.keys.iter().all(|(_, mark)| blocking::group_of(mark).is_empty());
         let at_once = if only_read { usize::MAX } else { 1 };
         let mut turn = None;
         let mut departures_at_turn = 0;
-        while let Some(ticket) = self.observers.blocked.first_or_remove(group) {
+        while let Some(ticket) = blocked.first_or_remove(group) {
             // The next client joins the queue before the turn is used, so that it keeps its place.
             let grant = async { Turn::grant(turn.take(), awaited) };
             let (Some(place), ()) = join(self.wait_for_turn(group, ticket), grant).await else {
@@ -58,9 +59,9 @@ impl Dispatcher {
             };
             let has_churn = group.departures() - departures_at_turn > DEPARTURES_MAX;
             let mut clients = Vec::new();
-            if only_read || has_churn || group.first() <= Some(ticket) {
+            if only_read || has_churn || blocked.first(group) <= Some(ticket) {
+                clients.extend(std::iter::from_fn(|| blocked.take_first(group)).take(at_once));
                 departures_at_turn = group.departures();
-                clients.extend(std::iter::from_fn(|| group.take_first()).take(at_once));
             }
             turn = Some(Turn { place: Some(place), clients });
         }
@@ -74,7 +75,7 @@ impl Dispatcher {
         ticket: Ticket,
     ) -> Option<QueuePlace> {
         let outdated = async {
-            while group.first() >= Some(ticket) {
+            while self.observers.blocked.first(group) >= Some(ticket) {
                 group.changed.notified().await;
             }
         };

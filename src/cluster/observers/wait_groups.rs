@@ -3,11 +3,14 @@
 //! The clients that wait for the same keys of a slot form a *group*. One task represents the group
 //! in the primary's wait queues (`dispatch::group_wait`), under the ticket of the oldest client. So
 //! further clients come and go without any message.
+//!
+//! The clients with the same keys in all slots form a *cohort*, which joins each group only once.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
 
@@ -30,17 +33,48 @@ pub(in crate::cluster) struct Wakeup {
     pub(in crate::cluster) _turn: Box<dyn Send + Sync>,
 }
 
-/// The sender of a client's wake-up, until one of its groups has used it.
-type Waker = Arc<Mutex<Option<oneshot::Sender<Wakeup>>>>;
+/// Everything that a command waits for.
+pub(in crate::cluster) struct WaitList {
+    /// Bytes that are equal only for lists with the same `slots`.
+    identity: Bytes,
+    /// Sorted by slot.
+    pub(in crate::cluster) slots: Vec<Awaited>,
+}
 
 /// All groups of a node. A group stays until its task calls [`Self::first_or_remove`].
 #[derive(Default)]
-pub(in crate::cluster) struct WaitGroups(Mutex<BTreeMap<Awaited, Arc<WaitGroup>>>);
+pub(in crate::cluster) struct WaitGroups(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    groups: BTreeMap<Awaited, Arc<WaitGroup>>,
+    cohorts: BTreeMap<CohortId, Cohort>,
+    by_identity: BTreeMap<Bytes, CohortId>,
+}
+
+/// The ticket of the client that opened a cohort.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CohortId(Ticket);
+
+/// The clients with one wait list. There is at least one.
+struct Cohort {
+    list: Arc<WaitList>,
+    clients: BTreeMap<Ticket, oneshot::Sender<Wakeup>>,
+    places: Vec<GroupPlace>,
+}
+
+/// A cohort's place in a group.
+struct GroupPlace {
+    group: Arc<WaitGroup>,
+    /// At most the ticket of the oldest client. It catches up only when the group needs it.
+    ticket: Ticket,
+}
 
 /// The clients that wait for the same keys.
 pub(in crate::cluster) struct WaitGroup {
     pub(in crate::cluster) awaited: Awaited,
-    clients: Mutex<BTreeMap<Ticket, Waker>>,
+    /// The cohorts by the tickets of their places, each with the index of that place.
+    cohorts: Mutex<BTreeMap<Ticket, (CohortId, usize)>>,
     /// Notified when the group becomes empty, or a client joins at its front.
     pub(in crate::cluster) changed: Notify,
     /// Notified when a command could have skipped the keys, had they been known to be absent.
@@ -49,49 +83,62 @@ pub(in crate::cluster) struct WaitGroup {
     departures: AtomicU64,
 }
 
-/// A client's place in its groups. It leaves them when this is dropped.
-pub(in crate::cluster) struct Membership {
+/// A client's place in its cohort. It leaves when this is dropped.
+pub(in crate::cluster) struct Membership<'g> {
+    groups: &'g WaitGroups,
+    cohort: CohortId,
     ticket: Ticket,
-    groups: Vec<Arc<WaitGroup>>,
     pub(in crate::cluster) wakeup: oneshot::Receiver<Wakeup>,
 }
 
 impl WaitGroups {
-    /// Adds a client to a group for each of `awaited`. Also returns the new groups, each of which
-    /// needs a task.
+    /// Returns the list with this identity. Calls `slots` only if no blocked client has it.
+    pub(in crate::cluster) fn list(
+        &self,
+        identity: Vec<u8>,
+        slots: impl FnOnce() -> Vec<Awaited>,
+    ) -> Arc<WaitList> {
+        let known = lock(&self.0).cohort_of(&identity).map(|cohort| Arc::clone(&cohort.list));
+        known.unwrap_or_else(|| Arc::new(WaitList { identity: identity.into(), slots: slots() }))
+    }
+
+    /// Adds a client. Also returns the new groups, each of which needs a task.
     pub(in crate::cluster) fn join(
         &self,
         ticket: Ticket,
-        awaited: &[Awaited],
-    ) -> (Membership, Vec<Arc<WaitGroup>>) {
+        list: &Arc<WaitList>,
+    ) -> (Membership<'_>, Vec<Arc<WaitGroup>>) {
         let (sender, wakeup) = oneshot::channel();
-        let waker = Arc::new(Mutex::new(Some(sender)));
-        let mut groups = Vec::with_capacity(awaited.len());
         let mut created = Vec::new();
-        let mut all = lock(&self.0);
-        for awaited in awaited {
-            let group = all.get(awaited).cloned().unwrap_or_else(|| {
-                let group = Arc::new(WaitGroup::new(awaited.clone()));
-                all.insert(awaited.clone(), Arc::clone(&group));
-                created.push(Arc::clone(&group));
-                group
+        let State { groups, cohorts, by_identity } = &mut *lock(&self.0);
+        let id = *by_identity.entry(list.identity.clone()).or_insert(CohortId(ticket));
+        let cohort = cohorts.entry(id).or_insert_with(|| {
+            let places = list.slots.iter().map(|awaited| {
+                let group = groups.entry(awaited.clone()).or_insert_with(|| {
+                    let group = Arc::new(WaitGroup::new(awaited.clone()));
+                    created.push(Arc::clone(&group));
+                    group
+                });
+                GroupPlace { group: Arc::clone(group), ticket }
             });
-            let mut clients = lock(&group.clients);
-            if clients.first_key_value().is_none_or(|(first, _)| ticket < *first) {
-                group.changed.notify_one();
+            Cohort { list: Arc::clone(list), clients: BTreeMap::new(), places: places.collect() }
+        });
+        if cohort.first().is_none_or(|first| ticket < first) {
+            for (index, place) in cohort.places.iter_mut().enumerate() {
+                if place.move_to(ticket, id, index) {
+                    place.group.changed.notify_one();
+                }
             }
-            clients.insert(ticket, Arc::clone(&waker));
-            drop(clients);
-            groups.push(group);
         }
-        (Membership { ticket, groups, wakeup }, created)
+        cohort.clients.insert(ticket, sender);
+        (Membership { groups: self, cohort: id, ticket, wakeup }, created)
     }
 
     /// Returns whether a command need not try some keys: other clients are blocked on them, and the
     /// primary has reported no value.
     pub(in crate::cluster) fn is_absent(&self, awaited: &Awaited) -> bool {
-        let all = lock(&self.0);
-        let Some(group) = all.get(awaited).filter(|it| !lock(&it.clients).is_empty()) else {
+        let state = lock(&self.0);
+        let Some(group) = state.groups.get(awaited).filter(|it| !lock(&it.cohorts).is_empty()) else {
             return false;
         };
         let is_absent = group.is_absent.load(Ordering::Acquire);
@@ -101,14 +148,94 @@ impl WaitGroups {
         is_absent
     }
 
-    /// Returns the oldest ticket of a group. If there is none, removes the group.
+    /// Returns whether a command need not try any key of its list.
+    pub(in crate::cluster) fn are_absent(&self, list: &WaitList) -> bool {
+        let of_cohort = lock(&self.0).cohort_of(&list.identity).map(|cohort| {
+            cohort.places.iter().all(|place| place.group.is_absent.load(Ordering::Acquire))
+        });
+        of_cohort.unwrap_or_else(|| list.slots.iter().all(|awaited| self.is_absent(awaited)))
+    }
+
+    /// Returns the ticket of a group's oldest client.
+    pub(in crate::cluster) fn first(&self, group: &WaitGroup) -> Option<Ticket> {
+        lock(&self.0).oldest(group).map(|(_, ticket)| ticket)
+    }
+
+    /// Like [`Self::first`], but removes a group that is empty.
     pub(in crate::cluster) fn first_or_remove(&self, group: &WaitGroup) -> Option<Ticket> {
-        let mut all = lock(&self.0);
-        let first = group.first();
+        let mut state = lock(&self.0);
+        let first = state.oldest(group).map(|(_, ticket)| ticket);
         if first.is_none() {
-            all.remove(&group.awaited);
+            state.groups.remove(&group.awaited);
         }
         first
+    }
+
+    /// Removes a group's oldest client from all its groups, and returns its sender.
+    pub(in crate::cluster) fn take_first(&self, group: &WaitGroup) -> Option<oneshot::Sender<Wakeup>> {
+        let mut state = lock(&self.0);
+        let (cohort, ticket) = state.oldest(group)?;
+        state.remove_client(cohort, ticket)
+    }
+}
+
+impl State {
+    fn cohort_of(&self, identity: &[u8]) -> Option<&Cohort> {
+        self.cohorts.get(self.by_identity.get(identity)?)
+    }
+
+    fn oldest(&mut self, group: &WaitGroup) -> Option<(CohortId, Ticket)> {
+        loop {
+            let (id, index) = *lock(&group.cohorts).values().next()?;
+            let cohort = self.cohorts.get_mut(&id)?;
+            let first = cohort.first()?;
+            if cohort.places[index].move_to(first, id, index) {
+                return Some((id, first));
+            }
+        }
+    }
+
+    fn remove_client(&mut self, id: CohortId, ticket: Ticket) -> Option<oneshot::Sender<Wakeup>> {
+        let cohort = self.cohorts.get_mut(&id)?;
+        let was_first = cohort.first() == Some(ticket);
+        let sender = cohort.clients.remove(&ticket)?;
+        if was_first {
+            for place in &cohort.places {
+                place.note_departure(cohort.clients.is_empty());
+            }
+        }
+        if cohort.clients.is_empty() {
+            self.by_identity.remove(&cohort.list.identity);
+            self.cohorts.remove(&id);
+        }
+        Some(sender)
+    }
+}
+
+impl Cohort {
+    fn first(&self) -> Option<Ticket> {
+        self.clients.keys().next().copied()
+    }
+}
+
+impl GroupPlace {
+    /// Files the place under a ticket. Returns whether it is then the first of its group.
+    fn move_to(&mut self, ticket: Ticket, cohort: CohortId, index: usize) -> bool {
+        let mut cohorts = lock(&self.group.cohorts);
+        cohorts.remove(&std::mem::replace(&mut self.ticket, ticket));
+        cohorts.insert(ticket, (cohort, index));
+        cohorts.keys().next() == Some(&ticket)
+    }
+
+    /// Notes that the cohort's oldest client has left. With the last one, the cohort leaves too.
+    fn note_departure(&self, is_last: bool) {
+        let mut cohorts = lock(&self.group.cohorts);
+        if cohorts.keys().next() == Some(&self.ticket) {
+            self.group.departures.fetch_add(1, Ordering::Relaxed);
+        }
+        if is_last && cohorts.remove(&self.ticket).is_some() && cohorts.is_empty() {
+            self.group.changed.notify_one();
+        }
     }
 }
 
@@ -116,7 +243,7 @@ impl WaitGroup {
     fn new(awaited: Awaited) -> Self {
         Self {
             awaited,
-            clients: Mutex::default(),
+            cohorts: Mutex::default(),
             changed: Notify::new(),
             absence_wanted: Notify::new(),
             is_absent: AtomicBool::new(false),
@@ -124,20 +251,9 @@ impl WaitGroup {
         }
     }
 
-    /// Returns the ticket of the oldest client.
-    pub(in crate::cluster) fn first(&self) -> Option<Ticket> {
-        lock(&self.clients).keys().next().copied()
-    }
-
-    /// Returns how often the oldest client has left without a turn of this group.
+    /// Returns how often the oldest client of the first cohort has left.
     pub(in crate::cluster) fn departures(&self) -> u64 {
         self.departures.load(Ordering::Relaxed)
-    }
-
-    /// Removes the oldest client that no other group has woken, and returns its sender.
-    pub(in crate::cluster) fn take_first(&self) -> Option<oneshot::Sender<Wakeup>> {
-        let mut clients = lock(&self.clients);
-        std::iter::from_fn(|| clients.pop_first()).find_map(|(_, waker)| lock(&waker).take())
     }
 
     /// Records whether the keys are absent, and the primary will report their creation.
@@ -146,17 +262,9 @@ impl WaitGroup {
     }
 }
 
-impl Drop for Membership {
+impl Drop for Membership<'_> {
     fn drop(&mut self) {
-        for group in &self.groups {
-            let mut clients = lock(&group.clients);
-            if clients.keys().next() == Some(&self.ticket) {
-                group.departures.fetch_add(1, Ordering::Relaxed);
-            }
-            if clients.remove(&self.ticket).is_some() && clients.is_empty() {
-                group.changed.notify_one();
-            }
-        }
+        lock(&self.groups.0).remove_client(self.cohort, self.ticket);
     }
 }
 
@@ -166,24 +274,48 @@ mod tests {
     use crate::ring::slot_of;
     use crate::types::Db;
 
-    #[test]
-    fn clients_share_a_group_for_each_key_and_are_woken_once() {
-        let awaited = [b"a", b"b"].map(|name| Awaited {
+    /// Returns the list with a key for each letter.
+    fn list_of(groups: &WaitGroups, letters: &str) -> Arc<WaitList> {
+        let slots = letters.as_bytes().chunks(1).map(|name| Awaited {
             slot: slot_of(name),
             kind: Kind::List,
             keys: [(Key::new(Db::default(), name), Vec::new())].into(),
         });
+        groups.list(letters.into(), || slots.collect())
+    }
+
+    #[test]
+    fn clients_share_a_group_for_each_key_and_are_woken_once() {
         let groups = WaitGroups::default();
-        let (first, created) = groups.join(Ticket::FIRST, &awaited);
-        let (second, none) = groups.join(Ticket { number: 1, ..Ticket::FIRST }, &awaited);
+        let list = list_of(&groups, "ab");
+        let (first, created) = groups.join(Ticket::FIRST, &list);
+        assert!(Arc::ptr_eq(&list, &list_of(&groups, "ab")));
+        let (second, none) = groups.join(Ticket { number: 1, ..Ticket::FIRST }, &list);
         assert_eq!((created.len(), none.len()), (2, 0));
         created[1].set_absent(true);
-        assert!(!groups.is_absent(&awaited[0]) && groups.is_absent(&awaited[1]));
-        assert!(created[0].take_first().is_some() && created[1].take_first().is_some());
-        assert!(created[0].take_first().is_none(), "both are woken");
+        assert!(!groups.are_absent(&list) && groups.is_absent(&list.slots[1]));
+        assert!(created.iter().all(|group| groups.take_first(group).is_some()));
+        assert!(groups.take_first(&created[0]).is_none(), "both are woken");
         drop((first, second));
-        assert!(!groups.is_absent(&awaited[1]), "nobody is blocked");
+        assert!(!groups.is_absent(&list.slots[1]), "nobody is blocked");
         assert!(created.iter().all(|group| groups.first_or_remove(group).is_none()));
-        assert!(lock(&groups.0).is_empty());
+        let state = lock(&groups.0);
+        assert!(state.groups.is_empty() && state.cohorts.is_empty() && state.by_identity.is_empty());
+    }
+
+    #[test]
+    fn the_clients_of_several_cohorts_are_woken_by_age() {
+        let groups = WaitGroups::default();
+        let join = |(number, letters)| {
+            groups.join(Ticket { number, ..Ticket::FIRST }, &list_of(&groups, letters))
+        };
+        let (gone, created) = join((1, "ab"));
+        let _blocked = [(4, "a"), (3, "ab"), (5, "ab"), (2, "a"), (6, "ac")].map(join);
+        drop(gone);
+        for number in 2..=6 {
+            assert_eq!(groups.first(&created[0]).unwrap().number, number);
+            assert!(groups.take_first(&created[0]).is_some());
+        }
+        assert_eq!(groups.first(&created[1]), None);
     }
 }
