@@ -152,6 +152,8 @@ impl SlotExecutor {
         if publishes {
             awaited = self.publisher.send_outbox(run.slot, awaited);
         }
+        // A script without writes may have read a value that a replica does not serve yet.
+        awaited = awaited.or_else(|| Some(self.replication.held_write(run.slot)?.with_lease(true)));
         Some(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting))
     }
 }

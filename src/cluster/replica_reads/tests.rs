@@ -256,6 +256,17 @@ async fn a_write_that_changes_nothing_waits_for_the_write_before_it() {
     assert_eq!(within(STEP, second).await.unwrap(), ":0\r\n");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_local_script_without_writes_waits_for_the_write_before_it() {
+    let scenario = Scenario::leased().await;
+    scenario.replicates.send_replace(false);
+    let _write = scenario.run(PRIMARY, "set _ new");
+    let mut script = scenario.run(PRIMARY, "eval return(redis.call('get',KEYS[1])) 1 _");
+    assert_eq!(within(STEP, &mut script).await, None);
+    scenario.replicates.send_replace(true);
+    assert_eq!(within(STEP, script).await.unwrap(), "$3\r\nnew\r\n");
+}
+
 #[test]
 fn a_repair_does_not_cover_a_loss_after_its_comparison() {
     let mut copy = SlotCopy::IN_SYNC;
