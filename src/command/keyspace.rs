@@ -5,6 +5,7 @@ use crate::collections::{
 };
 use crate::command::error::CommandError;
 use crate::command::table::Id;
+use crate::command::table::spec::CommandSpec;
 use crate::command::transaction::WatchedState;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
@@ -41,6 +42,9 @@ pub trait Keyspace {
 
     /// Tells the keyspace which command is about to run. Only keyspace notifications need this.
     fn begins(&mut self, _command: Id) {}
+
+    /// Counts the hits and misses of a command that is about to run, if the client wants them.
+    fn count_lookups(&mut self, _row: &CommandSpec, _args: &[&[u8]]) {}
 
     /// Sends the keyspace notification of the command last passed to `begins`, for a key that the
     /// running command has already written. Does not write the key again.

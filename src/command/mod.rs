@@ -29,8 +29,7 @@
 //!    the command. `table/lookup.rs` has upper limits for a command's number, the number of rows,
 //!    and the length of a name.
 //! 4. If the command writes, choose its keyspace notification in
-//!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`. If it
-//!    reads, check in `server/lookups.rs` how its reply counts as hits and misses.
+//!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.
 //! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` compares
 //!    the key flags of commands with Redis 7.0. If a later 7.x release introduced the command, add
 //!    it to that file's `excused` list.
@@ -50,6 +49,7 @@
 //! - `function`: the description of a function that a library registers (`FUNCTION LOAD`).
 //! - `rights`: ACL permissions.
 //! - `owned`: a command that owns its arguments.
+//! - `lookups`: the hits and misses of reads.
 //! - `script_trace`: the commands that a script has run, as reported to its client's connection.
 //! - `memory_keyspace`: owned values, and a [`Keyspace`] backed by a map.
 
@@ -64,6 +64,7 @@ mod items;
 pub mod key;
 pub mod keyspace;
 mod list;
+pub(crate) mod lookups;
 mod memory_keyspace;
 pub(crate) mod number;
 mod owned;

@@ -14,22 +14,6 @@ pub(crate) const TRACED_BYTES_MAX: u32 = 64 * 1024;
 /// The bytes that each argument counts towards the size limit, in addition to its length.
 const ARGUMENT_OVERHEAD: usize = 24;
 
-/// The numbers of keys that reads have found, and not found.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lookups {
-    pub(crate) hits: u64,
-    pub(crate) misses: u64,
-}
-
-impl Lookups {
-    /// On request, the byte after the reply of a read that found its key. No reply ends with it.
-    /// It is part of the reply's bytes, so that such a read stays on the fast path of replies
-    /// without details.
-    pub(crate) const HIT: u8 = 1;
-    /// The same for a read that did not find its key.
-    pub(crate) const MISS: u8 = 0;
-}
-
 /// What one run of a script has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScriptTrace {

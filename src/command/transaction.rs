@@ -208,6 +208,7 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> CommandResult {
         if step.row.is_write() && call.keyspace.is_full() {
             call.reply.error(errors::TRANSACTION_TOO_LARGE);
         } else {
+            call.keyspace.count_lookups(step.row, step.args);
             call.reply.part(|reply| execute(step.row, step.args, call.keyspace, reply));
         }
     }

@@ -2,11 +2,9 @@
 //!
 //! The reply to a command such as `GET` shows whether the key exists. The null of `HGET` and the 0
 //! of `SISMEMBER` do not, so for such reads the executing node appends the result of its lookup.
-//! Without that result, a read counts as a miss if its reply suggests a missing key.
 
-use crate::command::script_trace::Lookups;
-use crate::command::table::spec::Group;
-use crate::command::{CommandSpec, Flags, Id, Runs};
+use crate::command::lookups::{Lookups, is_counted};
+use crate::command::{CommandSpec, Id};
 
 /// The most digits that always fit into a `u64`.
 const MAX_DIGITS: usize = 19;
@@ -24,54 +22,57 @@ impl Read {
     /// including the command name.
     #[inline]
     pub(super) fn of(row: &CommandSpec, args: usize) -> Option<Self> {
-        let reads = row.flags.has(Flags::READONLY) && !row.flags.has(Flags::BLOCKING)
-            || matches!(row.id, Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetEx | Id::HGetDel);
         let args = u32::try_from(args.saturating_sub(1)).unwrap_or(u32::MAX);
-        (reads && matches!(row.runs, Runs::Slot | Runs::FanOut(_)))
-            .then_some(Self { command: row.id, args })
+        is_counted(row).then_some(Self { command: row.id, args })
     }
 
-    /// Returns whether a command reads one key, and its reply may not show whether that exists.
+    /// Returns whether a command is counted, and its reply does not show which keys exist.
     #[inline]
-    pub(super) fn needs_lookup(row: &CommandSpec) -> bool {
-        row.flags.has(Flags::READONLY)
-            && !matches!(row.id, Id::Get | Id::HGetAll | Id::SMembers)
-            && !row.flags.has(Flags::BLOCKING)
-            && row.runs == Runs::Slot
-            && row.group != Group::Generic
-            && row.keys.first == 1
-            && row.keys.last == 1
+    pub(super) const fn needs_lookup(row: &CommandSpec) -> bool {
+        is_counted(row) && Evidence::of(row.id).is_none()
     }
 
     /// Adds the hits and misses of a reply. Returns its length without the result of a lookup.
     #[inline]
     pub(super) fn count(self, reply: &[u8], lookups: &mut Lookups) -> usize {
-        match reply.last() {
-            Some(&Lookups::HIT) => lookups.hits += 1,
-            Some(&Lookups::MISS) => lookups.misses += 1,
-            _ => {
-                self.infer(reply, lookups);
-                return reply.len();
-            }
-        }
-        reply.len() - 1
-    }
-
-    #[inline]
-    fn infer(self, reply: &[u8], lookups: &mut Lookups) {
-        let (keys, hits) = match (reply, self.command) {
-            ([] | [b'-', ..], _) => return,
-            ([b'_', ..] | [b'$' | b'*', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..], _)
-            | (b":0\r\n", Id::StrLen | Id::HLen | Id::LLen | Id::SCard | Id::ZCard)
-            | (b":-2\r\n", Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime)
-            | (b"+none\r\n", Id::Type) => (1, 0),
-            (_, Id::MGet) => (self.args.into(), count_values(reply)),
-            (_, Id::Exists | Id::Touch) => (self.args.into(), header(reply).map_or(0, |it| it.0)),
-            (_, Id::HMGet | Id::HGetEx | Id::HGetDel) => (1, count_values(reply).min(1)),
-            _ => (1_u64, 1),
+        let Some(evidence) = Evidence::of(self.command) else { return lookups.add_trailer(reply) };
+        let (keys, hits) = match (evidence, reply) {
+            (_, [] | [b'-', ..]) => (0_u64, 0),
+            (Evidence::Value, [b'_', ..] | [b'$', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..])
+            | (Evidence::Property, b":-2\r\n" | b"+none\r\n") => (1, 0),
+            (Evidence::Value | Evidence::Property, _) => (1, 1),
+            (Evidence::Values, _) => (self.args.into(), count_values(reply)),
+            (Evidence::Count, _) => (self.args.into(), header(reply).map_or(0, |it| it.0)),
         };
         lookups.hits += hits;
         lookups.misses += keys.saturating_sub(hits);
+        reply.len()
+    }
+}
+
+/// The way in which a reply states which keys exist.
+#[derive(Clone, Copy)]
+enum Evidence {
+    /// The whole value, which is null or an empty collection only for a missing key.
+    Value,
+    /// The TTL or the type, which have a special reply for a missing key.
+    Property,
+    /// A string or a null for each key.
+    Values,
+    /// The number of keys that exist.
+    Count,
+}
+
+impl Evidence {
+    #[inline]
+    const fn of(command: Id) -> Option<Self> {
+        Some(match command {
+            Id::Get | Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetAll | Id::SMembers => Self::Value,
+            Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime | Id::Type => Self::Property,
+            Id::MGet => Self::Values,
+            Id::Exists | Id::Touch => Self::Count,
+            _ => return None,
+        })
     }
 }
 
@@ -112,9 +113,9 @@ mod tests {
             (Id::HGetAll, 2, "%0\r\n", (0, 1)),
             (Id::MGet, 5, "*4\r\n$3\r\n_\r\n\r\n_\r\n$-1\r\n$0\r\n\r\n", (2, 2)),
             (Id::Exists, 4, ":1\r\n", (1, 2)),
-            (Id::HMGet, 4, "*2\r\n_\r\n_\r\n", (0, 1)),
-            (Id::LLen, 2, ":0\r\n", (0, 1)),
-            (Id::GetBit, 3, ":0\r\n", (1, 0)),
+            (Id::HMGet, 4, "*2\r\n_\r\n_\r\n\x01", (1, 0)),
+            (Id::LLen, 2, ":0\r\n\0", (0, 1)),
+            (Id::GetBit, 3, ":0\r\n", (0, 0)),
         ] {
             let mut lookups = Lookups::default();
             Read::of(command.row(), args).unwrap().count(reply.as_bytes(), &mut lookups);

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::cluster::{OperationOutcome, outcome_of};
-use crate::command::script_trace::{Lookups, ScriptTrace};
+use crate::command::lookups::Lookups;
+use crate::command::script_trace::ScriptTrace;
 use crate::command::{CommandSpec, Flags, table};
 use crate::runtime::stripe::{Striped, StripedCounter};
 use crate::runtime::tasks::lock;

@@ -24,6 +24,7 @@ use crate::cluster::coordinator::multi::{Queued, Transaction, splits};
 use crate::cluster::coordinator::watch::{WatchedKey, watches};
 use crate::cluster::publisher::audience::ChannelQuery;
 use crate::cluster::transient_memory::MEMORY_BUSY;
+use crate::command::lookups::Lookups;
 use crate::command::pubsub::is_message;
 use crate::command::table::parse::{keys, reads_other_keys};
 use crate::command::{Id, OwnedCommand, Runs, transaction};
@@ -86,6 +87,7 @@ struct Execution {
     /// Whether each script runs alone, outside any piece.
     scripts_split: bool,
     replies: Vec<Bytes>,
+    lookups: Lookups,
     /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.
     has_begun: bool,
 }
@@ -132,6 +134,7 @@ impl Dispatcher {
             contexts,
             scripts_split,
             replies,
+            lookups: Lookups::default(),
             has_begun: false,
         };
         Box::pin(async move {
@@ -162,6 +165,7 @@ impl Piece {
     fn push(&mut self, position: usize, command: OwnedCommand, context: Option<&OperationContext>) {
         let OwnedCommand { row, db, args } = command;
         self.context.writer = self.context.writer.or_else(|| context?.writer);
+        self.context.wants_lookup |= context.is_some_and(|context| context.wants_lookup);
         if row.runs == Runs::Script {
             let rights = context.and_then(|context| context.rights_of(0));
             self.context.rights.push(rights.map(Bytes::copy_from_slice));
@@ -278,7 +282,8 @@ impl Execution {
         let queries = piece.channels.iter().map(|(_, query)| query.clone()).collect();
         let (audience, reply) =
             tokio::join!(biased; publisher.audience(queries), self.reply_in_turn(&mut piece));
-        if let Some(reply) = reply {
+        if let Some(mut reply) = reply {
+            reply.bytes.truncate(self.lookups.add_trailer(&reply.bytes));
             match elements(&reply.bytes).filter(|_| !is_null(&reply.bytes)) {
                 Some(replies) => {
                     self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
@@ -366,7 +371,8 @@ impl Execution {
         };
         let options =
             ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.reply_limit };
-        let reply = run_standalone(&self.dispatcher.context, row, db, &args, options, start).await;
+        let mut reply = run_standalone(&self.dispatcher.context, row, db, &args, options, start).await;
+        reply.truncate(self.lookups.add_trailer(&reply));
         self.reply_limit = self.reply_limit.saturating_sub(reply.len());
         self.replies[position] = self.error_of_part(reply.into());
     }
@@ -382,9 +388,10 @@ impl Execution {
     }
 
     fn reply(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.replies.iter().map(Bytes::len).sum::<usize>() + 16);
+        let mut out = Vec::with_capacity(self.replies.iter().map(Bytes::len).sum::<usize>() + 32);
         Encoder::new(&mut out, self.proto).array(self.replies.len());
         self.replies.iter().for_each(|reply| out.extend_from_slice(reply));
+        self.lookups.put_trailer(&mut out);
         out.into()
     }
 }

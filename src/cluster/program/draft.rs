@@ -18,9 +18,8 @@ use smallvec::SmallVec;
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
 use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
-use crate::command::script_trace::Lookups;
 use crate::command::{
-    CommandError, CommandSpec, EntryStats, EntryView, Flags, Id, Keyspace, OwnedEntry, Value,
+    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value,
     WatchedState, transaction,
 };
 use crate::peer::wire::raw::Raw;
@@ -80,7 +79,6 @@ pub(super) struct Draft<'d> {
     misses: usize,
     changes: usize,
     draws: u64,
-    lookups: Lookups,
     bytes: usize,
 }
 
@@ -216,7 +214,6 @@ impl<'d> Draft<'d> {
             misses: 0,
             changes: 0,
             draws: 0,
-            lookups: Lookups::default(),
             bytes: 0,
         }
     }
@@ -235,12 +232,6 @@ impl<'d> Draft<'d> {
     /// Returns the number of keys that the program has touched.
     pub(super) const fn key_count(&self) -> usize {
         self.entries.len()
-    }
-
-    /// Returns the numbers of keys that read commands have found, and not found, since the last
-    /// call.
-    pub(super) fn take_lookups(&mut self) -> Lookups {
-        std::mem::take(&mut self.lookups)
     }
 
     /// Returns the keys that the source could not supply, after the first `count` touched keys.
@@ -458,13 +449,7 @@ impl Keyspace for Draft<'_> {
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        let position = self.read(name);
-        let found = self.entries[position].view();
-        if self.command.row().flags.has(Flags::READONLY) {
-            self.lookups.hits += u64::from(found.is_some());
-            self.lookups.misses += u64::from(found.is_none());
-        }
-        found
+        self.peek(name)
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -614,8 +599,8 @@ impl Keyspace for Draft<'_> {
             self.read(name);
         }
         let content = std::mem::replace(&mut self.entries[position].content, Content::Absent);
-        // The removal of an absent key is recorded too: a copy of the slot that has missed writes
-        // may still have the key.
+        // The removal of an absent key is recorded too: a replica may still have the key after a
+        // missed write, and a deposed primary may have an unacknowledged value.
         self.record(position, Change::Remove);
         Ok(!matches!(content, Content::Absent))
     }

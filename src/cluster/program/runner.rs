@@ -20,6 +20,7 @@ use crate::cluster::call::program::Program;
 use crate::cluster::publisher::audience::{ChannelQuery, local_audience};
 use crate::command::glob::{self, GlobMatcher};
 use crate::command::key::scan::keys_reply;
+use crate::command::lookups::Lookups;
 use crate::command::number::parse_integer;
 use crate::command::pubsub::is_message;
 use crate::command::script_trace::ScriptTrace;
@@ -152,6 +153,7 @@ pub(super) struct Runner<'r> {
     /// The number of commands so far.
     position: usize,
     scripts: u64,
+    lookups: Lookups,
     messages: Vec<OwnedCommand>,
     /// The questions about subscribers that this run has answered for this node alone. They make
     /// the run invalid.
@@ -270,6 +272,7 @@ impl Programs {
             last_miss: (0, 0),
             position: 0,
             scripts: 0,
+            lookups: Lookups::default(),
             messages: Vec::new(),
             queries: BTreeSet::new(),
             is_reply_used: true,
@@ -329,11 +332,14 @@ impl Runner<'_> {
         let mut encoder = Encoder::within(&mut reply, proto, reply_limit.min(longest));
         let ended = program::run(self, whole, context, &mut encoder);
         let is_too_long = encoder.take_back();
+        if context.wants_lookup {
+            self.lookups.put_trailer(&mut reply);
+        }
         (ended, (!is_too_long).then_some(reply))
     }
 
     fn take_details(&mut self) -> ReplyDetails {
-        let lookups = self.draft.take_lookups();
+        let lookups = self.lookups;
         let Some(trace) = self.script_trace.take() else { return ReplyDetails::default() };
         ReplyDetails { lookups, trace: Some(Box::new(trace)), ..ReplyDetails::default() }
     }
@@ -479,6 +485,7 @@ impl Runner<'_> {
             }
             Scope::NoKeys | Scope::Slot(_) => {}
         }
+        self.lookups.add_keys(row, args, &mut self.draft);
         command::execute(row, args, &mut self.draft, reply);
         self.draft.end_command(row, args);
         self.note_misses()

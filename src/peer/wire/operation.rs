@@ -10,7 +10,8 @@ use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::command::script_trace::{Lookups, ScriptTrace};
+use crate::command::lookups::Lookups;
+use crate::command::script_trace::ScriptTrace;
 use crate::types::WriterTag;
 use crate::types::{Receipt, WriteId};
 
@@ -21,8 +22,7 @@ use super::raw::Raw;
 pub struct OperationContext {
     /// The tag for the key events of the writes, if the client uses client-side caching.
     pub(crate) writer: Option<WriterTag>,
-    /// Asks for a byte after the reply of a read, which says whether it found its key. See
-    /// `Lookups::HIT`.
+    /// Asks for the hits and misses after the reply. See `command::lookups`.
     pub(crate) wants_lookup: bool,
     /// The encoded rights for each script of the operation, in order; `None` for a script that is
     /// unrestricted. The list may be empty if all are. The scripts of one `MULTI` can differ,

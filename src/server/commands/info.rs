@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::command::REDIS_VERSION;
-use crate::command::script_trace::Lookups;
+use crate::command::lookups::Lookups;
 use crate::config::MemoryPolicy;
 use crate::runtime::tasks::lock;
 use crate::server::commands::context::{CommandContext, mode};

@@ -17,7 +17,6 @@ use crate::server::commands::{
     cluster_wide, connection as connection_commands, node as node_commands, other_clients,
 };
 use crate::server::connection::replies::Replies;
-use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
@@ -110,12 +109,14 @@ impl<B: Backend> RequestContext<'_, B> {
         is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
     }
 
-    /// Returns the context of a read whose reply may not show whether it found its key.
+    /// Adds the request for hits and misses to a context, if they are wanted.
     #[inline]
-    pub(super) fn lookup_context(&self, row: &CommandSpec) -> Option<OperationContext> {
-        let wants_lookup =
-            Read::needs_lookup(row) && Feature::TypedOperations.is_at(self.backend.level());
-        wants_lookup.then(|| OperationContext { wants_lookup, ..OperationContext::default() })
+    pub(super) fn with_lookups(&self, context: Option<OperationContext>, wants_lookup: bool) -> Option<OperationContext> {
+        if wants_lookup && Feature::TypedOperations.is_at(self.backend.level()) {
+            Some(OperationContext { wants_lookup, ..context.unwrap_or_default() })
+        } else {
+            context
+        }
     }
 
     /// Returns the context of a script, if its user has limited rights or its writes need a tag.

@@ -9,6 +9,7 @@ use crate::command::pubsub::subscribes;
 use crate::command::table::parse::written_keys;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
+use crate::server::lookups::Read;
 use crate::server::backend::ReadScope;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
@@ -153,7 +154,7 @@ impl<B: Backend> RequestContext<'_, B> {
         {
             tracking.record(row, args);
         }
-        let started = match self.writer_context(row).or_else(|| self.lookup_context(row)) {
+        let started = match self.with_lookups(self.writer_context(row), Read::needs_lookup(row)) {
             Some(context) => self.backend.start_with(&call, &context, &mut self.replies.ready),
             None => self.backend.start(&call, &mut self.replies.ready),
         };

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use crate::command::CommandSpec;
-use crate::command::script_trace::Lookups;
+use crate::command::lookups::Lookups;
 use crate::limits;
 use crate::runtime::clock::Alarm;
 use crate::runtime::tasks::BoxFuture;
@@ -165,7 +165,9 @@ impl Replies {
         match route {
             Route::Local => {
                 let length = read.count(self.ready.get(from..).unwrap_or_default(), lookups);
-                self.ready.truncate(from + length);
+                if from + length < self.ready.len() {
+                    self.hide(from + length);
+                }
             }
             Route::Proxied => self.review_last(Review::Read(read)),
         }
@@ -192,11 +194,11 @@ impl Replies {
         self.writes.last().is_some_and(PendingWrite::is_leased)
     }
 
-    /// Removes the bytes from offset `from` on, because the client has turned replies off.
+    /// Removes the bytes from offset `from` on, which belong to the last reply.
     pub(super) fn hide(&mut self, from: usize) {
         self.ready.truncate(from);
-        if let Some(place) = self.write_ranges.last_mut().filter(|place| place.start >= from) {
-            *place = from..from;
+        if let Some(place) = self.write_ranges.last_mut() {
+            *place = place.start.min(from)..place.end.min(from);
         }
     }
 

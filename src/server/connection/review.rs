@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::command::script_trace::Lookups;
-use crate::resp::elements;
+use crate::command::lookups::Lookups;
 use crate::server::Server;
 use crate::server::backend::ReplyDetails;
 use crate::server::lookups::Read;
@@ -13,8 +12,8 @@ use crate::server::session::tracking::ScriptKeys;
 /// The kind of a reply that the connection examines before it is sent.
 pub(super) enum Review {
     Read(Read),
-    /// The reply to `EXEC`, with each read command of the transaction and its index in the reply.
-    Transaction(Box<[(usize, Read)]>),
+    /// The reply to `EXEC`.
+    Transaction,
     Script(Box<ScriptReview>),
 }
 
@@ -32,12 +31,7 @@ impl Review {
                 let length = read.count(reply, lookups);
                 reply.truncate(length);
             }
-            Self::Transaction(reads) => {
-                let replies = elements(reply).unwrap_or_default();
-                for (position, read) in reads {
-                    read.count(replies.get(position).map_or(&[], |reply| reply), lookups);
-                }
-            }
+            Self::Transaction => reply.truncate(lookups.add_trailer(reply)),
             Self::Script(script) => script.apply(server, session),
         }
     }

@@ -20,7 +20,7 @@ use crate::server::auth::permission::Rejection;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
 use crate::server::connection::review::Review;
-use crate::server::lookups::Read;
+use crate::command::lookups::is_counted;
 use crate::server::session::queue::TransactionQueue;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
@@ -100,7 +100,6 @@ impl<B: Backend> RequestContext<'_, B> {
         let db = self.session.db;
         let reply_limit = self.server.reply_limit(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
-        let mut reads = Vec::new();
         let mut contexts = BTreeMap::new();
         let has_script = queue.commands.iter().any(|(row, _)| row.runs == Runs::Script);
         for (row, args) in queue.commands {
@@ -108,7 +107,6 @@ impl<B: Backend> RequestContext<'_, B> {
             // Rights may have changed since the command was queued.
             let refused = self.session.check_rights(row, &borrowed, || self.backend.level()).err();
             self.show_to_monitors(row, &borrowed);
-            reads.extend(Read::of(row, args.len()).map(|read| (commands.len(), read)));
             if let Some(tracking) = &self.session.tracking {
                 tracking.record(row, &borrowed);
             }
@@ -136,6 +134,7 @@ impl<B: Backend> RequestContext<'_, B> {
                         Runs::Script => self.rights_context(),
                         _ => self.writer_context(row).filter(|_| !has_script),
                     };
+                    let context = self.with_lookups(context, row.runs == Runs::Script || is_counted(row));
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
@@ -155,9 +154,7 @@ impl<B: Backend> RequestContext<'_, B> {
             reply = self.restore_db_on_abort(reply, db);
         }
         self.replies.push_pending(reply, wanted);
-        if !reads.is_empty() {
-            self.replies.review_last(Review::Transaction(reads.into()));
-        }
+        self.replies.review_last(Review::Transaction);
         self.hold_until_tracked();
         (Route::Proxied, after)
     }

@@ -198,6 +198,10 @@ fn statistics_cover_the_clients_of_the_node() {
          a: hset #h f v; a: hget #h none; a: hmget #h x; a: sismember #none x
          a: hgetall #none; a: multi; a: get #k; a: incr #k; a: ttl #none; a: exec
          a: eval return(redis.call('mget',KEYS[1],KEYS[2])) 2 #k #none
+         a: sadd #a 1; a: sadd #b 2; a: sinter #a #b; a: sunion #a #none other
+         a: hgetdel #h fields 1 x
+         a: multi; a: hget #h none; a: sinter #a #b; a: del #a; a: sismember #a 1; a: exec
+         a: multi; a: eval return(redis.call('exists',KEYS[1])) 1 #b; a: exec
          a: xadd #s 1 f v; a: xgroup setid #s g 0; a? eval return(redis.error_reply('MINE\\32x')) 0",
     );
     let [chickadee, redis] = [&mut pair.chickadee, &mut pair.redis].map(|side| {

@@ -21,8 +21,7 @@ use crate::cluster::roles::watermarks;
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::cluster::view::View;
 use crate::collections;
-use crate::command::script_trace::Lookups;
-use crate::command::table::parse::first_key;
+use crate::command::lookups::Lookups;
 use crate::command::{
     self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
     blocking,
@@ -71,8 +70,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     /// The tag of the client that sent the command, if that client uses client-side caching. The
     /// command's key events carry the tag.
     writer: Option<WriterTag>,
-    /// The key whose presence is reported after the reply, if the context asks for that.
-    reported_key: Option<&'a [u8]>,
+    /// The hits and misses so far, if the context asks for them.
+    lookups: Option<Lookups>,
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
@@ -108,11 +107,10 @@ impl<'a> SlotKeyspace<'a> {
         let Operation { run, now, place, .. } = operation;
         let db = run.db;
         let command = operation.row.id;
-        let reported_key =
-            if operation.context.wants_lookup { first_key(operation.row, &run.args) } else { None };
+        let lookups = operation.context.wants_lookup.then(Lookups::default);
         Self {
             first_key: place,
-            reported_key,
+            lookups,
             db,
             command,
             ..Self::of_slot(primary, shard, run.slot, now)
@@ -141,7 +139,7 @@ impl<'a> SlotKeyspace<'a> {
             db: Db::default(),
             command: Id::Exec,
             writer: None,
-            reported_key: None,
+            lookups: None,
             now,
             term: shard.header(slot).copy.term(),
             is_committed: false,
@@ -190,11 +188,10 @@ impl<'a> SlotKeyspace<'a> {
         if let Some(grows) = grows {
             reply = reply.asking(grows);
         }
+        self.count_lookups(row, &run.args);
         command::execute(row, &run.args, self, &mut reply);
-        if let Some(name) = self.reported_key {
-            // The buffer of a large reply must not double for one byte.
-            out.reserve_exact(1);
-            out.push(if self.live(name).is_some() { Lookups::HIT } else { Lookups::MISS });
+        if let Some(lookups) = self.lookups {
+            lookups.put_trailer(out);
         }
     }
 
@@ -522,6 +519,14 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn begins(&mut self, command: Id) {
         self.command = command;
+    }
+
+    #[inline]
+    fn count_lookups(&mut self, row: &CommandSpec, args: &[&[u8]]) {
+        if let Some(mut lookups) = self.lookups {
+            lookups.add_keys(row, args, self);
+            self.lookups = Some(lookups);
+        }
     }
 
     fn announce(&mut self, name: &[u8]) {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::command::script_trace::{Lookups, ScriptTrace};
+use crate::command::lookups::Lookups;
+use crate::command::script_trace::ScriptTrace;
 use crate::command::{Id, table, transaction};
 use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, REPLY, put_part};
 use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
