@@ -1,7 +1,8 @@
 //! Remembers the undeclared keys that a script keeps using, so that its first round locks them.
 //!
 //! A script is identified by its source and its first key. A key is remembered when it is missing
-//! for the second time, which leaves out the keys of single jobs.
+//! for the second time, which leaves out the keys of single jobs. A key that extends a declared
+//! one, as `job:7:lock` does, is remembered by its suffix, and so applies to the next job too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -10,8 +11,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::cluster::call::program::Program;
 use crate::command::Runs;
+use crate::command::table::parse::keys;
 use crate::runtime::tasks::lock;
-use crate::types::Key;
+use crate::types::{Db, Key};
 
 use super::steps::WantedKeys;
 
@@ -32,10 +34,39 @@ pub(in crate::cluster) struct UndeclaredKeys(Mutex<BTreeMap<u64, ScriptKeys>>);
 
 #[derive(Default)]
 struct ScriptKeys {
-    keys: Vec<Key>,
+    keys: Vec<KeyPattern>,
     /// The hashes of the keys that were missing once.
     candidates: VecDeque<u64>,
     uses: u32,
+}
+
+/// The rule by which a script names an undeclared key.
+#[derive(PartialEq, Eq)]
+struct KeyPattern {
+    db: Db,
+    /// The position of the declared key with which the name begins.
+    stem: Option<usize>,
+    suffix: Vec<u8>,
+}
+
+impl KeyPattern {
+    fn of(key: &Key, declared: &[&[u8]]) -> Self {
+        let stems = declared.iter().enumerate();
+        let (stem, suffix) = stems
+            .filter_map(|(at, stem)| Some((Some(at), key.name().strip_prefix(*stem)?)))
+            .min_by_key(|(_, suffix)| suffix.len())
+            .unwrap_or_else(|| (None, key.name()));
+        Self { db: key.db(), stem, suffix: suffix.to_vec() }
+    }
+
+    fn key_for(&self, declared: &[&[u8]]) -> Option<Key> {
+        let stem = self.stem.map_or(Some(&[][..]), |at| declared.get(at).copied())?;
+        (stem.len() <= KEY_BYTES_MAX).then(|| Key::new(self.db, &[stem, &self.suffix].concat()))
+    }
+}
+
+fn declared_names(Program { command, .. }: &Program) -> Vec<&[u8]> {
+    keys(command.row, &command.borrowed_args()).collect()
 }
 
 fn identity(Program { command, .. }: &Program) -> Option<u64> {
@@ -50,7 +81,8 @@ impl UndeclaredKeys {
         let Some(identity) = identity(program) else { return };
         let mut scripts = lock(&self.0);
         let Some(script) = scripts.get_mut(&identity) else { return };
-        wanted.extend(script.keys.iter().map(|key| (key.clone(), true)));
+        let declared = declared_names(program);
+        wanted.extend(script.keys.iter().filter_map(|it| Some((it.key_for(&declared)?, true))));
         script.uses += 1;
         if script.uses >= USES_MAX {
             scripts.remove(&identity);
@@ -71,14 +103,40 @@ impl UndeclaredKeys {
             scripts.clear();
         }
         let script = scripts.entry(identity).or_default();
-        for key in missing {
-            let hash = xxh3_64(key.stored());
+        let declared = declared_names(program);
+        for key in missing.map(|key| KeyPattern::of(key, &declared)) {
+            let hash = xxh3_64(&key.suffix);
             if !script.candidates.contains(&hash) {
                 script.candidates.truncate(CANDIDATES_MAX - 1);
                 script.candidates.push_front(hash);
-            } else if script.keys.len() < KEYS_MAX && !script.keys.contains(key) {
-                script.keys.push(key.clone());
+            } else if script.keys.len() < KEYS_MAX && !script.keys.contains(&key) {
+                script.keys.push(key);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Id, OwnedCommand};
+    use crate::peer::wire::operation::OperationContext;
+    use crate::resp::Proto;
+
+    fn finishing(job: &str) -> Program {
+        let args = ["eval", "text", "2", "queue", job].map(str::as_bytes);
+        let command = OwnedCommand::copy(Id::Eval.row(), Db::default(), &args);
+        Program { command, context: OperationContext::default(), proto: Proto::Resp2, reply_limit: 0 }
+    }
+
+    #[test]
+    fn fixed_keys_and_suffixes_of_declared_keys_are_predicted() {
+        let key = |name: &str| Key::new(Db::default(), name.as_bytes());
+        let undeclared = UndeclaredKeys::default();
+        undeclared.note(&finishing("a"), ["a:lock", "meta", "x"].map(key).iter());
+        undeclared.note(&finishing("b"), ["b:lock", "meta", "y"].map(key).iter());
+        let mut wanted = WantedKeys::new();
+        undeclared.predict(&finishing("c"), &mut wanted);
+        assert!(wanted.into_keys().eq(["c:lock", "meta"].map(key)));
     }
 }

@@ -369,10 +369,11 @@ impl<'a, 'c> Attempt<'a, 'c> {
 
     /// Fetches blocks of locked values that the program needed but this node does not have.
     /// `missing` lists each such key with the encoded commands that needed a block. The primary
-    /// also returns all other blocks that those commands read.
+    /// also returns all other blocks that those commands read. Locks the free `keys` meanwhile.
     pub(super) async fn fetch(
         &mut self,
         missing: Vec<(Key, Vec<Bytes>)>,
+        keys: &WantedKeys,
         now: WallMillis,
     ) -> Result<(), Interruption> {
         let mut envelopes = Vec::new();
@@ -389,7 +390,10 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let version = base.seen().version;
             let request = Box::new(FetchRequest { key, version, now, wanted, known, commands });
             envelopes.push(Envelope { slot, node, request: SlotRequest::Fetch(request) });
-            bases.push(base);
+            bases.push(Arc::clone(base));
+        }
+        if envelopes.is_empty() {
+            return Ok(());
         }
         if !self.permit.grow(bytes) {
             return Err(Interruption::Retry(MEMORY_BUSY));
@@ -398,7 +402,12 @@ impl<'a, 'c> Attempt<'a, 'c> {
         // for transferring all of it.
         let max_bytes = bases.iter().map(|base| base.bytes()).sum();
         let round = self.transactor.send_round(self.id, envelopes, transfer_time(max_bytes));
-        for (base, response) in bases.into_iter().zip(round.responses().await) {
+        // `acquire` deals with busy slots and with wide rounds. It may release the fetched slots.
+        let pending = Some(self.pending(keys.iter())).filter(|it| it.len() <= SLOTS_PER_YIELD);
+        let (responses, locked) =
+            tokio::join!(biased; round.responses(), self.try_lock(pending.unwrap_or_default()));
+        locked?;
+        for (base, response) in bases.into_iter().zip(responses) {
             let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };
             for (number, block) in blocks {
                 base.insert(number, block);

@@ -419,7 +419,7 @@ impl<'c> Coordinator<'c> {
                     let audience =
                         self.transactor.executor.publisher.audience(missing.queries).await;
                     Arc::make_mut(&mut self.history).add_audience(audience);
-                    attempt.fetch(missing.blocks, self.now).await?;
+                    attempt.fetch(missing.blocks, &self.wanted, self.now).await?;
                 }
                 RunResult::Long => {
                     self.needs_main_thread = matches!(self.pace, Pace::Long(_));

@@ -307,7 +307,7 @@ impl<'c> GroupCommitter<'c> {
                     context.metrics.transactions.reruns.increment(1);
                     self.wanted.extend(missing.keys);
                     history.add_audience(executor.publisher.audience(missing.queries).await);
-                    attempt.fetch(missing.blocks, context.wall()).await?;
+                    attempt.fetch(missing.blocks, &self.wanted, context.wall()).await?;
                 }
                 GroupResult::Incomplete(position @ 1.., _) => limit = position,
                 GroupResult::Incomplete(position, _) | GroupResult::Unfit(position) => {
