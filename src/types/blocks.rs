@@ -221,9 +221,14 @@ pub struct Splices<'a>(pub &'a [u8]);
 impl<'a> Splices<'a> {
     /// Appends an encoded splice to `out`.
     pub fn put(out: &mut Vec<u8>, splice: &Splice<'_>) {
-        for number in [splice.block, splice.at, splice.removed, splice.part.len()] {
-            out.extend_from_slice(&u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes());
+        /// Enough for the splices of a typical command, so that the buffer is allocated once.
+        const FIRST_CAPACITY: usize = 256;
+        if out.capacity() == 0 {
+            out.reserve(FIRST_CAPACITY + splice.part.len());
         }
+        let header = [splice.block, splice.at, splice.removed, splice.part.len()]
+            .map(|number| u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes());
+        out.extend_from_slice(header.as_flattened());
         out.extend_from_slice(splice.part);
     }
 
