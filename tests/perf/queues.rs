@@ -16,7 +16,7 @@ use harness::load::{Load, require_generator};
 use harness::table::Table;
 use harness::{alternate, median, options, peers, sleep};
 use support::resp::{Client, commands};
-use support::{now, wait_for};
+use support::now;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 /// The duration of one measurement of a rate.
@@ -91,33 +91,28 @@ fn jobs_per_second(side: &Deployment, job: &[&str], prefix: &str) -> f64 {
     f64::from(counts.iter().sum::<u32>()) / (now() - began).as_secs_f64()
 }
 
+/// Measures workers that repeat `BRPOP` with a timeout of two seconds, as Sidekiq's do.
 fn idle_percent(side: &Deployment) -> f64 {
-    let blocked_at = |address| {
-        let info = Client::connect(address).run(&["INFO", "clients"]).text()?;
-        info.lines().find_map(|line| line.strip_prefix("blocked_clients:")?.parse::<usize>().ok())
-    };
-    let await_blocked = |count| {
-        wait_for(&format!("{count} workers are blocked"), || {
-            addresses(side)
-                .into_iter()
-                .map(blocked_at)
-                .sum::<Option<usize>>()
-                .filter(|it| *it == count)
-        })
-    };
     let queues: Vec<_> = (0..50).map(|it| format!("idle:{it}")).collect();
-    let pop = commands(&format!("BRPOP|{}|0", queues.join("|"))).remove(0);
+    let pop = commands(&format!("BRPOP|{}|2", queues.join("|"))).remove(0);
     let mut workers = connect(side, 3_000);
+    // Spread the calls over the timeout.
     for worker in &mut workers {
         worker.send(&pop).expect("the server reads");
+        sleep(Duration::from_micros(500));
     }
-    await_blocked(workers.len());
+    let mut repeat_all = || {
+        for worker in &mut workers {
+            let reply = worker.receive().expect("the call times out");
+            assert!(!reply.is_error(), "{reply:?}");
+            worker.send(&pop).expect("the server reads");
+        }
+    };
+    repeat_all();
     let before = side.cpu_time();
-    sleep(2 * PERIOD);
-    let used = side.cpu_time().saturating_sub(before);
-    drop(workers);
-    await_blocked(0);
-    100.0 * used.div_duration_f64(2 * PERIOD)
+    let began = now();
+    repeat_all();
+    100.0 * side.cpu_time().saturating_sub(before).div_duration_f64(now() - began)
 }
 
 fn main() -> ExitCode {
@@ -135,8 +130,10 @@ fn main() -> ExitCode {
                 figures.iter().map(|it| format!("{it:.*}", if *it < 100.0 { 2 } else { 0 }));
             table.row(&std::iter::once(title.to_owned()).chain(cells).collect::<Vec<_>>());
         };
+        // Each round takes about half a minute.
+        let rounds = options.rounds() / 3;
         let measure = |round: &dyn Fn(&Deployment) -> f64| -> Vec<f64> {
-            alternate(&sides, options.rounds(), round).into_iter().map(median).collect()
+            alternate(&sides, rounds, round).into_iter().map(median).collect()
         };
         for (name, unit) in PIPELINES {
             print(
@@ -157,7 +154,7 @@ fn main() -> ExitCode {
         for write in ["LPUSH list #", "HSET hash # #", "ZADD sorted # #"] {
             print(&format!("`{write}`, µs of CPU"), &measure(&|it| load.cost(it, write)));
         }
-        print("3,000 idle workers on 50 queues, % of a core", &measure(&idle_percent));
+        print("3,000 idle workers on 50 queues, % of a core", &sides.iter().map(idle_percent).collect::<Vec<_>>());
         Ok(())
     })
 }
