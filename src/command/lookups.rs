@@ -34,7 +34,12 @@ pub(crate) const fn is_counted(row: &CommandSpec) -> bool {
 
 impl Lookups {
     /// Counts the keys of a command that is about to run.
-    pub(crate) fn add_keys(&mut self, row: &CommandSpec, args: &[&[u8]], keyspace: &mut impl Keyspace) {
+    pub(crate) fn add_keys(
+        &mut self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        keyspace: &mut impl Keyspace,
+    ) {
         if is_counted(row) {
             for name in keys(row, args) {
                 let is_hit = keyspace.peek(name).is_some();

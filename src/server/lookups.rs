@@ -67,7 +67,9 @@ impl Evidence {
     #[inline]
     const fn of(command: Id) -> Option<Self> {
         Some(match command {
-            Id::Get | Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetAll | Id::SMembers => Self::Value,
+            Id::Get | Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetAll | Id::SMembers => {
+                Self::Value
+            }
             Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime | Id::Type => Self::Property,
             Id::MGet => Self::Values,
             Id::Exists | Id::Touch => Self::Count,

@@ -15,8 +15,8 @@ use harness::deployment::Deployment;
 use harness::load::{Load, require_generator};
 use harness::table::Table;
 use harness::{alternate, median, options, peers, sleep};
-use support::resp::{Client, commands};
 use support::now;
+use support::resp::{Client, commands};
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 /// The duration of one measurement of a rate.
@@ -154,7 +154,10 @@ fn main() -> ExitCode {
         for write in ["LPUSH list #", "HSET hash # #", "ZADD sorted # #"] {
             print(&format!("`{write}`, µs of CPU"), &measure(&|it| load.cost(it, write)));
         }
-        print("3,000 idle workers on 50 queues, % of a core", &sides.iter().map(idle_percent).collect::<Vec<_>>());
+        print(
+            "3,000 idle workers on 50 queues, % of a core",
+            &sides.iter().map(idle_percent).collect::<Vec<_>>(),
+        );
         Ok(())
     })
 }

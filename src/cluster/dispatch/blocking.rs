@@ -196,12 +196,7 @@ impl BlockingCommand {
 
     /// Runs the command once. If it `has_waited`, it skips keys that now have another type, unless
     /// it is `XREADGROUP` or a list move.
-    async fn attempt(
-        &self,
-        has_waited: bool,
-        list: &WaitList,
-        wakeup: Option<&Wakeup>,
-    ) -> Bytes {
+    async fn attempt(&self, has_waited: bool, list: &WaitList, wakeup: Option<&Wakeup>) -> Bytes {
         let awaited = &list.slots;
         let blocked = &self.dispatcher.observers.blocked;
         // A stream exists even without new entries.
@@ -297,7 +292,8 @@ impl BlockingCommand {
     /// Returns the slot of the first key of `BLMPOP` or `BZMPOP`, which checks their options.
     fn checked_slot(&self) -> Option<Slot> {
         let command = &self.owned.command;
-        let first = command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
+        let first =
+            command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
         first.map(|key| slot_of(key))
     }
 

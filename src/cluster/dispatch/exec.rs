@@ -371,7 +371,8 @@ impl Execution {
         };
         let options =
             ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.reply_limit };
-        let mut reply = run_standalone(&self.dispatcher.context, row, db, &args, options, start).await;
+        let mut reply =
+            run_standalone(&self.dispatcher.context, row, db, &args, options, start).await;
         reply.truncate(self.lookups.add_trailer(&reply));
         self.reply_limit = self.reply_limit.saturating_sub(reply.len());
         self.replies[position] = self.error_of_part(reply.into());

@@ -138,7 +138,8 @@ impl WaitGroups {
     /// primary has reported no value.
     pub(in crate::cluster) fn is_absent(&self, awaited: &Awaited) -> bool {
         let state = lock(&self.0);
-        let Some(group) = state.groups.get(awaited).filter(|it| !lock(&it.cohorts).is_empty()) else {
+        let Some(group) = state.groups.get(awaited).filter(|it| !lock(&it.cohorts).is_empty())
+        else {
             return false;
         };
         let is_absent = group.is_absent.load(Ordering::Acquire);
@@ -172,7 +173,10 @@ impl WaitGroups {
     }
 
     /// Removes a group's oldest client from all its groups, and returns its sender.
-    pub(in crate::cluster) fn take_first(&self, group: &WaitGroup) -> Option<oneshot::Sender<Wakeup>> {
+    pub(in crate::cluster) fn take_first(
+        &self,
+        group: &WaitGroup,
+    ) -> Option<oneshot::Sender<Wakeup>> {
         let mut state = lock(&self.0);
         let (cohort, ticket) = state.oldest(group)?;
         state.remove_client(cohort, ticket)
@@ -300,7 +304,9 @@ mod tests {
         assert!(!groups.is_absent(&list.slots[1]), "nobody is blocked");
         assert!(created.iter().all(|group| groups.first_or_remove(group).is_none()));
         let state = lock(&groups.0);
-        assert!(state.groups.is_empty() && state.cohorts.is_empty() && state.by_identity.is_empty());
+        assert!(
+            state.groups.is_empty() && state.cohorts.is_empty() && state.by_identity.is_empty()
+        );
     }
 
     #[test]

@@ -126,7 +126,12 @@ mod tests {
     fn finishing(job: &str) -> Program {
         let args = ["eval", "text", "2", "queue", job].map(str::as_bytes);
         let command = OwnedCommand::copy(Id::Eval.row(), Db::default(), &args);
-        Program { command, context: OperationContext::default(), proto: Proto::Resp2, reply_limit: 0 }
+        Program {
+            command,
+            context: OperationContext::default(),
+            proto: Proto::Resp2,
+            reply_limit: 0,
+        }
     }
 
     #[test]

@@ -111,7 +111,11 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// Adds the request for hits and misses to a context, if they are wanted.
     #[inline]
-    pub(super) fn with_lookups(&self, context: Option<OperationContext>, wants_lookup: bool) -> Option<OperationContext> {
+    pub(super) fn with_lookups(
+        &self,
+        context: Option<OperationContext>,
+        wants_lookup: bool,
+    ) -> Option<OperationContext> {
         if wants_lookup && Feature::TypedOperations.is_at(self.backend.level()) {
             Some(OperationContext { wants_lookup, ..context.unwrap_or_default() })
         } else {

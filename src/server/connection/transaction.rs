@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use tokio::sync::oneshot;
 
+use crate::command::lookups::is_counted;
 use crate::command::table::parse;
 use crate::command::{CommandError, CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
@@ -20,7 +21,6 @@ use crate::server::auth::permission::Rejection;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
 use crate::server::connection::review::Review;
-use crate::command::lookups::is_counted;
 use crate::server::session::queue::TransactionQueue;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
@@ -134,7 +134,8 @@ impl<B: Backend> RequestContext<'_, B> {
                         Runs::Script => self.rights_context(),
                         _ => self.writer_context(row).filter(|_| !has_script),
                     };
-                    let context = self.with_lookups(context, row.runs == Runs::Script || is_counted(row));
+                    let context =
+                        self.with_lookups(context, row.runs == Runs::Script || is_counted(row));
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
