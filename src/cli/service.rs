@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join;
 use sd_notify::{NotifyState, notify};
 use tracing::{debug, warn};
 
@@ -18,7 +19,7 @@ pub(super) const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";
 /// How often the service manager is notified.
 const TICK: Duration = Duration::from_millis(500);
 /// The liveness check may take the watchdog interval divided by this.
-const WATCHDOG_DIVISOR: u32 = 3;
+const WATCHDOG_DIVISOR: u32 = 2;
 /// The timeout extension that a starting or stopping node requests each time.
 const EXTENSION: Duration = Duration::from_secs(30);
 /// A node that has never been in a cluster, and has not found one, is reported to the service
@@ -57,10 +58,8 @@ impl ServiceManager {
                 // Report a stop immediately: it may be over before the next tick.
                 () = node.told_to_stop(), if !notifier.is_stopping => {}
                 () = &mut alone, if !notifier.has_waited => notifier.has_waited = true,
-                () = async {
-                    notifier.feed_watchdog(node).await;
-                    tokio::time::sleep(TICK).await;
-                } => {}
+                // The check counts towards the tick, so one that timed out is repeated at once.
+                _ = join(notifier.feed_watchdog(node), tokio::time::sleep(TICK)) => {}
             }
         }
     }

@@ -33,7 +33,7 @@ impl fmt::Display for Stuck {
 }
 
 impl Node {
-    /// Checks that the node is not hung. On a healthy node this takes up to about a second.
+    /// Checks that the node is not hung. A healthy node answers at once.
     ///
     /// All shard threads concurrently take and release every store lock. Then the membership task
     /// and the peer port must respond.

@@ -150,6 +150,20 @@ async fn databases_are_separate_and_stats_count_reads() -> Result<(), Box<dyn Er
     Ok(())
 }
 
+/// If each check waited for a periodic task, these would take many minutes, and a healthy node
+/// would miss a short watchdog.
+#[tokio::test]
+async fn the_liveness_check_waits_for_no_timer() -> Result<(), Box<dyn Error>> {
+    let folder = tempfile::tempdir()?;
+    let node = started(&folder).await?;
+    let checks = async {
+        for _ in 0..500 {
+            assert_eq!(node.pulse(Duration::from_secs(20)).await, Ok(()));
+        }
+    };
+    Ok(tokio::time::timeout(Duration::from_mins(1), checks).await?)
+}
+
 /// `Node::pulse` must detect a lock of the store that is never released. The systemd watchdog
 /// relies on this check to restart a node that hangs.
 #[tokio::test]

@@ -227,8 +227,9 @@ pub(crate) struct Transport {
     local_address: SocketAddr,
     intake: Arc<AcceptQueues>,
     lanes: usize,
-    /// Notified each time [`Transport::run`] has collected metrics.
-    observed: Notify,
+    /// A request that [`Transport::run`] answers through `pong`.
+    ping: Notify,
+    pong: Notify,
     /// The pools, by the index of the thread that owns each.
     pools: Mutex<Vec<(usize, Arc<Pool>)>>,
 }
@@ -286,7 +287,8 @@ impl Transport {
             local_address,
             intake: Arc::default(),
             lanes,
-            observed: Notify::new(),
+            ping: Notify::new(),
+            pong: Notify::new(),
             pools: Mutex::default(),
         })
     }
@@ -351,6 +353,7 @@ impl Transport {
                 biased;
                 // This branch comes first. Otherwise a flood of connections would starve it, and
                 // `check_liveness` would not return although the loop runs.
+                () = self.ping.notified() => self.pong.notify_waiters(),
                 () = &mut observe => {
                     self.observe();
                     observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
@@ -363,9 +366,11 @@ impl Transport {
         }
     }
 
-    /// Returns once the accept loop next collects its metrics, normally within about a second.
+    /// Returns once the accept loop has run.
     pub(crate) async fn check_liveness(&self) {
-        self.observed.notified().await;
+        let answered = self.pong.notified();
+        self.ping.notify_one();
+        answered.await;
     }
 
     /// Closes the connections and fails the calls to a node that membership has declared dead.
@@ -452,7 +457,6 @@ impl Transport {
         metrics.congestion_events.increment(traffic.congestion_events);
         metrics.bytes_sent.increment(traffic.bytes_sent);
         metrics.bytes_received.increment(traffic.bytes_received);
-        self.observed.notify_waiters();
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(usize, Arc<Pool>)>> {
