@@ -60,7 +60,7 @@
 //! | [`Node`] | starts, inspects and stops a node |
 //! | [`Cache`] | runs commands on the keys of the whole cluster |
 //! | [`KeyEvents`] | a stream of changes to keys |
-//! | [`Error`], [`Outcome`] | why a call failed, and whether it is safe to retry |
+//! | [`Error`], [`LoadError`], [`Outcome`] | why a call failed, and whether it is safe to retry |
 //!
 //! The API consists of the crate root and the types that are reachable from it. Other items
 //! exist for the program and the tests, and may change with any release.
@@ -139,7 +139,7 @@ pub use admin::status::{Addresses, Member, Status};
 pub use config::Config;
 #[doc(hidden)]
 pub use node::Seams;
-pub use node::{Cache, Error, Node, Outcome, Stats};
+pub use node::{Cache, Error, LoadError, Node, Outcome, Stats};
 pub use pubsub::{KeyEvent, KeyEvents};
 #[doc(hidden)]
 pub use released_paths::{channels, clock, members, net, rng, tasks, transport, value, wire};

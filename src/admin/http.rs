@@ -4,8 +4,6 @@
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixListener as StdUnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -28,6 +26,7 @@ use crate::pending_connections::{ConnectionTicket, PendingConnections};
 use crate::runtime::clock::{Clock, SystemClock, within};
 use crate::runtime::net::os_tcp_listener;
 use crate::runtime::tasks::{self, Executor, Stop, TaskGroup, lock};
+use crate::runtime::unix_socket::listen_at;
 
 /// An error in binding the admin listeners. Nothing is left bound.
 #[derive(Debug, Error)]
@@ -140,35 +139,13 @@ impl AdminListeners {
     }
 }
 
-/// Binds to a temporary path, restricts the socket to its owner, and then renames it to `path`. So
-/// the socket at `path` is never accessible to other users. The rename also replaces a socket left
-/// by a dead process.
+/// Binds a socket that only its owner can use.
 fn bind_socket(path: &Path) -> Result<StdUnixListener, AdminError> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    let beside = PathBuf::from(beside);
     let text = || path.display().to_string();
-    if beside.as_os_str().as_bytes().len() > limits::UNIX_PATH_MAX {
+    if path.as_os_str().len() > limits::UNIX_PATH_MAX {
         return Err(AdminError::PathTooLong { path: text() });
     }
-    let bind = || {
-        match fs::symlink_metadata(path) {
-            Ok(found) if !found.file_type().is_socket() => {
-                return Err(io::Error::new(io::ErrorKind::AlreadyExists, "not a socket"));
-            }
-            Ok(_) | Err(_) => {}
-        }
-        if std::os::unix::net::UnixStream::connect(path).is_ok() {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens there"));
-        }
-        let _nothing_there_is_as_good = fs::remove_file(&beside);
-        let listener = StdUnixListener::bind(&beside)?;
-        listener.set_nonblocking(true)?;
-        fs::set_permissions(&beside, fs::Permissions::from_mode(0o600))?;
-        fs::rename(&beside, path)?;
-        Ok(listener)
-    };
-    bind().map_err(|source| AdminError::Socket { path: text(), source })
+    listen_at(path, 0o600).map_err(|source| AdminError::Socket { path: text(), source })
 }
 
 /// A TCP or Unix listener.
@@ -334,6 +311,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;

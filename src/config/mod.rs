@@ -386,6 +386,10 @@ pub enum ReadPolicy {
 pub struct ClientConfig {
     /// `client.listen`.
     pub listen: Vec<SocketAddr>,
+    /// `client.unix_socket`.
+    pub unix_socket: Option<PathBuf>,
+    /// `client.unix_socket_mode`, such as `0o660`.
+    pub unix_socket_mode: u32,
     /// `client.cluster_listen`; if empty, the client port + 10000, or a free port if that is not a
     /// valid port.
     pub cluster_listen: Vec<SocketAddr>,

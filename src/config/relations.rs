@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use crate::config::load::{ConfigError, Loaded};
 use crate::config::settings::find;
-use crate::config::{ClientConfig, Config, SentinelConfig};
+use crate::config::{AdminConfig, ClientConfig, Config, SentinelConfig};
+use crate::limits::UNIX_PATH_MAX;
 use crate::types::units::format_span;
 
 /// The most key prefixes that `admin.metric_prefixes` may list. Each adds six series.
@@ -20,7 +21,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         peer,
         client,
         sentinel,
-        admin: _,
+        admin,
         metric_prefixes,
         memory: _,
         protected_prefixes: _,
@@ -28,7 +29,6 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         snapshot: _,
         log: _,
     } = &loaded.config;
-    let secret = security.secret_file.is_some();
     let files = [&security.cert_file, &security.key_file, &security.ca_file];
     let named = files.iter().filter(|file| file.is_some()).count();
     let fault = |key: &'static str, message: String| {
@@ -36,7 +36,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         Err(ConfigError::Relation { origin: loaded.origin(key), key, value, message })
     };
     for (key, address) in [("gossip.listen", gossip.listen), ("peer.listen", peer.listen)] {
-        if beyond_loopback(address) && !secret {
+        if beyond_loopback(address) && security.secret_file.is_none() {
             return fault(key, NEEDS_SECRET.to_owned());
         }
     }
@@ -62,7 +62,9 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         let message = format!("must be longer than peer.call_timeout ({call})");
         return fault("client.op_timeout", message);
     }
-    if let Some((key, message)) = too_small_buffer(client) {
+    if let Some((key, message)) =
+        too_small_buffer(client).or_else(|| unusable_socket(client, admin))
+    {
         return fault(key, message);
     }
     if cluster.tombstone_grace <= cluster.ring_grace {
@@ -87,6 +89,19 @@ fn too_small_buffer(client: &ClientConfig) -> Option<(&'static str, String)> {
         return Some(("client.buffers_limit", message));
     }
     None
+}
+
+/// Returns the setting and the reason if the path of the clients' Unix socket cannot be used.
+fn unusable_socket(client: &ClientConfig, admin: &AdminConfig) -> Option<(&'static str, String)> {
+    let path = client.unix_socket.as_ref()?;
+    let message = if *path == admin.socket {
+        "must differ from admin.socket".to_owned()
+    } else if path.as_os_str().len() > UNIX_PATH_MAX {
+        format!("the path of a socket has at most {UNIX_PATH_MAX} bytes")
+    } else {
+        return None;
+    };
+    Some(("client.unix_socket", message))
 }
 
 impl ClientConfig {

@@ -503,6 +503,29 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "client.unix_socket",
+        kind: Kind::Path,
+        fallback: "none",
+        doc: "A Unix socket that serves clients as `client.listen` does.",
+        more: "The node replaces the socket of a dead process, and removes its own when it stops. \
+               Under systemd, put it in `/run/chickadee`, or in `/run/chickadee-NAME` for \
+               `chickadee@NAME`.",
+        put: |c, v| c.client.unix_socket = v.text().map(PathBuf::from),
+        get: |c| path(c.client.unix_socket.as_ref()),
+        ..BLANK
+    },
+    Setting {
+        key: "client.unix_socket_mode",
+        kind: Kind::Mode,
+        default: "600",
+        doc: "The permissions of `client.unix_socket`.",
+        more: "660 admits the node's group, which `Group=` sets under systemd. 666 admits every \
+               local user, as a port on loopback does. Passwords apply in any case.",
+        put: |c, v| c.client.unix_socket_mode = v.mode(),
+        get: |c| text(Some(format!("{:o}", c.client.unix_socket_mode))),
+        ..BLANK
+    },
+    Setting {
         key: "client.cluster_listen",
         kind: Kind::Addresses,
         fallback: "the client port + 10000 if that is a valid port, else a free port",

@@ -1,27 +1,35 @@
 //! The cache API for programs that embed a node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::{self, CommandCall};
-use crate::command::{self, Runs};
+use crate::cluster::{self, CommandCall, Port, Queued, Transaction, WatchedKey};
+use crate::command::{self, CommandSpec, Runs};
 use crate::pubsub::KeyEvents;
 use crate::resp::{Proto, Reply, errors};
-use crate::runtime::tasks::Executor;
+use crate::runtime::rng::Randomness;
+use crate::runtime::tasks::{Executor, TaskGroup};
 use crate::types::Db;
 
-use super::Error;
+use super::loader::flights::Flights;
+use super::loader::lease_key::lease_key;
 use super::minority::MinorityGuard;
+use super::{Error, NodeState};
+
+/// The most keys that a call on many keys has in flight, so that it delays no other command.
+const BATCH_KEYS: usize = 512;
 
 /// A handle to the keys of the whole cluster, returned by [`Node::cache`](crate::Node::cache).
 ///
-/// Each call runs one command. Clones are cheap and share the node. Keys and values are arbitrary
-/// bytes; the `*_value` methods encode values with postcard.
+/// Clones are cheap and share the node. Keys and values are arbitrary bytes; the `*_value` methods
+/// encode values with postcard.
 ///
 /// # Examples
 ///
@@ -40,7 +48,10 @@ pub struct Cache {
     shards: Arc<[ShardHandle]>,
     minority: Arc<MinorityGuard>,
     next: Arc<AtomicUsize>,
-    db: Db,
+    tasks: TaskGroup,
+    pub(super) flights: Arc<Flights>,
+    pub(super) rng: Randomness,
+    pub(super) db: Db,
 }
 
 /// A shard thread and its handle to the cluster layer.
@@ -51,8 +62,16 @@ pub(super) struct ShardHandle {
 }
 
 impl Cache {
-    pub(super) fn new(shards: Arc<[ShardHandle]>, minority: Arc<MinorityGuard>) -> Self {
-        Self { shards, minority, next: Arc::default(), db: Db::default() }
+    pub(super) fn new(node: &NodeState) -> Self {
+        Self {
+            shards: Arc::clone(&node.shards),
+            minority: Arc::clone(&node.minority),
+            next: Arc::default(),
+            tasks: node.tasks.clone(),
+            flights: Arc::clone(&node.flights),
+            rng: node.rng.clone(),
+            db: Db::default(),
+        }
     }
 
     /// Returns a handle to another database, 0 to 15.
@@ -78,8 +97,61 @@ impl Cache {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<(), Error> {
-        let millis = ttl.as_millis().max(1).to_string();
-        let args: [&[u8]; 5] = [b"SET", key.as_ref(), value.as_ref(), b"PX", millis.as_bytes()];
+        let millis = ttl_millis(ttl);
+        let args: [&[u8]; 5] = [b"SET", key.as_ref(), value.as_ref(), b"PX", &millis];
+        done(self.command(&args).await?)
+    }
+
+    /// Returns the values of keys in any slots, in their order. A key that is missing or is not a
+    /// string yields `None`. The values need not be from one instant.
+    pub async fn get_many<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        let keys: Vec<K> = keys.into_iter().collect();
+        let mut values = Vec::with_capacity(keys.len());
+        for batch in keys.chunks(BATCH_KEYS) {
+            let mut args: Vec<&[u8]> = vec![b"MGET"];
+            args.extend(batch.iter().map(K::as_ref));
+            for reply in array(self.command(&args).await?)? {
+                values.push(bytes_or_none(reply)?);
+            }
+        }
+        Ok(values)
+    }
+
+    /// Sets keys in any slots. `ttl` works as in [`Cache::set_for`]. A repeated key gets its last
+    /// value.
+    ///
+    /// The call is not atomic: after an error, some keys may be set, whatever its
+    /// [outcome](Error::outcome).
+    pub async fn set_many<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        entries: impl IntoIterator<Item = (K, V)>,
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        let entries: Vec<(K, V)> = entries.into_iter().collect();
+        for batch in entries.chunks(BATCH_KEYS) {
+            let mut latest = BTreeMap::new();
+            latest.extend(batch.iter().map(|(key, value)| (key.as_ref(), value.as_ref())));
+            self.set_batch(latest, ttl).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_batch(
+        &self,
+        batch: BTreeMap<&[u8], &[u8]>,
+        ttl: Option<Duration>,
+    ) -> Result<(), Error> {
+        if let Some(ttl) = ttl {
+            // `MSETEX` would lock all keys in a transaction.
+            let writes: Vec<_> =
+                batch.into_iter().map(|(key, value)| self.set_for(key, value, ttl)).collect();
+            return join_all(writes).await.into_iter().collect();
+        }
+        let mut args: Vec<&[u8]> = vec![b"MSET"];
+        args.extend(batch.into_iter().flat_map(<[&[u8]; 2]>::from));
         done(self.command(&args).await?)
     }
 
@@ -94,8 +166,13 @@ impl Cache {
     }
 
     /// Deletes a key. Returns whether it existed.
+    ///
+    /// A loader of [`Cache::get_or_load`] that is running for the key will not store its result.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        Ok(number(self.command(&[b"DEL", key.as_ref()]).await?)? > 0)
+        let lease = lease_key(key.as_ref());
+        let replies =
+            self.transact(&[&[b"DEL", &lease], &[b"DEL", key.as_ref()]], Vec::new()).await?;
+        Ok(number(replies.and_then(|mut all| all.pop()).unwrap_or(Reply::Null))? > 0)
     }
 
     /// Returns whether a key exists.
@@ -177,36 +254,99 @@ impl Cache {
     /// }
     /// ```
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
+        let args = owned(args);
+        let db = self.db;
+        decode(&self.on_shard(move |cache| async move { run(&cache, db, &args).await }).await??)
+    }
+
+    /// Returns the current state of a key, for [`Self::transact`].
+    pub(super) async fn watch(&self, key: &[u8]) -> Result<Vec<WatchedKey>, Error> {
+        let names = owned(&[key]);
+        let db = self.db;
+        let watch = move |cache: cluster::ClusterHandle| async move {
+            cache.watch(Port::Client, db, Proto::Resp3, names).await
+        };
+        self.on_shard(watch).await?.or_else(|refusal| Err(unexpected(&decode(&refusal)?)))
+    }
+
+    /// Runs commands as `EXEC` does. Returns their replies, or `None` if a watched key has changed.
+    pub(super) async fn transact(
+        &self,
+        commands: &[&[&[u8]]],
+        watched: Vec<WatchedKey>,
+    ) -> Result<Option<Vec<Reply>>, Error> {
+        let mut queued = Vec::with_capacity(commands.len());
+        for args in commands {
+            queued.push(Queued::Command { row: resolve(args)?, db: self.db, args: owned(args) });
+        }
+        let transaction = Transaction {
+            commands: queued,
+            watched,
+            proto: Proto::Resp3,
+            port: Port::Client,
+            reply_limit: usize::MAX,
+            order: Arc::default(),
+        };
+        let encoded =
+            self.on_shard(move |cache| async move { cache.transact(transaction).await }).await?;
+        match decode(&encoded)? {
+            Reply::Null | Reply::NullArray => Ok(None),
+            replies => array(replies)?.into_iter().map(|it| successful(it).map(Some)).collect(),
+        }
+    }
+
+    /// Runs `task` on a shard thread, until it ends or the node stops.
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let mut stop = self.tasks.stop_signal();
+        let task = Box::pin(task);
+        self.tasks.spawn_on(&self.next_shard().executor, name, async move {
+            stop.until(task).await;
+        });
+    }
+
+    fn next_shard(&self) -> &ShardHandle {
+        &self.shards[self.next.fetch_add(1, Ordering::Relaxed) % self.shards.len()]
+    }
+
+    async fn on_shard<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        work: impl FnOnce(cluster::ClusterHandle) -> F,
+    ) -> Result<T, Error> {
         if self.minority.is_refusing() {
             return Err(Error::Command(errors::MINORITY.to_owned()));
         }
-        let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.shards.len();
-        let shard = &self.shards[turn];
-        let owned: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let cache = shard.cache.clone();
-        let db = self.db;
-        let run = async move { run(&cache, db, &owned).await };
-        let encoded = match &shard.executor {
+        let shard = self.next_shard();
+        let work = work(shard.cache.clone());
+        match &shard.executor {
             // Already on the node's runtime: no need to change tasks.
-            Executor::Caller => run.await,
+            Executor::Caller => Ok(work.await),
             there @ Executor::Thread(_) => {
-                there.run("embedded command", run).await.ok_or(Error::Stopped)?
+                there.run("embedded command", work).await.ok_or(Error::Stopped)
             }
-        }?;
-        match Reply::decode(&encoded) {
-            Ok(Some((reply, _))) => match reply.as_error() {
-                Some(text) => Err(Error::Command(text.into_owned())),
-                None => Ok(reply),
-            },
-            Ok(None) | Err(_) => Err(Error::Command("the reply was not understood".to_owned())),
         }
     }
 }
 
+/// Returns the argument of `PX` for a TTL.
+pub(super) fn ttl_millis(ttl: Duration) -> Vec<u8> {
+    ttl.as_millis().max(1).to_string().into_bytes()
+}
+
+fn owned(args: &[&[u8]]) -> Vec<Bytes> {
+    args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()
+}
+
+fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, Error> {
+    command::table::parse::resolve(args).map_err(|error| Error::Command(error.to_string()))
+}
+
 async fn run(cache: &cluster::ClusterHandle, db: Db, args: &[Bytes]) -> Result<Bytes, Error> {
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let row =
-        command::table::parse::resolve(&args).map_err(|error| Error::Command(error.to_string()))?;
+    let row = resolve(&args)?;
     if matches!(row.runs, Runs::Connection | Runs::Node | Runs::Transaction) {
         return Err(Error::Command(format!("{} does not run on keys", row.name)));
     }
@@ -218,6 +358,27 @@ async fn run(cache: &cluster::ClusterHandle, db: Db, args: &[Bytes]) -> Result<B
     let mut out = Vec::new();
     let started = cache.start(&call, &mut out);
     Ok(cache.finish(started, out, proto).await)
+}
+
+fn decode(encoded: &[u8]) -> Result<Reply, Error> {
+    match Reply::decode(encoded) {
+        Ok(Some((reply, _))) => successful(reply),
+        Ok(None) | Err(_) => Err(Error::Command("the reply was not understood".to_owned())),
+    }
+}
+
+fn successful(reply: Reply) -> Result<Reply, Error> {
+    match reply.as_error() {
+        Some(text) => Err(Error::Command(text.into_owned())),
+        None => Ok(reply),
+    }
+}
+
+fn array(reply: Reply) -> Result<Vec<Reply>, Error> {
+    match reply {
+        Reply::Array(replies) => Ok(replies),
+        other => Err(unexpected(&other)),
+    }
 }
 
 fn bytes_or_none(reply: Reply) -> Result<Option<Bytes>, Error> {

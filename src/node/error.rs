@@ -45,6 +45,14 @@ pub enum Error {
         /// The error from the operating system.
         source: std::io::Error,
     },
+    /// The Unix socket for clients cannot be created, or its path is occupied. Nothing was started.
+    #[error("cannot listen on {path} (client.unix_socket): {source}")]
+    UnixSocket {
+        /// The path.
+        path: String,
+        /// The error from the operating system.
+        source: std::io::Error,
+    },
     /// The peer port cannot be used. Nothing was started.
     #[error(transparent)]
     Transport(#[from] TransportError),
@@ -124,6 +132,7 @@ impl Error {
             | Self::Storage(_)
             | Self::NodeFile(_)
             | Self::Bind { .. }
+            | Self::UnixSocket { .. }
             | Self::Transport(_)
             | Self::Admin(_)
             | Self::Thread(_)

@@ -11,7 +11,7 @@
 //!
 //! | files | purpose |
 //! |---|---|
-//! | `client`, `error`, `stats` | the API for embedding programs |
+//! | `client`, `loader`, `error`, `stats` | the API for embedding programs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
 //! | `peer_check` | checks that a node answers before clients are sent to it |
@@ -40,6 +40,7 @@ mod key_file;
 mod library_file;
 mod liveness;
 mod load;
+mod loader;
 mod member_tables;
 mod minority;
 mod node_file_writer;
@@ -95,12 +96,14 @@ pub(crate) use descriptors::files_for;
 pub use error::{Error, Outcome};
 pub(crate) use file_check::{FileGroup, allows_anonymous};
 pub use liveness::Stuck;
+pub use loader::LoadError;
 pub use stats::Stats;
 
 use admin_source::NodeSource;
 use client::ShardHandle;
 use descriptors::Descriptors;
 use disk::Disk;
+use loader::flights::Flights;
 use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
 use overrides::Overrides;
@@ -177,6 +180,9 @@ pub(crate) struct NodeState {
     control_thread: Executor,
     descriptors: Descriptors,
     shards: Arc<[ShardHandle]>,
+    /// The calls of [`Cache::get_or_load`] that wait for a value.
+    flights: Arc<Flights>,
+    rng: Randomness,
     server: Arc<Server>,
     tasks: TaskGroup,
     /// The tasks that accept clients. They stop before the other tasks.
@@ -282,7 +288,7 @@ impl Node {
 
     /// Returns a handle to the keys of the whole cluster.
     pub fn cache(&self) -> Cache {
-        Cache::new(Arc::clone(&self.inner.shards), Arc::clone(&self.inner.minority))
+        Cache::new(&self.inner)
     }
 
     /// Returns the node's status, as `chickadee status` shows it.

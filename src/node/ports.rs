@@ -15,7 +15,7 @@ use crate::membership::socket::GossipSocket;
 use crate::runtime::clock::within;
 use crate::runtime::net::{Net, TcpListener};
 use crate::runtime::tasks::Executor;
-use crate::server::{ListenerKind, Port};
+use crate::server::{ClientSocket, ListenerKind, Port};
 use crate::types::OptionalPorts;
 
 use super::Error;
@@ -27,7 +27,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Ports that are bound but not served yet. The transport binds the peer port itself.
 pub(super) struct Ports {
     /// The listeners for clients.
-    pub(super) entrances: Vec<(TcpListener, ListenerKind)>,
+    pub(super) entrances: Vec<(ClientSocket, ListenerKind)>,
     pub(super) gossip: GossipSocket,
     /// `None` in a simulation, where there is no HTTP.
     pub(super) admin: Option<admin::AdminListeners>,
@@ -46,7 +46,9 @@ impl Ports {
         }
         let cluster = cluster_listen(config, &client)?;
         let plain = ListenerKind::plain(Port::Client);
-        let mut entrances: Vec<_> = client.into_iter().map(|listener| (listener, plain)).collect();
+        let unix = bind_unix(config, &client)?;
+        let client = client.into_iter().map(ClientSocket::from).chain(unix);
+        let mut entrances: Vec<_> = client.map(|listener| (listener, plain)).collect();
         let settings = &config.client;
         for (addresses, what, entrance) in [
             (&cluster, keys::CLUSTER_LISTEN, ListenerKind::plain(Port::Cluster)),
@@ -60,7 +62,7 @@ impl Ports {
             (&config.sentinel.tls_listen, keys::SENTINEL_TLS_LISTEN, ListenerKind::SENTINEL_TLS),
         ] {
             for address in addresses {
-                entrances.push((tcp(what, *address, addresses)?, entrance));
+                entrances.push((tcp(what, *address, addresses)?.into(), entrance));
             }
         }
         let what = keys::GOSSIP_LISTEN;
@@ -282,6 +284,18 @@ fn cluster_listen(config: &Config, client: &[TcpListener]) -> Result<Vec<SocketA
             Ok(address)
         })
         .collect()
+}
+
+/// Binds the Unix socket for clients, if the settings name one.
+fn bind_unix(config: &Config, client: &[TcpListener]) -> Result<Option<ClientSocket>, Error> {
+    let Some((path, port)) = config.client.unix_socket.as_ref().zip(client.first()) else {
+        return Ok(None);
+    };
+    let mode = config.client.unix_socket_mode;
+    let socket = port.local_addr().and_then(|port| ClientSocket::bind_unix(path, mode, port));
+    socket
+        .map(Some)
+        .map_err(|source| Error::UnixSocket { path: path.display().to_string(), source })
 }
 
 fn bound(

@@ -22,10 +22,10 @@ use crate::persist::Storage;
 use crate::persist::machine::resident_memory;
 use crate::runtime::beat;
 use crate::runtime::clock::SystemClock;
-use crate::runtime::net::{Net, TcpListener};
+use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
-use crate::server::{ListenerKind, Server};
+use crate::server::{ClientSocket, ListenerKind, Server};
 use crate::types::{NodeId, Phase};
 
 use super::backend::FrontEnd;
@@ -106,7 +106,8 @@ async fn start(
         members_parts(&bootstrap.seams, ports.gossip, &control_peers, &vitals, &metrics, &tasks);
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
-    let server = Server::new(options, admission, Arc::clone(&clock), rng, metrics.server.clone());
+    let server =
+        Server::new(options, admission, Arc::clone(&clock), rng.clone(), metrics.server.clone());
     let inner = Arc::new(NodeState {
         me: file.node,
         generation: file.generation,
@@ -126,6 +127,8 @@ async fn start(
         control_thread: control.clone(),
         descriptors,
         shards: handles.into(),
+        flights: Arc::default(),
+        rng,
         server,
         tasks,
         listeners: TaskGroup::new(),
@@ -179,7 +182,7 @@ fn run(
     port: &Arc<dyn MemberPort>,
     control: &Executor,
     gossip: &Executor,
-    entrances: Vec<(TcpListener, ListenerKind)>,
+    entrances: Vec<(ClientSocket, ListenerKind)>,
 ) {
     inner.note_reload(true);
     let server = Arc::clone(&inner.server);
@@ -276,7 +279,7 @@ async fn serve_peers(
 
 /// Accepts clients once the cluster can serve them, and assigns them to the shard threads
 /// round-robin. Clients that connect earlier are rejected.
-fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(TcpListener, ListenerKind)>) {
+fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, ListenerKind)>) {
     let front_ends: Vec<(Executor, Arc<FrontEnd>)> = inner
         .shards
         .iter()
@@ -344,6 +347,7 @@ impl NodeState {
             node = %self.config.node.name,
             id = %self.me,
             client = %self.addresses.client,
+            socket = self.config.client.unix_socket.as_ref().and_then(|path| path.to_str()),
             cluster = %self.addresses.cluster,
             gossip = %self.addresses.gossip,
             peer = %self.addresses.peer,

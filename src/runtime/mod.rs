@@ -3,7 +3,7 @@
 //! - `clock`: monotonic and wall-clock time.
 //! - `beat`: the waits between the runs of periodic tasks.
 //! - `rng`: seedable randomness.
-//! - `net`, `quic_socket`: TCP and UDP sockets.
+//! - `net`, `quic_socket`, `unix_socket`: TCP, UDP and Unix sockets.
 //! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
 //! - `stripe`: values with one copy for each thread.
@@ -19,4 +19,5 @@ pub(crate) mod quic_socket;
 pub mod rng;
 pub(crate) mod stripe;
 pub mod tasks;
+pub(crate) mod unix_socket;
 pub(crate) mod wake;

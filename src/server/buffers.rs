@@ -132,7 +132,7 @@ impl Server {
             let may = lock(&self.closed_largest).try_log(self.clock.now());
             if let Some(others) = may {
                 tracing::warn!(
-                    from = %client.from(), held, limit, others,
+                    from = %client.endpoints().remote(), held, limit, others,
                     "client closed: connections hold more than client.buffers_limit"
                 );
             }
@@ -155,6 +155,7 @@ mod tests {
     use crate::metrics::Metrics;
     use crate::runtime::clock::SystemClock;
     use crate::runtime::rng::Randomness;
+    use crate::server::client_socket::Endpoints;
     use crate::server::{Admission, ListenerKind, Port};
     use crate::types::ByteSize;
 
@@ -176,7 +177,8 @@ mod tests {
             let address = "127.0.0.1:1".parse().unwrap();
             let now = server.clock.now();
             let entrance = ListenerKind::plain(Port::Client);
-            let registered = server.clients.register(address, address, entrance, now, 99);
+            let endpoints = Endpoints { from: address, to: address, unix_path: None };
+            let registered = server.clients.register(endpoints, entrance, now, 99);
             let client = &registered.as_ref().unwrap().client;
             let mut held = BufferCharge::new(&server, Arc::clone(client));
             let reads_nothing = async {

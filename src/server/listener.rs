@@ -1,14 +1,14 @@
 //! Accepts connections up to the limit, and hands them to the serving threads.
 
 use std::future::ready;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::resp::errors;
 use crate::runtime::clock::sleep_until;
-use crate::runtime::net::{DetachedTcp, TcpListener, TcpStream};
+use crate::runtime::net::{DetachedTcp, TcpStream};
 use crate::runtime::tasks::{Stop, lock};
+use crate::server::client_socket::{ClientSocket, Endpoints};
 use crate::server::clients::{Dismissal, Registration};
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::linger;
@@ -40,7 +40,7 @@ impl Server {
     /// in the listen backlog of this node.
     pub async fn refuse_until(
         &self,
-        listener: &TcpListener,
+        listener: &ClientSocket,
         entrance: ListenerKind,
         served: impl Future<Output = ()>,
     ) {
@@ -65,12 +65,13 @@ impl Server {
     /// is [`Backend::stall_count`].
     pub async fn listen(
         self: Arc<Self>,
-        listener: TcpListener,
+        listener: impl Into<ClientSocket>,
         entrance: ListenerKind,
         mut stop: Stop,
         stall_count: impl Fn(Instant) -> u64,
         mut hand_over: impl FnMut(AcceptedConnection),
     ) {
+        let listener: ClientSocket = listener.into();
         // Connections in the listen backlog may predate a stall, in which the process did not run.
         // So accepted connections get the stall count from when the backlog was last seen empty,
         // and a connection whose count is outdated is closed instead of running its requests.
@@ -101,8 +102,8 @@ impl Server {
                 }
             };
             match accepted {
-                Ok((stream, from)) => {
-                    if let Some(accepted) = self.admit(stream, from, entrance, stops).await {
+                Ok((stream, endpoints)) => {
+                    if let Some(accepted) = self.admit(stream, endpoints, entrance, stops).await {
                         hand_over(accepted);
                     }
                 }
@@ -133,18 +134,18 @@ impl Server {
     async fn admit(
         &self,
         stream: TcpStream,
-        from: SocketAddr,
+        endpoints: Endpoints,
         entrance: ListenerKind,
         stops: u64,
     ) -> Option<AcceptedConnection> {
         self.metrics.connections.increment(1);
-        let to = stream.local_addr().ok()?;
+        let is_tcp = !endpoints.is_unix();
         let now = self.clock.now();
         let (max, keepalive) = {
             let config = &self.live().config;
             (config.max_clients, config.tcp_keepalive)
         };
-        let Some(registered) = self.clients.register(from, to, entrance, now, max) else {
+        let Some(registered) = self.clients.register(endpoints, entrance, now, max) else {
             self.metrics.rejected_limit.increment(1);
             self.stats.reject();
             refuse(stream, entrance, errors::MAX_CLIENTS).await;
@@ -153,8 +154,11 @@ impl Server {
         if let Some(descriptor) = stream.descriptor() {
             registered.client.socket().set_descriptor(descriptor);
         }
-        let _without_it_only_slower = stream.set_nodelay(true);
-        if keepalive > Duration::ZERO
+        if is_tcp {
+            let _without_it_only_slower = stream.set_nodelay(true);
+        }
+        if is_tcp
+            && keepalive > Duration::ZERO
             && let Err(error) = stream.keep_alive(keepalive)
         {
             tracing::debug!(%error, "keepalive could not be set: a client that vanishes will not be noticed");

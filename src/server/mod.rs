@@ -17,7 +17,8 @@
 //! In reading order:
 //!
 //! - `backend` is the interface to the cluster.
-//! - `listener` accepts connections on each `listener_kind`, and `handshake` sets up TLS.
+//! - `listener` accepts connections at a `client_socket` of each `listener_kind`, and `handshake`
+//!   sets up TLS.
 //! - `connection` runs the loop of one connection.
 //! - `commands` has the commands that the front end answers itself.
 //! - `sentinel` directs Sentinel clients to a node.
@@ -33,6 +34,7 @@
 mod auth;
 pub mod backend;
 mod buffers;
+mod client_socket;
 pub mod clients;
 mod commands;
 mod connection;
@@ -65,6 +67,7 @@ pub use backend::{
 pub(crate) use backend::{
     BundlePosition, BundleReply, Bundles, CommandOrder, PendingWrite, ReplySink,
 };
+pub use client_socket::ClientSocket;
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;
 pub(crate) use sentinel::masters::Generations;

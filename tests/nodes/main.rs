@@ -25,6 +25,7 @@ mod functions;
 mod hosts;
 mod import;
 mod journal;
+mod loaders;
 mod locks;
 mod minority;
 mod oracle;
@@ -43,6 +44,7 @@ mod support;
 #[path = "../support/tls.rs"]
 mod tls;
 mod transactions;
+mod unix_socket;
 mod usage;
 mod users;
 mod workers;

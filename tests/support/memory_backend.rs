@@ -327,6 +327,8 @@ pub(crate) fn settings() -> ClientConfig {
     ClientConfig {
         reads: chickadee::config::ReadPolicy::Nearest,
         listen: Vec::new(),
+        unix_socket: None,
+        unix_socket_mode: 0o600,
         cluster_listen: Vec::new(),
         advertise: None,
         cluster_advertise: None,

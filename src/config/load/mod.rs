@@ -241,6 +241,8 @@ fn blank_client() -> ClientConfig {
     let zero = std::time::Duration::ZERO;
     ClientConfig {
         listen: Vec::new(),
+        unix_socket: None,
+        unix_socket_mode: 0o600,
         cluster_listen: Vec::new(),
         advertise: None,
         cluster_advertise: None,

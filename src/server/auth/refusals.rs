@@ -39,7 +39,7 @@ impl Server {
         attempt: &LoginAttempt<'_>,
     ) -> bool {
         self.metrics.rejected_auth.increment(1);
-        let from = client.from();
+        let from = client.endpoints().remote();
         let now = self.clock.now();
         let is_logged = lock(&self.refused_logins).try_log(now).is_some();
         let live = self.live();
@@ -55,7 +55,7 @@ impl Server {
         if is_logged {
             tracing::warn!(target: audit::TARGET, %from, user, "login refused");
         }
-        lock(&self.login_throttle).record(RemoteHost::from(from), now, is_logged)
+        lock(&self.login_throttle).record(RemoteHost::from(client.from()), now, is_logged)
     }
 
     /// Adds a denial to `ACL LOG`.
@@ -90,7 +90,7 @@ impl Server {
     pub(in crate::server) fn refuse_browser(&self, client: &Client) {
         let may = lock(&self.refused_browsers).try_log(self.clock.now());
         if let Some(others) = may {
-            let from = client.from();
+            let from = client.endpoints().remote();
             tracing::warn!(target: audit::TARGET, %from, others, "HTTP request received at a client port");
         }
     }
@@ -100,7 +100,7 @@ impl Server {
         self.metrics.rejected_certificate.increment(1);
         let may = lock(&self.refused_certificates).try_log(self.clock.now());
         if let Some(others) = may {
-            let from = client.from();
+            let from = client.endpoints().remote();
             tracing::warn!(target: audit::TARGET, %from, %error, others, "client without a trusted certificate refused");
         }
     }

@@ -58,10 +58,15 @@ impl Client {
         let [input, input_free, output] =
             [&self.socket.input, &self.socket.input_free, &self.socket.output]
                 .map(|bytes| bytes.load(Ordering::Relaxed));
-        let [monitor, multi, others @ ..] = flags;
+        let [monitor, multi, tracking @ .., read_only] = flags;
         let subscribed = self.is_subscribed().then_some('P');
         let flags = [monitor, subscribed, multi, self.is_blocked().then_some('b')];
-        let flags = flags.into_iter().chain(others).chain([self.is_no_evict().then_some('e')]);
+        let unix = self.endpoints.is_unix().then_some('U');
+        let flags = flags.into_iter().chain(tracking).chain([
+            unix,
+            read_only,
+            self.is_no_evict().then_some('e'),
+        ]);
         let flags: String = flags.chain([info.no_touch.then_some('T')]).flatten().collect();
         let text = String::from_utf8_lossy;
         format!(
@@ -71,8 +76,8 @@ impl Client {
              obl=0 oll={lists} omem={output} tot-mem={total} events={events} cmd={command} \
              user={user} redir={redirect} resp={proto} lib-name={library} lib-ver={version}",
             id = self.id,
-            from = self.from,
-            to = self.to,
+            from = self.endpoints.remote(),
+            to = self.endpoints.local(),
             descriptor = self.socket.descriptor.get().unwrap_or(&-1),
             name = text(&info.name),
             age = now.saturating_since(self.since).as_secs(),

@@ -33,6 +33,7 @@ use crate::resp::{Encoder, Proto, errors};
 use crate::runtime::tasks::lock;
 use crate::server::Port;
 use crate::server::auth::acl::{DEFAULT, Users};
+use crate::server::client_socket::Endpoints;
 use crate::server::clients::line::{SessionSummary, SocketState};
 use crate::server::clients::maintenance::MovingNotice;
 use crate::server::listener_kind::ListenerKind;
@@ -66,8 +67,7 @@ struct Registry {
 #[derive(Debug)]
 pub(crate) struct Client {
     id: u64,
-    from: SocketAddr,
-    to: SocketAddr,
+    endpoints: Endpoints,
     entrance: ListenerKind,
     since: Instant,
     /// The time at which its last batch of pipelined commands began, in milliseconds on the node's
@@ -205,13 +205,12 @@ impl Clients {
     /// displaced.
     pub(super) fn register(
         self: &Arc<Self>,
-        from: SocketAddr,
-        to: SocketAddr,
+        endpoints: Endpoints,
         entrance: ListenerKind,
         now: Instant,
         max: usize,
     ) -> Option<Registration> {
-        let source = RemoteHost::from(from);
+        let source = RemoteHost::from(endpoints.from);
         let mut connected = self.connected();
         if !connected.try_admit(source, now, max) {
             return None;
@@ -219,8 +218,7 @@ impl Clients {
         let id = self.id_base + self.accepted.fetch_add(1, Ordering::Relaxed) + 1;
         let client = Arc::new(Client {
             id,
-            from,
-            to,
+            endpoints,
             entrance,
             since: now,
             last_active: AtomicU64::new(millis(now)),
@@ -331,14 +329,19 @@ impl Client {
         self.id
     }
 
+    /// Returns the two ends of the client's connection.
+    pub(super) const fn endpoints(&self) -> &Endpoints {
+        &self.endpoints
+    }
+
     /// Returns the client's address.
     pub(super) const fn from(&self) -> SocketAddr {
-        self.from
+        self.endpoints.from
     }
 
     /// Returns the local address that the client connected to.
     pub(super) const fn to(&self) -> SocketAddr {
-        self.to
+        self.endpoints.to
     }
 
     /// Returns the kind of listener that the client connected to.

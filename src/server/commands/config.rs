@@ -84,6 +84,7 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
     let config = &live.config;
     let (slower_than, slow_entries) = context.server.slow.parameters();
     let script_time = context.backend.script_time_limit().as_millis();
+    let socket = config.unix_socket.as_ref().map(|path| path.display().to_string());
     let mut all = vec![
         ("appendonly", "no".to_owned()),
         ("bind", context.client.to().ip().to_string()),
@@ -107,6 +108,8 @@ fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
         (SLOW_ENTRIES, slow_entries.to_string()),
         ("tcp-keepalive", config.tcp_keepalive.as_secs().to_string()),
         (tunables::IDLE_TIMEOUT, context.server.idle_timeout().as_secs().to_string()),
+        ("unixsocket", socket.unwrap_or_default()),
+        ("unixsocketperm", format!("{:o}", config.unix_socket_mode)),
     ];
     all.extend(ENCODING_LIMITS.map(|(name, limit)| (name, limit.to_string())));
     all

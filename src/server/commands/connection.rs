@@ -159,7 +159,7 @@ fn log_in(attempt: &LoginAttempt<'_>, context: &mut CommandContext<'_>) -> Resul
             ErrorReply::Fixed(errors::WRONGPASS)
         });
     };
-    let from = context.client.from();
+    let from = context.client.endpoints().remote();
     let name = user.name();
     tracing::debug!(target: audit::TARGET, %from, user = name, "client logged in");
     context.session.become_user(user, &live);

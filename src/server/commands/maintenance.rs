@@ -23,9 +23,10 @@ pub(in crate::server) fn run(
     let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
     // Only clients that use the client port without TLS are notified. Cluster clients follow the
     // slot map instead, and TLS clients would need a host name, but the notification has an IP
-    // address.
-    let is_notified =
-        on_or_off(switch)? && context.client.entrance() == ListenerKind::plain(Port::Client);
+    // address. A client of the Unix socket has no other node to move to.
+    let is_notified = on_or_off(switch)?
+        && context.client.entrance() == ListenerKind::plain(Port::Client)
+        && !context.client.endpoints().is_unix();
     let asked = is_notified.then(|| MovingRequest {
         mailbox: subscribe::mailbox(context),
         endpoint,

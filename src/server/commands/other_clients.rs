@@ -191,8 +191,8 @@ impl KillFilter<'_> {
             || self.id.is_some_and(|id| id != client.id())
             || self.age.is_some_and(|age| client.age(now) < age)
             || self.user.is_some_and(|name| client.info().user_name().as_bytes() != name)
-            || self.from.is_some_and(|from| !is(from, client.from().to_string()))
-            || self.to.is_some_and(|to| !is(to, client.to().to_string())))
+            || self.from.is_some_and(|from| !is(from, client.endpoints().remote()))
+            || self.to.is_some_and(|to| !is(to, client.endpoints().local())))
     }
 }
 

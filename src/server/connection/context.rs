@@ -86,7 +86,7 @@ impl<B: Backend> RequestContext<'_, B> {
     #[inline]
     pub(super) fn show_to_monitors(&self, row: &CommandSpec, args: &[&[u8]]) {
         if self.server.monitors.any() {
-            let from = self.client.from().to_string();
+            let from = self.client.endpoints().monitored();
             self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
         }
     }

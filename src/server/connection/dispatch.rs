@@ -262,7 +262,7 @@ impl Server {
 
     /// Adds a command of `client` to the slow log.
     fn log_slow(&self, args: &[&[u8]], took: Duration, client: &Client) {
-        let address = client.from().to_string();
+        let address = client.endpoints().remote();
         let name = client.info().name;
         self.slow.add(self.clock.wall(), took, args, address, name);
     }

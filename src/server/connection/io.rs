@@ -245,7 +245,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     fn report_unread(&self) -> CloseReason {
         self.server.metrics.rejected_output.increment(1);
         let waiting = self.outbox.len();
-        tracing::warn!(from = %self.client.from(), waiting, "client closed: it does not read its replies");
+        tracing::warn!(from = %self.client.endpoints().remote(), waiting, "client closed: it does not read its replies");
         CloseReason::Output
     }
 

@@ -336,7 +336,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let most = if self.io.is_backlogged() { 0 } else { limits::BATCH_REPLY_BYTES };
         let Mail::Messages(messages) = mailbox.take(most) else {
             self.server.metrics.rejected_output.increment(1);
-            let from = self.client.from();
+            let from = self.client.endpoints().remote();
             tracing::warn!(%from, "client closed: it does not read the messages of its channels");
             return Err(OutputLimitExceeded);
         };
@@ -587,7 +587,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.session.end_transaction(&self.client);
         } else {
             self.server.metrics.rejected_output.increment(1);
-            tracing::warn!(from = %self.client.from(), "replies exceed the output buffer's limit");
+            tracing::warn!(from = %self.client.endpoints().remote(), "replies exceed the output buffer's limit");
             self.replies.clear();
         }
         result

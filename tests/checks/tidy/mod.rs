@@ -42,6 +42,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("runtime/buffer_pool", &[]),
     ("runtime/wake", &[]),
     ("runtime/quic_socket", &[]),
+    ("runtime/unix_socket", &[]),
     ("audit", &["types"]),
     ("pending_connections", &["types"]),
     ("runtime/input_file", &["types"]),
@@ -115,7 +116,19 @@ const LAYERS: &[(&str, &[&str])] = &[
             "store",
         ],
     ),
-    ("server", &[VOCABULARY, "runtime/input_file", "resp", "command", "pubsub", "cluster", "tls"]),
+    (
+        "server",
+        &[
+            VOCABULARY,
+            "runtime/unix_socket",
+            "runtime/input_file",
+            "resp",
+            "command",
+            "pubsub",
+            "cluster",
+            "tls",
+        ],
+    ),
     (
         "admin",
         &[
@@ -126,6 +139,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "runtime/clock",
             "runtime/tasks",
             "runtime/net",
+            "runtime/unix_socket",
             "pending_connections",
             "cluster",
             "overview",
@@ -181,6 +195,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("manual", &[]),
+    ("examples", &[]),
     ("internals", &["limits", "membership", "peer", "pubsub", "runtime", "script"]),
     (
         "released_paths",

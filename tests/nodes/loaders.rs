@@ -1,0 +1,193 @@
+//! `get_or_load`, `get_many` and `set_many` in a cluster of embedded nodes.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
+
+use std::cell::Cell;
+use std::future::{pending, ready};
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee::types::ByteSize;
+use chickadee::{Cache, Config, Db, LoadError, Node, Reply};
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, join, join_all};
+use tempfile::TempDir;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::support::WAIT_TIMEOUT;
+
+const TTL: Duration = Duration::from_hours(1);
+
+type Loaded = Result<&'static str, &'static str>;
+type Call<'a> = LocalBoxFuture<'a, Result<Bytes, LoadError<&'static str>>>;
+
+async fn cluster() -> (TempDir, Vec<Node>, [Cache; 3]) {
+    let folder = tempfile::tempdir().unwrap();
+    let mut nodes: Vec<Node> = Vec::new();
+    for name in ["a", "b", "c"] {
+        let mut config = Config::on_loopback(name.parse().unwrap(), folder.path().join(name));
+        config.node.threads = 2;
+        config.memory.limit = ByteSize(16 << 20);
+        config.cluster.join.extend(nodes.first().map(|seed| seed.addresses().peer.to_string()));
+        nodes.push(Node::start(config).await.unwrap());
+    }
+    let is_settled = |node: &Node| {
+        let ring = node.status().ring;
+        node.reasons().is_empty()
+            && ring.nodes == 3
+            && ring.slots_primary == ring.slots_preferred
+            && ring.slots_under_replicated == 0
+    };
+    until(async || nodes.iter().all(is_settled)).await;
+    let caches = [0, 1, 2].map(|number| nodes[number].cache());
+    (folder, nodes, caches)
+}
+
+/// Shows that a multi-threaded runtime can run `call`.
+fn sendable<F: Send>(call: F) -> F {
+    call
+}
+
+async fn until(condition: impl AsyncFn() -> bool) {
+    let met = async {
+        while !condition().await {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(WAIT_TIMEOUT, met.boxed_local()).await.unwrap();
+}
+
+/// Calls `get_or_load` with a loader that returns `value` at once.
+async fn load(cache: &Cache, key: &str, value: &'static str) -> Bytes {
+    let call = cache.get_or_load(key, TTL, || ready(Loaded::Ok(value)));
+    timeout(WAIT_TIMEOUT, call).await.unwrap().unwrap()
+}
+
+/// Runs `get_or_load` until its loader has begun. Awaiting the returned call runs `rest`.
+async fn begin<'a>(
+    cache: &'a Cache,
+    key: &'a str,
+    rest: impl Future<Output = Loaded> + 'a,
+) -> Call<'a> {
+    let (begin, begun) = oneshot::channel();
+    let (resume, resumed) = oneshot::channel();
+    let loader = move || async move {
+        begin.send(()).unwrap();
+        resumed.await.unwrap();
+        rest.await
+    };
+    let mut call = cache.get_or_load(key, TTL, loader).boxed_local();
+    tokio::select! {
+        biased;
+        result = &mut call => unreachable!("the loader did not run: {result:?}"),
+        _ = begun => resume.send(()).unwrap(),
+    }
+    call
+}
+
+#[tokio::test]
+async fn one_loader_serves_the_callers_at_all_nodes() {
+    let (_folder, _nodes, caches) = cluster().await;
+    for key in ["plain", "{tag}a", "{tag}b", "a{}b", "}", ""] {
+        let runs = Cell::new(0);
+        let loader = || async {
+            runs.set(runs.get() + 1);
+            Loaded::Ok(key)
+        };
+        let calls = caches.iter().cycle().take(300).map(|it| it.get_or_load(key, TTL, loader));
+        assert!(join_all(calls).await.into_iter().all(|value| value.unwrap() == key));
+        assert_eq!(runs.get(), 1, "{key}");
+        assert!(caches[0].ttl(key).await.unwrap().is_some_and(|ttl| ttl > TTL / 2));
+    }
+    assert_eq!(caches[0].command(&[b"DBSIZE"]).await.unwrap(), Reply::Integer(6), "no lease stays");
+    let _unfinished = begin(&caches[0], "key", pending()).await;
+    assert_eq!(load(&caches[0].in_database(Db::new(1).unwrap()), "key", "one").await, "one");
+}
+
+#[tokio::test]
+async fn a_slow_loader_of_an_expired_key_keeps_its_lease_in_a_full_cache() {
+    let (_folder, nodes, [a, b, c]) = cluster().await;
+    a.set_for("key", "old", Duration::from_millis(1)).await.unwrap();
+    until(async || !a.exists("key").await.unwrap()).await;
+    // It takes longer than a lease lasts, and writes more than the nodes can hold.
+    let slow = async {
+        let value = vec![0; 10_000];
+        for round in 0..60 {
+            let entries = (0..80).map(|number| (format!("{round}:{number}"), &value));
+            c.set_many(entries, None).await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok("slow")
+    };
+    let (own, other) = join(begin(&a, "key", slow).await, load(&b, "key", "second")).await;
+    assert_eq!([own.unwrap(), other], ["slow", "slow"]);
+    assert!(nodes[0].stats().keys < 2_000);
+}
+
+#[tokio::test]
+async fn another_caller_loads_after_a_failure_a_panic_a_cancellation_or_a_crash() {
+    let (_folder, mut nodes, [a, b, _]) = cluster().await;
+    for next in [&a, &b] {
+        let call = begin(&a, "fails", ready(Err("broken"))).await;
+        let (value, failed) = join(load(next, "fails", "next"), call).await;
+        assert!(value == "next" && matches!(failed, Err(LoadError::Loader("broken"))));
+
+        let call = begin(&a, "panics", async { resume_unwind(Box::new(())) }).await;
+        assert!(AssertUnwindSafe(call).catch_unwind().await.is_err());
+        assert_eq!(load(next, "panics", "next").await, "next");
+
+        drop(begin(&a, "cancelled", pending()).await);
+        assert_eq!(load(next, "cancelled", "next").await, "next");
+        a.command(&[b"DEL", b"fails", b"panics", b"cancelled"]).await.unwrap();
+    }
+    let keys = ["1", "2", "3", "4", "5", "6"];
+    let calls = join_all(keys.map(|key| begin(&a, key, ready(Ok("dead"))))).await;
+    drop(nodes.remove(0));
+    assert_eq!(join_all(keys.map(|key| load(&b, key, "next"))).await, ["next"; 6]);
+    for result in join_all(calls).await {
+        assert!(matches!(result, Err(LoadError::Cache(chickadee::Error::Stopped))));
+    }
+}
+
+#[tokio::test]
+async fn a_loader_undoes_no_newer_write_or_deletion() {
+    let (_folder, _nodes, [a, b, _]) = cluster().await;
+    let call = begin(&a, "set", ready(Ok("stale"))).await;
+    b.set("set", "new").await.unwrap();
+    assert_eq!(call.await.unwrap(), "new");
+    assert_eq!(b.get("set").await.unwrap().unwrap(), "new");
+
+    let call = begin(&a, "brief", ready(Ok("stale"))).await;
+    b.set("brief", "new").await.unwrap();
+    b.command(&[b"DEL", b"brief"]).await.unwrap();
+    assert_eq!(call.await.unwrap(), "stale");
+    assert_eq!(b.get("brief").await.unwrap(), None);
+
+    let call = begin(&a, "deleted", ready(Ok("stale"))).await;
+    assert!(!b.delete("deleted").await.unwrap());
+    let (later, own) = join(load(&a, "deleted", "new"), call).await;
+    assert_eq!([own.unwrap(), later], ["stale", "new"]);
+
+    let unstorable = a.get_or_load("key", Duration::MAX, || ready(Loaded::Ok("value"))).await;
+    assert!(matches!(unstorable, Err(LoadError::Cache(_))));
+    assert_eq!(load(&b, "key", "next").await, "next");
+}
+
+#[tokio::test]
+async fn many_keys_are_set_and_read_in_one_call() {
+    let (_folder, _nodes, [a, b, _]) = cluster().await;
+    let keys: Vec<String> = (0..2_500).map(|number| number.to_string()).collect();
+    for ttl in [Some(TTL), None] {
+        sendable(a.set_many(keys.iter().zip(&keys), ttl)).await.unwrap();
+        let values = sendable(b.get_many(&keys)).await.unwrap();
+        assert_eq!(values.into_iter().flatten().collect::<Vec<_>>(), keys);
+        assert_eq!(b.ttl("7").await.unwrap().is_some(), ttl.is_some());
+        a.set_many([("twice", "first"), ("twice", "last")], ttl).await.unwrap();
+        assert_eq!(b.get_many(["absent", "twice"]).await.unwrap(), [None, Some("last".into())]);
+        a.set_many([("", ""); 0], ttl).await.unwrap();
+    }
+    assert!(b.get_many([""; 0]).await.unwrap().is_empty());
+    assert!(a.set_many([("key", "value")], Some(Duration::MAX)).await.is_err());
+}
