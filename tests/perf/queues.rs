@@ -130,8 +130,8 @@ fn main() -> ExitCode {
                 figures.iter().map(|it| format!("{it:.*}", if *it < 100.0 { 2 } else { 0 }));
             table.row(&std::iter::once(title.to_owned()).chain(cells).collect::<Vec<_>>());
         };
-        // Each round takes about half a minute.
-        let rounds = options.rounds() / 3;
+        // Each round takes about half a minute. A median needs an odd number of them.
+        let rounds = (options.rounds() / 3) | 1;
         let measure = |round: &dyn Fn(&Deployment) -> f64| -> Vec<f64> {
             alternate(&sides, rounds, round).into_iter().map(median).collect()
         };
