@@ -76,7 +76,7 @@ async fn serve(Options { listen, join }: Options) -> Result<(), Box<dyn Error>> 
     let routes = Router::new().route("/reports/{id}", get(report).delete(invalidate));
     axum::serve(listener, routes.with_state(node.cache())).with_graceful_shutdown(stop).await?;
 
-    // The other instances take this node's keys.
+    println!("handing the keys to the other instances; up to 30 s if one has just crashed");
     node.leave().await;
     Ok(())
 }
