@@ -28,7 +28,7 @@ pub(crate) struct Lookups {
 #[inline]
 pub(crate) const fn is_counted(row: &CommandSpec) -> bool {
     let reads = row.flags.has(Flags::READONLY) && !row.flags.has(Flags::BLOCKING)
-        || matches!(row.id, Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetEx | Id::HGetDel);
+        || matches!(row.id, Id::GetEx | Id::GetDel | Id::GetSet);
     reads && matches!(row.runs, Runs::Slot | Runs::FanOut(_))
 }
 

@@ -165,9 +165,7 @@ impl Replies {
         match route {
             Route::Local => {
                 let length = read.count(self.ready.get(from..).unwrap_or_default(), lookups);
-                if from + length < self.ready.len() {
-                    self.hide(from + length);
-                }
+                self.ready.truncate(from + length);
             }
             Route::Proxied => self.review_last(Review::Read(read)),
         }
@@ -194,11 +192,11 @@ impl Replies {
         self.writes.last().is_some_and(PendingWrite::is_leased)
     }
 
-    /// Removes the bytes from offset `from` on, which belong to the last reply.
+    /// Removes the bytes from offset `from` on, because the client has turned replies off.
     pub(super) fn hide(&mut self, from: usize) {
         self.ready.truncate(from);
-        if let Some(place) = self.write_ranges.last_mut() {
-            *place = place.start.min(from)..place.end.min(from);
+        if let Some(place) = self.write_ranges.last_mut().filter(|place| place.start >= from) {
+            *place = from..from;
         }
     }
 
