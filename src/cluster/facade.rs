@@ -351,6 +351,11 @@ impl ClusterState {
         self.status.unclaimed(slots)
     }
 
+    /// Counts this node's in-sync copies whose slots have no confirmed primary on another node.
+    pub(crate) fn held_without_other_primary(&self) -> usize {
+        self.status.held_without_other_primary()
+    }
+
     /// Returns the number of slots of which this node is the primary or has a copy in sync.
     pub fn own_held(&self) -> usize {
         self.status.own_held()

@@ -14,7 +14,7 @@ use thiserror::Error;
 use crate::cluster::Port;
 use crate::config::StopPolicy;
 use crate::runtime::tasks::lock;
-use crate::types::{Instant, MemberState, Phase, SlotSet};
+use crate::types::{Instant, MemberState, Phase};
 
 use super::NodeState;
 use super::snapshots::SnapshotError;
@@ -27,6 +27,8 @@ const MOVING_GRACE: Duration = Duration::from_secs(1);
 const REDIRECT_GRACE: Duration = Duration::from_secs(3);
 /// How long a cluster client counts as active after a request.
 const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
+/// How long a leave that has timed out waits for current slot reports.
+const REPORT_GRACE: Duration = Duration::from_secs(2);
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
@@ -77,9 +79,14 @@ impl NodeState {
         tracing::warn!(slots = held, "copies were not handed over");
         // A slow or dead replica keeps this node from dropping its copies. The primaries can
         // restore those without this node.
-        self.has_successors()
-            && self.shared.primary_slots().is_empty()
-            && self.shared.unclaimed(&SlotSet::full()) == (0, 0)
+        let deadline = self.clock.now() + REPORT_GRACE;
+        let unserved = self
+            .wait_until(deadline, |inner| {
+                let unserved = inner.shared.held_without_other_primary();
+                (unserved == 0 || !inner.has_successors(), unserved)
+            })
+            .await;
+        unserved == 0 && self.has_successors()
     }
 
     /// Hands the primary roles over to the next in-sync replicas, writes the snapshot and stops the

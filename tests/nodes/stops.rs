@@ -142,3 +142,16 @@ fn an_empty_node_takes_the_name_of_a_paused_one_without_being_refused() {
     assert!(!cluster.nodes[new].log().contains("seed refused this node"));
     check(&mut cluster.client(new), "kept");
 }
+
+/// The leave times out before the crash is detected, so the last report of the crashed node still
+/// lists its roles.
+#[test]
+fn a_node_does_not_leave_with_the_last_copies_of_a_crashed_primary() {
+    let mut cluster = Cluster::started(4, &["cluster.on_stop=leave", "cluster.leave_timeout=3s"]);
+    write(&mut cluster.client(0), "kept");
+    cluster.nodes[3].kill();
+    cluster.nodes[2].terminate();
+    if !cluster.nodes[2].log().contains("pausing") {
+        check(&mut cluster.client(0), "kept");
+    }
+}

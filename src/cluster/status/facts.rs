@@ -160,6 +160,17 @@ impl StatusReporter {
         (awaited, unclaimed.len() - awaited)
     }
 
+    /// Counts this node's in-sync copies whose slots have no confirmed primary on another node.
+    /// Only reports of the current round count: an older one may be from a node that has crashed.
+    pub(in crate::cluster) fn held_without_other_primary(&self) -> usize {
+        let mut held = self.roles.own_report().in_sync;
+        let peers = self.roles.reports().peers();
+        for peer in peers.values().filter(|peer| peer.fresh && peer.is_reliable()) {
+            held.subtract(&peer.report.primary);
+        }
+        held.len()
+    }
+
     /// Returns the number of slots of which this node is the primary or has a copy in sync.
     pub(in crate::cluster) fn own_held(&self) -> usize {
         self.roles.own_report().in_sync.len()
