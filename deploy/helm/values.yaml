@@ -57,8 +57,7 @@ podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# ScheduleAnyway prefers an even spread of the pods, and DoNotSchedule requires it.
-# Set zones to Ignore if the hosts have no zone labels: the scheduler would spread over neither.
+# ScheduleAnyway prefers an even spread of the pods, DoNotSchedule requires it, and Ignore does neither.
 spread:
   hosts: ScheduleAnyway
   zones: ScheduleAnyway
@@ -67,6 +66,7 @@ podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
+# The default prefers hosts that run no other node of this cluster.
 affinity: {}
 priorityClassName: ""
 podSecurityContext:

@@ -30,10 +30,15 @@ the process, and client.buffers_limit: by default a quarter of the limit, and at
   "client.cluster_listen" (print $any ":16379")
   "admin.listen" (print $any ":9400")
 -}}
+{{- /*
+The first seeds are single pods, so that only pod 0 can form a cluster alone. They do not depend on
+replicaCount: scaling down would otherwise restart the remaining pods while the others leave.
+*/ -}}
+{{- $nodes := printf "%s-nodes.%s.svc" $name .Release.Namespace -}}
 {{- $settings := dict
   "node.zone" "$(POD_ZONE)"
   "cluster.name" $name
-  "cluster.join" (printf "%s-nodes.%s.svc" $name .Release.Namespace)
+  "cluster.join" (printf "%[1]s-0.%[2]s,%[1]s-1.%[2]s,%[1]s-2.%[2]s,%[2]s" $name $nodes)
   "cluster.on_stop" (ternary "pause" "leave" .Values.persistence.enabled)
   "client.advertise" (print $own ":6379")
   "client.cluster_advertise" (print $own ":16379")

@@ -23,7 +23,7 @@ metadata:
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
-  # This name is the seed, and no node is ready before the nodes have found each other.
+  # These names are the seeds, and no node is ready before the nodes have found each other.
   publishNotReadyAddresses: true
   selector:
     {{- include "chickadee.selector" . | nindent 4 }}

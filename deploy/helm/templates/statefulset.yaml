@@ -36,6 +36,18 @@ spec:
       {{ $key }}: {{ toJson . }}
       {{- end }}
       {{- end }}
+      {{- if and (not .Values.affinity) (ne .Values.spread.hosts "Ignore") }}
+      # The spread constraints skip hosts that have no zone label.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "chickadee.selector" . | nindent 20 }}
+      {{- end }}
       topologySpreadConstraints:
         {{- range $key, $policy := dict "kubernetes.io/hostname" .Values.spread.hosts "topology.kubernetes.io/zone" .Values.spread.zones }}
         {{- if ne $policy "Ignore" }}
