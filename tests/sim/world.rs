@@ -481,6 +481,9 @@ impl World {
             .map(|(slot, _)| *slot)
             .collect();
         self.differing = differing;
+        if now >= since + millis(SETTLING_MAX) / 2 {
+            schedule_sweeps(&state.running, &stuck);
+        }
         let why = unsettled_roles.or_else(|| {
             (!stuck.is_empty())
                 .then(|| format!("copies differ in slots {:?}", &stuck[..stuck.len().min(9)]))
@@ -629,6 +632,16 @@ fn changing_slots() -> impl Iterator<Item = Slot> {
     let keys =
         logs.chain((0..workers::QUEUES).map(workers::queue)).chain([members::SET.to_owned()]);
     keys.map(|key| slot_of(key.as_bytes()))
+}
+
+/// Makes the nodes scan these slots for expired values. Digests include such values, and each copy
+/// may keep a few for as long as the others in their page live.
+fn schedule_sweeps(running: &BTreeMap<usize, Arc<ClusterState>>, slots: &[u16]) {
+    for slot in slots.iter().copied().filter_map(Slot::new) {
+        for node in running.values() {
+            node.store().lock(slot).sweep_promptly(true);
+        }
+    }
 }
 
 /// Describes the entries of differing slots that some copies lack.
