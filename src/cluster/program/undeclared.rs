@@ -105,7 +105,8 @@ impl UndeclaredKeys {
         let script = scripts.entry(identity).or_default();
         let declared = declared_names(program);
         for key in missing.map(|key| KeyPattern::of(key, &declared)) {
-            let hash = xxh3_64(&key.suffix);
+            let stem = key.stem.map_or(0, |position| position as u64 + 1);
+            let hash = xxh3_64(&key.suffix) ^ (stem << 8 | u64::from(key.db.get()));
             if !script.candidates.contains(&hash) {
                 script.candidates.truncate(CANDIDATES_MAX - 1);
                 script.candidates.push_front(hash);

@@ -419,7 +419,9 @@ impl<'c> Coordinator<'c> {
                     let audience =
                         self.transactor.executor.publisher.audience(missing.queries).await;
                     Arc::make_mut(&mut self.history).add_audience(audience);
-                    attempt.fetch(missing.blocks, &self.wanted, self.now).await?;
+                    let early =
+                        if self.is_wide(attempt) { &WantedKeys::new() } else { &self.wanted };
+                    attempt.fetch(missing.blocks, early, self.now).await?;
                 }
                 RunResult::Long => {
                     self.needs_main_thread = matches!(self.pace, Pace::Long(_));
@@ -435,13 +437,18 @@ impl<'c> Coordinator<'c> {
         }
     }
 
+    /// Returns whether so many keys are still to be locked that they need a round of their own.
+    fn is_wide(&self, attempt: &Attempt<'_, 'c>) -> bool {
+        self.wanted.len() > attempt.values().len() + WIDE_ROUND_KEYS
+    }
+
     /// Locks the wanted keys. A wait for other transactions does not count towards the script's
     /// time limit, and neither does a round for many keys.
     async fn acquire(&mut self, attempt: &mut Attempt<'_, 'c>) -> Result<(), Interruption> {
         let clock = &self.transactor.context.clock;
         let began = clock.now();
         let waited = attempt.waited;
-        let is_wide = self.wanted.len() > attempt.values().len() + WIDE_ROUND_KEYS;
+        let is_wide = self.is_wide(attempt);
         attempt.acquire(&self.wanted).await?;
         self.limits.deadline += if is_wide {
             clock.now().saturating_since(began)
