@@ -7,7 +7,7 @@ use mimalloc::MiMalloc;
 
 /// The global allocator: mimalloc for small allocations, the C library for large ones.
 ///
-/// A proxied command makes about ten short-lived allocations, and the C library is slow at those.
+/// A proxied command makes several short-lived allocations, and the C library is slow at those.
 /// For large allocations the C library is better: their virtual memory pages take no physical
 /// memory until they are written, and are returned to the system as soon as they are freed.
 struct Allocator;

@@ -170,6 +170,11 @@ impl Cache {
     /// A loader of [`Cache::get_or_load`] that is running for the key will not store its result.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let lease = lease_key(key.as_ref());
+        // Deleting a missing lease would leave a second tombstone. A lease that is taken after
+        // this check belongs to a loader that starts after this call.
+        if !self.exists(&lease).await? {
+            return Ok(number(self.command(&[b"DEL", key.as_ref()]).await?)? > 0);
+        }
         let replies =
             self.transact(&[&[b"DEL", &lease], &[b"DEL", key.as_ref()]], Vec::new()).await?;
         Ok(number(replies.and_then(|mut all| all.pop()).unwrap_or(Reply::Null))? > 0)

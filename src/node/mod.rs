@@ -335,7 +335,7 @@ impl Node {
     /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops
     /// anyway.
     ///
-    /// If `cluster.on_stop` is `leave`, the node leaves instead, unless that would lose keys.
+    /// If `cluster.on_stop` is `leave`, the node leaves instead, if other nodes take its slots.
     pub async fn shutdown(&self) {
         let _failure_is_logged = self.stop().await;
     }

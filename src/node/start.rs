@@ -327,7 +327,7 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, Listener
                     () = inner.wait_for_active_member() => {}
                 }
             };
-            server.refuse_until(&listener, entrance, served).await;
+            server.refuse_accepted_until(|| listener.accept(), entrance, served).await;
             let shared = Arc::clone(&inner.shared);
             let wake = move |now| shared.wake(now);
             let give = move |accepted| {

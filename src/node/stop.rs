@@ -241,6 +241,7 @@ impl NodeState {
         timeout: Option<Duration>,
         abort: impl Fn() -> bool,
     ) -> usize {
+        self.warn_of_evictions();
         self.members.set_phase(Phase::Leaving).await;
         let deadline = self.clock.now() + timeout.unwrap_or(self.config.cluster.leave_timeout);
         self.wait_until(deadline, |inner| {
@@ -248,6 +249,20 @@ impl NodeState {
             (held == 0 || !inner.has_successors() || abort(), held)
         })
         .await
+    }
+
+    /// Warns if this node's data would not fit into other nodes that are as large and as full.
+    fn warn_of_evictions(&self) {
+        let view = self.shared.view();
+        let store = self.shared.store();
+        let others = view.others().count() as u64;
+        if others >= u64::from(view.table.facts.replicas.max(1))
+            && store.used() + store.used() / others > store.limit()
+        {
+            tracing::warn!(
+                "the other nodes may lack the memory for this node's data, and evict keys"
+            );
+        }
     }
 
     /// Polls `done` until it returns true or the deadline passes. `done` also returns a count of

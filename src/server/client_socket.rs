@@ -21,7 +21,7 @@ enum Family {
 /// The two ends of a connection. A client of the Unix socket counts as connected from loopback to
 /// the client port, for example in the limits for each host.
 #[derive(Clone, Debug)]
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     pub(super) from: SocketAddr,
     pub(super) to: SocketAddr,
     pub(super) unix_path: Option<Arc<str>>,
@@ -50,7 +50,7 @@ impl ClientSocket {
         }
     }
 
-    pub(super) async fn accept(&self) -> io::Result<(TcpStream, Endpoints)> {
+    pub(crate) async fn accept(&self) -> io::Result<(TcpStream, Endpoints)> {
         match &self.0 {
             Family::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;

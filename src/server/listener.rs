@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::resp::errors;
 use crate::runtime::clock::sleep_until;
-use crate::runtime::net::{DetachedTcp, TcpStream};
+use crate::runtime::net::{DetachedTcp, TcpListener, TcpStream};
 use crate::runtime::tasks::{Stop, lock};
 use crate::server::client_socket::{ClientSocket, Endpoints};
 use crate::server::clients::{Dismissal, Registration};
@@ -40,7 +40,20 @@ impl Server {
     /// in the listen backlog of this node.
     pub async fn refuse_until(
         &self,
-        listener: &ClientSocket,
+        listener: &TcpListener,
+        entrance: ListenerKind,
+        served: impl Future<Output = ()>,
+    ) {
+        self.refuse_accepted_until(|| listener.accept(), entrance, served).await;
+    }
+
+    /// Like [`Self::refuse_until`], for any kind of socket.
+    pub(crate) async fn refuse_accepted_until<
+        A,
+        F: Future<Output = std::io::Result<(TcpStream, A)>>,
+    >(
+        &self,
+        accept: impl Fn() -> F,
         entrance: ListenerKind,
         served: impl Future<Output = ()>,
     ) {
@@ -49,7 +62,7 @@ impl Server {
             let accepted = tokio::select! {
                 biased;
                 () = &mut served => return,
-                accepted = listener.accept() => accepted,
+                accepted = accept() => accepted,
             };
             match accepted {
                 Ok((stream, _)) => {
