@@ -69,8 +69,8 @@ pub trait Backend: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Sends the bundled commands, and passes the replies that have arrived to `sink`. Is ready once
-    /// all have arrived. The default implementation polls the futures of [`Backend::send`].
+    /// Sends the bundled commands, and passes the replies that have arrived to `sink`. Is ready
+    /// once all have arrived. The default implementation polls the futures of [`Backend::send`].
     fn poll_bundles(
         &self,
         bundles: &Bundles,

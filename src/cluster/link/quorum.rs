@@ -29,7 +29,7 @@ pub(in crate::cluster) enum Verdict {
 #[derive(Debug)]
 pub(in crate::cluster) struct AckCounter {
     state: Mutex<AckState>,
-    /// Whether an answer has released the verdict `Enough`, which can then be read without the lock.
+    /// Whether an answer has released the verdict `Enough`. Reading this takes no lock.
     is_confirmed: AtomicBool,
 }
 

@@ -258,8 +258,8 @@ impl Replies {
         .await
     }
 
-    /// Stores the result of a bundled command. `cursor` is the index after the previous result, from
-    /// where the search continues within a bundle.
+    /// Stores the result of a bundled command. `cursor` is the index after the previous result,
+    /// from where the search continues within a bundle.
     fn fill(&mut self, cursor: &mut usize, position: BundlePosition, reply: BundleReply) {
         let from = if position.index == 0 { 0 } else { *cursor };
         let found = self
