@@ -15,7 +15,6 @@ use harness::load::{KEYS, fill};
 use harness::options::{self, Options};
 use harness::peers::{self, Peer};
 use harness::table::Table;
-use support::resp::{Client, ok};
 
 /// The number of times that [`fill`] runs for one kind of entry.
 const BATCHES: u32 = 5;
@@ -53,17 +52,12 @@ fn measure_entries(options: &Options, peers: &[Peer]) {
     }
 }
 
-fn measure_churn(options: &Options, peers: &[Peer]) {
+/// Measures only Chickadee, because Redis 8.8 refuses some of these writes despite `allkeys-lru`.
+fn measure_churn(options: &Options) {
     let limit = format!("memory.limit={LIMIT_MIB}MiB");
-    let mut sides = vec![Deployment::chickadee(&options.program, 1, &[&limit])];
-    for peer in peers {
-        let side = Deployment::peer(peer, 1);
-        let limit = format!("{LIMIT_MIB}mb");
-        let evict = ["CONFIG", "SET", "maxmemory", &limit, "maxmemory-policy", "allkeys-lru"];
-        assert_eq!(Client::connect(side.address).run(&evict), ok());
-        sides.push(side);
-    }
-    let table = begin_table(&format!("resident MiB, with a limit of {LIMIT_MIB}"), peers);
+    let sides = [Deployment::chickadee(&options.program, 1, &[&limit])];
+
+    let table = begin_table(&format!("resident MiB, with a limit of {LIMIT_MIB}"), &[]);
     let print = |title: &str, read: fn(&Deployment) -> f64| {
         let cells = sides.iter().map(|side| format!("{:.0}", read(side) / 1024.0));
         table.row(&once(title.to_owned()).chain(cells).collect::<Vec<_>>());
@@ -82,7 +76,7 @@ fn main() -> ExitCode {
         for part in parts {
             match part {
                 "entries" => measure_entries(options, &peers),
-                _ => measure_churn(options, &peers),
+                _ => measure_churn(options),
             }
         }
         Ok(())
