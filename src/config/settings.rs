@@ -516,12 +516,12 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "client.unix_socket_mode",
-        kind: Kind::Mode,
+        kind: Kind::Name,
         default: "600",
-        doc: "The permissions of `client.unix_socket`.",
+        doc: "The permissions of `client.unix_socket`: octal 600 to 777.",
         more: "660 admits the node's group, which `Group=` sets under systemd. 666 admits every \
                local user, as a port on loopback does. Passwords apply in any case.",
-        put: |c, v| c.client.unix_socket_mode = v.mode(),
+        put: |c, v| c.client.unix_socket_mode = file_mode(v),
         get: |c| text(Some(format!("{:o}", c.client.unix_socket_mode))),
         ..BLANK
     },
@@ -981,3 +981,9 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
 ];
+
+/// Parses an octal file mode. Any other text yields 0, which `relations` refuses.
+fn file_mode(value: Value) -> u32 {
+    let text = value.text().unwrap_or_default();
+    u32::from_str_radix(text.strip_prefix("0o").unwrap_or(&text), 8).unwrap_or(0)
+}

@@ -71,8 +71,6 @@ pub enum Kind {
     Filter,
     /// The flags of `notify-keyspace-events`.
     Notices,
-    /// The permissions of a file, in octal. The owner can always read and write.
-    Mode,
 }
 
 const EMPTY_SEED: &str = "a seed is empty: write host or host:port; \
@@ -133,7 +131,6 @@ impl Kind {
             Self::Prefixes => "key prefix, or a list".to_owned(),
             Self::Name => "letters, digits, `-`, `_`, `.`".to_owned(),
             Self::Path => "path".to_owned(),
-            Self::Mode => "octal 600 to 777".to_owned(),
             Self::Choice(words) => words.join(", "),
             Self::Notices => "K and E, with A or some of g$lshzxetd".to_owned(),
             Self::Filter => "off, error, warn, info, debug, trace, or target=level,…".to_owned(),
@@ -191,9 +188,6 @@ impl Kind {
             },
             Self::Filter => log_filter::parse(text).map(|_| Value::Texts(vec![text.to_owned()])),
             Self::Path => parse_path(text),
-            Self::Mode => {
-                self.within(parse_mode(text).is_some(), Value::Texts(vec![text.to_owned()]), text)
-            }
             Self::Notices | Self::Addresses | Self::Seeds | Self::Hosts | Self::Prefixes => {
                 Ok(Value::Texts(vec![text.to_owned()]))
             }
@@ -251,11 +245,6 @@ fn parse_prefix(text: &str) -> Result<String, String> {
         return Err(format!("{text:?} is a pattern: write the prefix without `*`"));
     }
     Ok(text.to_owned())
-}
-
-fn parse_mode(text: &str) -> Option<u32> {
-    let mode = u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).ok()?;
-    (0o600..=0o777).contains(&mode).then_some(mode)
 }
 
 fn parse_size(text: &str) -> Result<ByteSize, String> {
@@ -366,10 +355,6 @@ impl Value {
     pub(super) fn count<T: TryFrom<u64>>(self) -> T {
         let Self::Count(number) = self else { unreachable!("BUG: not a count") };
         T::try_from(number).ok().expect("the row's range fits the field")
-    }
-
-    pub(super) fn mode(self) -> u32 {
-        self.text().as_deref().and_then(parse_mode).expect("the mode was checked")
     }
 
     pub(super) fn switch(self) -> bool {
