@@ -71,8 +71,9 @@ impl Replication {
             if next.is_empty() {
                 break;
             }
-            if next.len() > 1 {
-                prefetch(&self.context.store, next.iter().flatten().flat_map(|group| &group.items));
+            let items = next.iter().flatten().flat_map(|group| &group.items);
+            if items.clone().nth(1).is_some() {
+                prefetch(&self.context.store, items);
             }
             for group in &next {
                 let group = match group {
