@@ -155,3 +155,16 @@ fn a_node_does_not_leave_with_the_last_copies_of_a_crashed_primary() {
         check(&mut cluster.client(0), "kept");
     }
 }
+
+#[test]
+fn a_leaving_node_warns_only_if_the_others_may_lack_memory() {
+    for (keys, warns) in [(10, false), (6_000, true)] {
+        let mut cluster = Cluster::started(3, &["cluster.on_stop=leave", "memory.limit=16MiB"]);
+        let mut client = cluster.client(0);
+        for number in 0..keys {
+            assert_eq!(client.run(&["SET", &format!("key:{number}"), &"v".repeat(4_000)]), ok());
+        }
+        assert_eq!(cluster.nodes[2].terminate(), Some(0));
+        assert_eq!(cluster.nodes[2].log().contains("may lack the memory"), warns, "{keys} keys");
+    }
+}
