@@ -2,7 +2,7 @@
 //!
 //! Each change of the placement moves slots. So in a large cluster, joins that arrive together are
 //! collected into one change. The delay is safe, because the protocol must tolerate slow gossip
-//! anyway. Every other change is passed on at once.
+//! anyway. Every other change is passed on at once, except the first peer of a new cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,13 @@ const WINDOWS_MAX: usize = 4;
 pub(super) async fn follow_members(inner: Arc<NodeState>) {
     let mut tables = inner.members.subscribe();
     let mut stop = inner.tasks.stop_signal();
+    let mut has_had_peer = inner.node_file.names_a_member();
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
+        if !has_had_peer && table.last_known().next().is_some() {
+            has_had_peer = true;
+            stop.until(store_first_peer(&inner, &table)).await;
+        }
         disconnect_former(&inner, &table);
         inner.shared.publish(Arc::clone(&table));
         let next = async {
@@ -40,6 +45,14 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             () = stop.stopped() => return,
             next = next => if next.is_none() { return },
         }
+    }
+}
+
+/// Writes the node file before the node that formed the cluster shares any slot. Its seeds may not
+/// lead to its peers, so after a crash it would form a second cluster and claim their slots.
+async fn store_first_peer(inner: &NodeState, table: &MemberTable) {
+    if table.get(table.me).is_some_and(|own| own.identity.phase == Phase::Active) {
+        inner.update_node_file().await;
     }
 }
 

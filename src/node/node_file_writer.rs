@@ -2,9 +2,9 @@
 //! restart, such as the node's id and generation, the members and the cluster facts.
 //!
 //! The membership task waits for the write of a new generation to finish before it sends a packet
-//! under that generation. All other fields are updated periodically. Both kinds of update go
-//! through this writer, which writes only when the content has changed: an idle node does not
-//! write.
+//! under that generation. The first peer of a new cluster is stored before it gets any slot. All
+//! other changes are stored periodically. The writer writes only when the content has changed: an
+//! idle node does not write.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -86,6 +86,11 @@ impl NodeFileWriter {
             }
         })
         .await;
+    }
+
+    /// Returns whether the file on disk names another member.
+    pub(super) fn names_a_member(&self) -> bool {
+        !lock(&self.state).stored.members.is_empty()
     }
 
     /// Returns the number of failed writes since the file was last up to date.

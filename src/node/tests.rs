@@ -92,6 +92,20 @@ async fn started(
     }
 }
 
+/// The first node has no seeds, so after a crash only its node file leads it back to its cluster.
+#[tokio::test]
+async fn the_first_node_stores_its_first_peer_before_it_shares_slots() {
+    let clock = || SimulatedClock::new(WallMillis(1_795_000_000_000));
+    let (storage, second_clock) = (MemoryStorage::default(), clock());
+    let first = started(0, &storage, clock(), &[]).await;
+    first.ready().await.unwrap();
+    storage.set_stall(Duration::from_millis(1_500));
+    let seeds = [first.addresses().peer.to_string()];
+    let second = started(1, &MemoryStorage::default(), second_clock, &seeds).await;
+    second.ready().await.unwrap();
+    assert_eq!(NodeFile::read(&storage).unwrap().unwrap().members.len(), 1);
+}
+
 /// After all nodes have stopped, the first node restarts with a clock that is half an hour ahead,
 /// and forms the cluster. If the others adopted its time, all keys in their snapshots would expire.
 #[tokio::test]
