@@ -184,8 +184,10 @@ impl Coordinator {
         };
         let unlink =
             run_standalone(&self.context, Id::Unlink.row(), request.db, &args, options, start);
-        let reply = within(timeout, unlink).await;
-        let reply = reply.ok_or_else(|| errors::outcome_unknown(TIMED_OUT))?;
+        let Some(reply) = within(timeout, unlink).await else {
+            self.context.metrics.cluster.outcome_unknown.increment(1);
+            return Err(errors::outcome_unknown(TIMED_OUT));
+        };
         let Ok(Some((Reply::Integer(deleted), _))) = Reply::decode(&reply) else {
             return Err(error_text(&reply));
         };
@@ -264,6 +266,9 @@ impl Deletion<'_> {
         for (node, slots, call) in calls {
             let answer = call.await;
             coordinator.roles.note_answer(node, &answer);
+            if answer.as_ref().is_err_and(|error| !error.is_not_executed()) {
+                coordinator.context.metrics.cluster.outcome_unknown.increment(1);
+            }
             let page = self.record(decode_answer(answer));
             progressed |= self.walk.record_page(node, &slots, page.as_ref());
         }

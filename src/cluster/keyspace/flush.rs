@@ -60,6 +60,7 @@ impl KeyspaceCommands {
             // late flush would delete keys that were written after the command timed out.
             if clock.now() >= deadline {
                 let why = format!("{} slots are not known to be flushed", left.len());
+                self.context.metrics.cluster.outcome_unknown.increment(1);
                 return Err(errors::outcome_unknown(&why));
             }
         }

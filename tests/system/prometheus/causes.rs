@@ -16,6 +16,8 @@ use crate::support::{Cluster, WAIT_TIMEOUT, free_port, now, pause, wait_for};
 const CLIENTS: usize = 40;
 /// The reads of a hot key between two checks of the alert.
 const HOT_READS: usize = 2_000;
+/// The number of flushes that fail together. The alert needs more than one in its window.
+const FLUSHES: u32 = 3;
 /// How long a node stays stalled once it is suspected. The stall is too short for the node to be
 /// declared dead.
 const STALL: Duration = Duration::from_millis(2_500);
@@ -174,6 +176,27 @@ impl MonitoredCluster {
         self.clear(&["ChickadeeDown", "ChickadeeUnderReplicated"]);
     }
 
+    /// Flushes while both copies of some slots are stalled. Other writes are no reliable cause:
+    /// their outcome is known if they were not sent yet, or if a replica takes over.
+    pub(crate) fn flushes_find_no_primary(&self) {
+        let unknown = || self.cluster.nodes[0].metric("chickadee_outcome_unknown_total", "");
+        let before = unknown();
+        let mut clients: Vec<_> = (0..FLUSHES).map(|_| self.cluster.client(0)).collect();
+        self.cluster.nodes[1..].iter().for_each(|node| node.signal("STOP"));
+        for client in &mut clients {
+            client.send(&["FLUSHALL"]).unwrap();
+        }
+        for client in &mut clients {
+            let reply = client.receive().unwrap();
+            assert!(reply.text().unwrap().starts_with("ERR outcome unknown"), "{reply:?}");
+        }
+        self.cluster.nodes[1..].iter().for_each(|node| node.signal("CONT"));
+        assert!(unknown() >= before + f64::from(FLUSHES));
+        self.fire(&["ChickadeeOutcomesUnknown"], |_| {});
+        self.cluster.wait_settled(3);
+        self.clear(&["ChickadeeOutcomesUnknown"]);
+    }
+
     /// Repeatedly stalls a node under load, until it is suspected and for some seconds more.
     pub(crate) fn a_node_stalls(&self) {
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
@@ -182,7 +205,6 @@ impl MonitoredCluster {
             "ChickadeeMemberFlapping",
             "ChickadeeReplicationBacklog",
             "ChickadeeReplicationMissing",
-            "ChickadeeOutcomesUnknown",
         ];
         let deadline = now() + STALL_ALERTS_TIMEOUT;
         while !left.is_empty() {
@@ -242,7 +264,7 @@ impl Load {
         Self { client: Client::connect(address), number: 0 }
     }
 
-    /// Sends one batch and reads its replies. Many commands fail while a node is stalled.
+    /// Sends one batch and reads its replies.
     fn step(&mut self) {
         self.send();
         self.receive();

@@ -281,6 +281,7 @@ fn alerts_fire_for_real_causes_and_clear_when_these_end() {
     monitored.a_node_has_another_secret();
     monitored.a_key_is_hot();
     monitored.a_node_is_killed();
+    monitored.flushes_find_no_primary();
     monitored.a_node_stalls();
     monitored.a_node_is_slow();
     monitored.memory_is_full();
