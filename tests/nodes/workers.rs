@@ -59,18 +59,21 @@ fn a_client_does_not_inherit_the_position_of_one_that_left() {
 #[test]
 fn further_workers_on_the_same_queues_run_no_operation() {
     let cluster = Cluster::started(2, &[]);
-    let (mut first, _) = blocked(&cluster, 0, "BLPOP a b c d e f 0");
-    let mut worker = cluster.client(0);
+    // The placement is random, and one node may be the primary of all queues.
+    let located = cluster.nodes[0].json("/v1/ring/locate?key=a").unwrap();
+    let replica = usize::from(located["replicas"][0]["name"].as_str().unwrap() == "n0");
+    let (mut first, _) = blocked(&cluster, replica, "BLPOP a b c d e f 0");
+    let mut worker = cluster.client(replica);
     let mut poll = || worker.run(&["BLPOP", "f", "e", "d", "c", "b", "a", "0.01"]);
-    let proxied = || cluster.nodes[0].metric("chickadee_proxied_requests_total", "");
-    assert!(proxied() > 0.0);
+    let proxied = || cluster.nodes[replica].metric("chickadee_proxied_requests_total", "");
+    wait_for("the first worker's request is counted", || (proxied() > 0.0).then_some(()));
     wait_for("a poll sends nothing", || {
         let before = proxied();
         assert_eq!(poll(), Reply::Array(None));
         (proxied() <= before).then_some(())
     });
-    cluster.client(1).run(&["SET", "f", "no list"]);
+    cluster.client(1 - replica).run(&["SET", "f", "no list"]);
     wait_for("the wrong type is noticed", || poll().is_error().then_some(()));
-    cluster.client(1).run(&["RPUSH", "c", "1"]);
+    cluster.client(1 - replica).run(&["RPUSH", "c", "1"]);
     assert_eq!(first.receive().unwrap(), popped("c", "1"));
 }
