@@ -93,9 +93,6 @@ fn too_small_buffer(client: &ClientConfig) -> Option<(&'static str, String)> {
 
 /// Returns the setting and the reason if the clients' Unix socket cannot be used.
 fn unusable_socket(client: &ClientConfig, admin: &AdminConfig) -> Option<(&'static str, String)> {
-    if !(0o600..=0o777).contains(&client.unix_socket_mode) {
-        return Some(("client.unix_socket_mode", "must be octal 600 to 777".to_owned()));
-    }
     let path = client.unix_socket.as_ref()?;
     let message = if *path == admin.socket {
         "must differ from admin.socket".to_owned()

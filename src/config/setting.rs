@@ -38,6 +38,8 @@ pub struct Setting {
     pub doc: &'static str,
     /// Further details, such as trade-offs and related settings. May be empty.
     pub more: &'static str,
+    /// Refuses a value that `kind` admits, but this setting does not.
+    pub(super) check: fn(&Value) -> Result<(), String>,
     /// Stores a value of this `kind` in a `Config`.
     pub(super) put: fn(&mut Config, Value),
     /// Reads the value from a `Config`.
@@ -77,6 +79,7 @@ pub(super) const BLANK: Setting = Setting {
     credential: None,
     doc: "",
     more: "",
+    check: |_| Ok(()),
     put: |_, _| {},
     get: |_| Value::Nothing,
 };

@@ -521,7 +521,8 @@ pub const SETTINGS: &[Setting] = &[
         doc: "The permissions of `client.unix_socket`: octal 600 to 777.",
         more: "660 admits the node's group, which `Group=` sets under systemd. 666 admits every \
                local user, as a port on loopback does. Passwords apply in any case.",
-        put: |c, v| c.client.unix_socket_mode = file_mode(v),
+        check: |v| file_mode(v.clone()).map(drop),
+        put: |c, v| c.client.unix_socket_mode = file_mode(v).expect("the mode was checked"),
         get: |c| text(Some(format!("{:o}", c.client.unix_socket_mode))),
         ..BLANK
     },
@@ -982,8 +983,10 @@ pub const SETTINGS: &[Setting] = &[
     },
 ];
 
-/// Parses an octal file mode. Any other text yields 0, which `relations` refuses.
-fn file_mode(value: Value) -> u32 {
+/// Parses an octal file mode that lets the owner read and write.
+fn file_mode(value: Value) -> Result<u32, String> {
     let text = value.text().unwrap_or_default();
-    u32::from_str_radix(text.strip_prefix("0o").unwrap_or(&text), 8).unwrap_or(0)
+    let mode = u32::from_str_radix(text.strip_prefix("0o").unwrap_or(&text), 8).ok();
+    mode.filter(|mode| (0o600..=0o777).contains(mode))
+        .ok_or_else(|| format!("must be octal 600 to 777, not {text}"))
 }

@@ -97,7 +97,7 @@ fn the_path_and_the_mode_are_checked_with_the_settings() {
     for (line, error) in [
         ("unix_socket_mode = 770", None),
         ("unix_socket_mode = 0o660", None),
-        ("unix_socket_mode = 680", Some("octal")),
+        ("unix_socket_mode = 680", Some("octal 600 to 777, not 680")),
         ("unix_socket_mode = 1777", Some("octal")),
         ("unix_socket_mode = 0", Some("octal")),
         ("unix_socket = 'a'\n[admin]\nsocket = 'a'", Some("must differ")),

@@ -346,6 +346,7 @@ fn put(
     if value == Value::Nothing && !row.default.is_empty() && !row.kind.is_list() {
         return Err(wrong("must not be empty".to_owned()));
     }
+    (row.check)(&value).map_err(wrong)?;
     (row.put)(&mut loaded.config, value);
     if origin != Origin::Default {
         loaded.origins.insert(row.key, origin);
