@@ -61,6 +61,8 @@ pub(crate) enum Feature {
     GrowingLeases,
     /// A replica stores a ledger only after the large values that its intents change.
     LedgerAfterParts,
+    /// Deletions of missing keys in a transaction, without an intent.
+    EarlyTombstones,
     /// Reads at replicas, under leases.
     ReadLeases,
     /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
@@ -93,6 +95,7 @@ impl Feature {
             | Self::TypedOperations
             | Self::LivenessChecks
             | Self::Receipts
+            | Self::EarlyTombstones
             | Self::ReadLeases
             | Self::GrowingLeases
             | Self::MessagesInPrograms

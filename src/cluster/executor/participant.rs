@@ -176,6 +176,7 @@ impl<'p> Participant<'p> {
             SlotRequest::CommitOnce { participants, writes, id, reply } => {
                 self.prepare(self.slot, participants, writes, Some(Receipt { id: *id, reply }))
             }
+            SlotRequest::Tombstones { writes } => self.store_tombstones(writes),
             SlotRequest::Inquire(inquiry) => self.inquire(inquiry),
             SlotRequest::Finish => self.with_shard(Self::finish),
             SlotRequest::Abort => self.with_shard(Self::abort),
@@ -238,6 +239,48 @@ impl<'p> Participant<'p> {
         Ok(SlotResponse::Blocks(new.map(|(number, block)| (number, block.clone())).collect()))
     }
 
+    /// Decodes the writes of a request, and makes space for them.
+    fn admit_writes<'w>(&mut self, encoded: &'w [u8]) -> Result<Writes<'w>, SlotResponse> {
+        let slot = self.slot;
+        let refused = |error: &str| SlotResponse::Refused(error.to_owned());
+        let is_of_slot = |written: &WrittenKey<'_>| {
+            written.key.0.get(1..).is_some_and(|name| crate::ring::slot_of(name) == slot)
+        };
+        let writes = Writes::decode(encoded).filter(|writes| writes.keys.iter().all(is_of_slot));
+        let writes = writes.ok_or_else(|| refused("ERR the write is damaged"))?;
+        self.executor.admit(slot, &writes, self.to_drive).map_err(refused)?;
+        Ok(writes)
+    }
+
+    fn apply_at_once(
+        &mut self,
+        shard: &mut Shard,
+        writes: &Writes<'_>,
+        receipt: Option<Receipt<'_>>,
+    ) {
+        let all = vec![true; writes.keys.len()];
+        let writes = Some((writes, all.as_slice()));
+        let end = GroupEnd::Receipt(receipt);
+        self.awaited = self.executor.write_group(shard, self.slot, end, writes, self.to_drive);
+    }
+
+    /// Deletes keys that were missing when they were locked, and keeps the locks.
+    fn store_tombstones(&mut self, encoded: &[u8]) -> Result<SlotResponse, SlotResponse> {
+        let writes = self.admit_writes(encoded)?;
+        self.with_shard(|this, shard| {
+            this.renew(shard)?;
+            // A repair may have restored a value since. Its deletion needs an intent.
+            let is_unchanged = |written: &WrittenKey<'_>| {
+                shard.find(this.slot, written.key.0).is_none_or(|it| it.version() == written.base)
+            };
+            if !writes.keys.iter().all(is_unchanged) {
+                return Err(SlotResponse::Lost);
+            }
+            this.apply_at_once(shard, &writes, None);
+            Ok(SlotResponse::Done)
+        })
+    }
+
     /// Executes `Prepare` or `Commit`.
     fn prepare(
         &mut self,
@@ -248,34 +291,18 @@ impl<'p> Participant<'p> {
     ) -> Result<SlotResponse, SlotResponse> {
         let executor = self.executor;
         let slot = self.slot;
-        let refused = |error: &str| SlotResponse::Refused(error.to_owned());
-        let writes = Writes::decode(encoded).ok_or_else(|| refused("ERR the write is damaged"))?;
-        let is_of_slot = |written: &WrittenKey<'_>| {
-            written.key.0.get(1..).is_some_and(|name| crate::ring::slot_of(name) == slot)
-        };
-        if !writes.keys.iter().all(is_of_slot) {
-            return Err(refused("ERR the write is damaged"));
-        }
-        executor.admit(slot, &writes, self.to_drive).map_err(refused)?;
+        let writes = self.admit_writes(encoded)?;
         self.with_shard(|this, shard| {
             this.renew(shard)?;
             if receipt.is_some_and(|it| shard.receipts.is_cancelled(it.id.call)) {
-                return Err(refused(&errors::try_again("the write arrived too late")));
+                return Err(SlotResponse::Refused(errors::try_again("the write arrived too late")));
             }
             let are_intact = writes.keys.iter().all(|written| is_intact(shard, slot, written));
             if !are_intact && !Rule::StillHeld.is_broken() && !Rule::WritesWait.is_broken() {
                 return Err(SlotResponse::Lost);
             }
             if home == slot && participants.is_empty() || Rule::Intents.is_broken() {
-                let all = vec![true; writes.keys.len()];
-                let writes = Some((&writes, all.as_slice()));
-                this.awaited = executor.write_group(
-                    shard,
-                    slot,
-                    GroupEnd::Receipt(receipt),
-                    writes,
-                    this.to_drive,
-                );
+                this.apply_at_once(shard, &writes, receipt);
                 this.end_lease(shard);
                 return Ok(SlotResponse::Done);
             }

@@ -117,6 +117,8 @@ pub(in crate::cluster) struct SlotWrites {
     keys: Vec<WrittenEntry>,
     effects: Vec<u8>,
     needs_memory: bool,
+    /// Whether any effect does more than remove a key that is missing.
+    changes_data: bool,
     /// The tag of the last effect.
     writer: Option<WriterTag>,
 }
@@ -150,6 +152,11 @@ impl SlotWrites {
         let keys = keys.collect();
         let effects = Raw(&self.effects);
         Writes { now, needs_memory: self.needs_memory, keys, effects }
+    }
+
+    /// Returns `false` if the writes only remove keys that are missing at the primary.
+    pub(in crate::cluster) const fn changes_data(&self) -> bool {
+        self.changes_data
     }
 
     /// Returns the size of the encoded effects in bytes.
@@ -385,6 +392,8 @@ impl<'d> Draft<'d> {
         }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         writes.needs_memory |= self.command.row().needs_memory();
+        writes.changes_data |= !matches!(change, Change::Remove)
+            || entry.base.as_ref().is_none_or(|base| base.seen().is_live);
         self.changes += 1;
         // The bytes are held twice: once as an effect, and once in the value.
         self.bytes += 2 * (writes.effects.len() - length);

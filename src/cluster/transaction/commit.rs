@@ -1,7 +1,8 @@
 //! The commit of an *attempt*, which is one try at running a transaction. *Prepare* stores an
 //! intent in each written slot but the home. *Commit* stores the home's intent and the commit
 //! record. *Finish* applies the intents, and *forget* removes the commit record. If only one slot
-//! is written, *commit* applies the writes at once, without an intent or a commit record.
+//! is written, *commit* applies the writes at once, without an intent or a commit record. A slot in
+//! which only missing keys are deleted stores their tombstones, and then counts as only read.
 //!
 //! `Commit` is sent once. If its answer is lost, the attempt succeeds if the home has its commit
 //! record or its receipt. Another attempt follows only if the home guarantees that this one never
@@ -21,6 +22,7 @@ use crate::limits::FAILOVER_TIMEOUT;
 use crate::peer::wire::transaction::Writes;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::resp::errors;
+use crate::types::level::Feature;
 use crate::types::{Db, Key, NodeId, Receipt, Slot, WallMillis, WriteId};
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
@@ -59,6 +61,7 @@ impl Attempt<'_, '_> {
         // prefer a slot on this node, which saves a round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
             (
+                writes.changes_data(),
                 writes.len() / HOME_SIZE_STEP,
                 leases.get(*slot) == Some(&self.transactor.context.options.me),
             )
@@ -73,9 +76,10 @@ impl Attempt<'_, '_> {
         // held. Those locks are kept until the commit has been decided.
         let mut envelopes = Vec::with_capacity(leases.len() + locks.len());
         for (&slot, &node) in &leases {
-            let prepare = writes
-                .get(&slot)
-                .map(|writes| SlotRequest::Prepare { home, writes: writes.view(now).encode() });
+            let prepare = writes.get(&slot).map(|writes| self.prepare_request(home, writes, now));
+            if matches!(prepare, Some(SlotRequest::Tombstones { .. })) {
+                writes.remove(&slot);
+            }
             let confirm = prepare.or_else(|| (slot != home).then_some(SlotRequest::Renew));
             let requests = locks.remove(&slot).map(SlotRequest::Lock).into_iter().chain(confirm);
             envelopes.extend(requests.map(|request| Envelope { slot, node, request }));
@@ -110,6 +114,16 @@ impl Attempt<'_, '_> {
         }
         self.finish(home, written, read, transfer_time(bytes)).await;
         Ok(())
+    }
+
+    /// Returns the request of the prepare step for a written slot other than the home.
+    fn prepare_request(&self, home: Slot, own: &SlotWrites, now: WallMillis) -> SlotRequest {
+        let writes = own.view(now).encode();
+        if !own.changes_data() && Feature::EarlyTombstones.is_at(self.transactor.context.level()) {
+            SlotRequest::Tombstones { writes }
+        } else {
+            SlotRequest::Prepare { home, writes }
+        }
     }
 
     /// Confirms and releases the locks of a transaction that has only read.

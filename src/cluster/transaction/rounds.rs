@@ -69,7 +69,7 @@ fn size_of(request: &SlotRequest) -> usize {
             let commands: usize = fetch.commands.iter().map(Bytes::len).sum();
             commands + fetch.known.len() * 4 + fetch.wanted.len() * crate::types::BLOCK
         }
-        SlotRequest::Prepare { writes, .. } => writes.len(),
+        SlotRequest::Prepare { writes, .. } | SlotRequest::Tombstones { writes } => writes.len(),
         SlotRequest::Inquire(inquiry) => inquiry.keys.iter().map(|key| key.stored().len()).sum(),
         SlotRequest::Commit { participants, writes }
         | SlotRequest::CommitOnce { participants, writes, .. } => {

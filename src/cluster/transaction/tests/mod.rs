@@ -380,6 +380,7 @@ macro_rules! scenarios {
 // Declared after the macro that it uses.
 mod groups;
 mod receipts;
+mod unchanged;
 
 scenarios! {
     OF_TRANSACTIONS in async || Cluster::new();

@@ -55,6 +55,7 @@ fn the_messages_of_transactions_keep_their_bytes() {
             age: Duration::from_millis(1_419),
             keys: vec![Key::new(db(5), b"key")],
         }),
+        SlotRequest::Tombstones { writes: "writes".into() },
     ];
     golden.check_enum("SlotRequest", &requests);
     golden.check_enum("LockMode", &[LockMode::Shared, LockMode::Exclusive]);
