@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::keyspace::Keyspace;
 use crate::command::table::Id;
 use crate::command::table::parse::keys;
-use crate::command::table::spec::{CommandSpec, Flags, Runs};
+use crate::command::table::spec::{CommandSpec, Flags};
 
 /// The trailer for a single miss.
 const MISS: u8 = 0;
@@ -16,6 +16,8 @@ const MISS: u8 = 0;
 const HIT: u8 = 1;
 /// The end of any other trailer, after the two numbers.
 const COUNTS: u8 = 2;
+/// The size of the longest trailer.
+pub(crate) const TRAILER_MAX: usize = 17;
 
 /// The numbers of keys that reads have found, and not found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,15 +26,37 @@ pub(crate) struct Lookups {
     pub(crate) misses: u64,
 }
 
-/// Returns whether each key of a command counts as a hit or a miss.
+/// Returns whether the keys that a command reads count as hits or misses.
 #[inline]
 pub(crate) const fn is_counted(row: &CommandSpec) -> bool {
-    let reads = row.flags.has(Flags::READONLY) && !row.flags.has(Flags::BLOCKING)
-        || matches!(row.id, Id::GetEx | Id::GetDel | Id::GetSet);
-    reads && matches!(row.runs, Runs::Slot | Runs::FanOut(_))
+    row.flags.has(Flags::COUNTED)
+}
+
+/// Returns whether a counted command only overwrites the key at this position among its keys.
+const fn is_destination(command: Id, position: usize) -> bool {
+    match command {
+        Id::Copy | Id::Sort | Id::GeoRadius | Id::GeoRadiusByMember => position > 0,
+        Id::BitOp
+        | Id::SInterStore
+        | Id::SUnionStore
+        | Id::SDiffStore
+        | Id::ZRangeStore
+        | Id::ZUnionStore
+        | Id::ZInterStore
+        | Id::ZDiffStore
+        | Id::GeoSearchStore => position == 0,
+        _ => false,
+    }
 }
 
 impl Lookups {
+    /// Counts one lookup.
+    #[inline]
+    pub(crate) const fn add_one(&mut self, is_hit: bool) {
+        let count = if is_hit { &mut self.hits } else { &mut self.misses };
+        *count = count.wrapping_add(1);
+    }
+
     /// Counts the keys of a command that is about to run.
     pub(crate) fn add_keys(
         &mut self,
@@ -41,21 +65,36 @@ impl Lookups {
         keyspace: &mut impl Keyspace,
     ) {
         if is_counted(row) {
-            for name in keys(row, args) {
-                let is_hit = keyspace.peek(name).is_some();
-                self.hits += u64::from(is_hit);
-                self.misses += u64::from(!is_hit);
+            for (position, name) in keys(row, args).enumerate() {
+                if !is_destination(row.id, position) {
+                    self.add_one(keyspace.peek(name).is_some());
+                }
             }
         }
     }
 
     /// Appends the trailer to a reply, unless nothing was counted.
+    #[inline]
     pub(crate) fn put_trailer(self, reply: &mut Vec<u8>) {
+        if self.hits.wrapping_add(self.misses) == 1 && reply.len() < reply.capacity() {
+            reply.push(if self.hits == 0 { MISS } else { HIT });
+        } else {
+            self.put_any_trailer(reply);
+        }
+    }
+
+    #[inline(never)]
+    fn put_any_trailer(self, reply: &mut Vec<u8>) {
+        let mut counts = [COUNTS; TRAILER_MAX];
         let trailer: &[u8] = match (self.hits, self.misses) {
             (0, 0) => &[],
             (0, 1) => &[MISS],
             (1, 0) => &[HIT],
-            (hits, misses) => &[&hits.to_le_bytes()[..], &misses.to_le_bytes(), &[COUNTS]].concat(),
+            (hits, misses) => {
+                counts[..8].copy_from_slice(&hits.to_le_bytes());
+                counts[8..16].copy_from_slice(&misses.to_le_bytes());
+                &counts
+            }
         };
         // The buffer of a large reply must not double for a few bytes.
         reply.reserve_exact(trailer.len());
@@ -65,20 +104,21 @@ impl Lookups {
     /// Adds the counts of a reply's trailer, if it has one. Returns the length without it.
     #[inline]
     pub(crate) fn add_trailer(&mut self, reply: &[u8]) -> usize {
-        let (rest, hits, misses) = match reply {
-            [rest @ .., MISS] => (rest, 0, 1),
-            [rest @ .., HIT] => (rest, 1, 0),
+        match reply {
+            [rest @ .., last @ (MISS | HIT)] => {
+                self.add_one(*last == HIT);
+                rest.len()
+            }
             [rest @ .., COUNTS]
                 if let Some((rest, misses)) = rest.split_last_chunk()
                     && let Some((rest, hits)) = rest.split_last_chunk() =>
             {
-                (rest, u64::from_le_bytes(*hits), u64::from_le_bytes(*misses))
+                self.hits = self.hits.saturating_add(u64::from_le_bytes(*hits));
+                self.misses = self.misses.saturating_add(u64::from_le_bytes(*misses));
+                rest.len()
             }
-            _ => return reply.len(),
-        };
-        self.hits = self.hits.saturating_add(hits);
-        self.misses = self.misses.saturating_add(misses);
-        rest.len()
+            _ => reply.len(),
+        }
     }
 }
 

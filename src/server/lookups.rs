@@ -1,7 +1,8 @@
 //! Counts the hits and misses of this node's clients.
 //!
-//! The reply to a command such as `GET` shows whether the key exists. The null of `HGET` and the 0
-//! of `SISMEMBER` do not, so for such reads the executing node appends the result of its lookup.
+//! The executing node appends the results of its lookups to the reply. Below cluster level 3,
+//! another node cannot be asked for them, so they are estimated: a null or an empty reply
+//! counts as a miss.
 
 use crate::command::lookups::{Lookups, is_counted};
 use crate::command::{CommandSpec, Id};
@@ -26,55 +27,32 @@ impl Read {
         is_counted(row).then_some(Self { command: row.id, args })
     }
 
-    /// Returns whether a command is counted, and its reply does not show which keys exist.
-    #[inline]
-    pub(super) const fn needs_lookup(row: &CommandSpec) -> bool {
-        is_counted(row) && Evidence::of(row.id).is_none()
-    }
-
-    /// Adds the hits and misses of a reply. Returns its length without the result of a lookup.
+    /// Adds the hits and misses of a reply. Returns its length without their trailer.
     #[inline]
     pub(super) fn count(self, reply: &[u8], lookups: &mut Lookups) -> usize {
-        let Some(evidence) = Evidence::of(self.command) else { return lookups.add_trailer(reply) };
-        let (keys, hits) = match (evidence, reply) {
-            (_, [] | [b'-', ..]) => (0_u64, 0),
-            (Evidence::Value, [b'_', ..] | [b'$', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..])
-            | (Evidence::Property, b":-2\r\n" | b"+none\r\n") => (1, 0),
-            (Evidence::Value | Evidence::Property, _) => (1, 1),
-            (Evidence::Values, _) => (self.args.into(), count_values(reply)),
-            (Evidence::Count, _) => (self.args.into(), header(reply).map_or(0, |it| it.0)),
+        let length = lookups.add_trailer(reply);
+        if length == reply.len() {
+            self.estimate(reply, lookups);
+        }
+        length
+    }
+
+    /// Adds the hits and misses that a reply without a trailer suggests.
+    #[cold]
+    pub(super) fn estimate(self, reply: &[u8], lookups: &mut Lookups) {
+        let (keys, hits) = match (self.command, reply) {
+            (_, [] | [b'-', ..]) => return,
+            (Id::MGet, _) => (self.args.into(), count_values(reply)),
+            (Id::Exists | Id::Touch, _) => (self.args.into(), header(reply).map_or(0, |it| it.0)),
+            (Id::HMGet, _) => (1, count_values(reply).min(1)),
+            (_, [b'_', ..] | [b'$' | b'*', b'-', ..] | [b'*' | b'%' | b'~', b'0', ..])
+            | (Id::StrLen | Id::HLen | Id::LLen | Id::SCard | Id::ZCard, b":0\r\n")
+            | (Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime, b":-2\r\n")
+            | (Id::Type, b"+none\r\n") => (1, 0),
+            _ => (1_u64, 1),
         };
         lookups.hits += hits;
         lookups.misses += keys.saturating_sub(hits);
-        reply.len()
-    }
-}
-
-/// The way in which a reply states which keys exist.
-#[derive(Clone, Copy)]
-enum Evidence {
-    /// The whole value, which is null or an empty collection only for a missing key.
-    Value,
-    /// The TTL or the type, which have a special reply for a missing key.
-    Property,
-    /// A string or a null for each key.
-    Values,
-    /// The number of keys that exist.
-    Count,
-}
-
-impl Evidence {
-    #[inline]
-    const fn of(command: Id) -> Option<Self> {
-        Some(match command {
-            Id::Get | Id::GetEx | Id::GetDel | Id::GetSet | Id::HGetAll | Id::SMembers => {
-                Self::Value
-            }
-            Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime | Id::Type => Self::Property,
-            Id::MGet => Self::Values,
-            Id::Exists | Id::Touch => Self::Count,
-            _ => return None,
-        })
     }
 }
 
@@ -107,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reply_of_a_missing_key_is_a_miss() {
+    fn a_reply_is_interpreted_only_if_it_has_no_trailer() {
         for (command, args, reply, expected) in [
             (Id::Get, 2, "$0\r\n\r\n", (1, 0)),
             (Id::Get, 2, "$-1\r\n", (0, 1)),
@@ -117,7 +95,8 @@ mod tests {
             (Id::Exists, 4, ":1\r\n", (1, 2)),
             (Id::HMGet, 4, "*2\r\n_\r\n_\r\n\x01", (1, 0)),
             (Id::LLen, 2, ":0\r\n\0", (0, 1)),
-            (Id::GetBit, 3, ":0\r\n", (0, 0)),
+            (Id::HGet, 3, "_\r\n", (0, 1)),
+            (Id::Get, 2, "-WRONGTYPE\r\n\x01", (1, 0)),
         ] {
             let mut lookups = Lookups::default();
             Read::of(command.row(), args).unwrap().count(reply.as_bytes(), &mut lookups);

@@ -67,6 +67,8 @@ pub(in crate::cluster) struct BundleList {
 pub(in crate::cluster) struct Bundle {
     pub(in crate::cluster) number: u32,
     pub(in crate::cluster) to: NodeId,
+    /// The cluster level, once a command has needed it.
+    pub(in crate::cluster) level: Option<u16>,
     /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
     /// header.
     pub(in crate::cluster) request: PooledBuffer,

@@ -84,11 +84,17 @@ impl Coordinator {
             *next = next.wrapping_add(1);
             let mut request = PooledBuffer::with_capacity(INITIAL_CAPACITY);
             request.extend_from_slice(&[0; HEAD_MAX]);
-            open.push(Bundle { number, to: route.node, request, members: SmallVec::new() });
+            open.push(Bundle {
+                number,
+                to: route.node,
+                level: None,
+                request,
+                members: SmallVec::new(),
+            });
             open.len() - 1
         });
         let bundle = open.get_mut(index)?;
-        let level = || self.context.level();
+        let level = || *bundle.level.get_or_insert_with(|| self.context.level());
         let decoder = put(&mut bundle.request, |out| put_part(out, call.row, run, context, level));
         if bundle.members.len() == 1 {
             bundle.members.reserve_exact(READ_AHEAD_MAX - 1);
@@ -149,7 +155,7 @@ impl Coordinator {
 
     /// Sends a bundle. `is_early` says that its connection may pipeline more commands behind it.
     fn send_bundle(&self, bundle: Bundle, is_early: bool) -> BundleCall {
-        let Bundle { number, to, mut request, members } = bundle;
+        let Bundle { number, to, mut request, members, .. } = bundle;
         let turns = members.iter().map(|member| (member.row, &member.turn));
         let chained = members
             .first()

@@ -14,7 +14,7 @@ use crate::cluster::locks::snapshot_read::may_be_torn;
 use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Id, Merge, OwnedCommand};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
-use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
+use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::types::Instant;
 
 use super::Coordinator;
@@ -168,8 +168,8 @@ impl Coordinator {
             if let Some(args) = later.filter(|_| coordinator.is_torn(began, &merged)) {
                 drop((merged, permit));
                 let command = OwnedCommand { row, db, args: args.into_args() };
-                let program =
-                    Program { command, context: NO_CONTEXT.clone(), proto, reply_limit: room };
+                let context = OperationContext::plain(context.wants_lookup);
+                let program = Program { command, context, proto, reply_limit: room };
                 return coordinator.transactor.run_transaction(program, &connection).await.bytes;
             }
             acknowledgements(&written).await;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::cluster::call::error_reply;
 use crate::command::Merge;
+use crate::command::lookups::{Lookups, TRAILER_MAX};
 use crate::limits::REPLY_LIMIT_MIN;
 use crate::peer::wire::operation::OperationReply;
 use crate::resp::{Encoder, Proto, Reply, elements, errors};
@@ -26,6 +27,8 @@ pub(in crate::cluster) struct ReplyMerger {
     /// The lowest ledger age that a part has reported: the milliseconds since a transaction over
     /// several slots last changed the part's slot.
     ledger_age: Option<u64>,
+    /// The hits and misses; `None` once a part has not reported its own.
+    lookups: Option<Lookups>,
 }
 
 enum MergeState {
@@ -48,7 +51,13 @@ impl ReplyMerger {
             Merge::Array => MergeState::Values(vec![Bytes::new(); total]),
             Merge::Ok => MergeState::Ok,
         };
-        Self { proto, answer, reply_limit: reply_limit.max(REPLY_LIMIT_MIN), ledger_age: None }
+        Self {
+            proto,
+            answer,
+            reply_limit: reply_limit.max(REPLY_LIMIT_MIN),
+            ledger_age: None,
+            lookups: Some(Lookups::default()),
+        }
     }
 
     /// Returns the age of the youngest ledger among the slots of the parts.
@@ -68,10 +77,14 @@ impl ReplyMerger {
     }
 
     /// Adds the reply of a part whose values belong at `positions`.
-    pub(in crate::cluster) fn add(&mut self, positions: &[usize], reply: Bytes) {
+    pub(in crate::cluster) fn add(&mut self, positions: &[usize], mut reply: Bytes) {
         if self.has_failed() {
             return;
         }
+        let mut lookups = self.lookups.unwrap_or_default();
+        let length = lookups.add_trailer(&reply);
+        self.lookups = (self.lookups.is_some() && length < reply.len()).then_some(lookups);
+        reply.truncate(length);
         if reply.starts_with(b"-") {
             self.answer = MergeState::Failed(reply);
         } else if let Err(text) = self.merge(positions, &reply) {
@@ -114,7 +127,7 @@ impl ReplyMerger {
             MergeState::Sum(sum) => reply.integer(sum),
             MergeState::Ok => reply.ok(),
             MergeState::Values(values) => {
-                reply.reserve(values.iter().map(Bytes::len).sum());
+                reply.reserve(values.iter().map(Bytes::len).sum::<usize>() + TRAILER_MAX);
                 reply.array(values.len());
                 // Iterate by value, so that a part's reply is freed with its last value.
                 for value in values {
@@ -122,6 +135,7 @@ impl ReplyMerger {
                 }
             }
         }
+        self.lookups.unwrap_or_default().put_trailer(out);
     }
 }
 

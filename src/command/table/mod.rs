@@ -39,7 +39,9 @@ use crate::command::key::{self, dump, object, sort, transfer};
 use crate::command::sorted_set::{self, combine, geo, geo_search, range};
 use crate::command::stream::{self, delete, group, info, read, trim};
 use crate::command::string::{self, bit_field, bits, conditional, hyperloglog, lcs};
-use crate::command::table::spec::{CommandSpec, Flags, Group, Keys, Merge, Runs, level_of};
+use crate::command::table::spec::{
+    CommandSpec, Flags, Group, Keys, Merge, Runs, flags_of, level_of,
+};
 use crate::command::{list, set, transaction};
 
 pub(crate) use crate::command::table::lookup::{
@@ -163,7 +165,7 @@ macro_rules! commands {
                 id: Id::$id,
                 name: $name,
                 arity: $arity,
-                flags: Flags::NONE$(.with(Flags::$flag))+,
+                flags: flags_of(Id::$id, Flags::NONE$(.with(Flags::$flag))+, runs!($runs)),
                 keys: keys!($keys $($access $($others)?)?),
                 runs: runs!($runs),
                 function: function!($($function)?),
@@ -177,7 +179,11 @@ macro_rules! commands {
                         id: Id::$sub_id,
                         name: $sub_name,
                         arity: $sub_arity,
-                        flags: Flags::NONE$(.with(Flags::$sub_flag))+,
+                        flags: flags_of(
+                            Id::$sub_id,
+                            Flags::NONE$(.with(Flags::$sub_flag))+,
+                            runs!($sub_runs),
+                        ),
                         keys: keys!($($sub_keys $sub_access)?),
                         runs: runs!($sub_runs),
                         function: function!($($sub_function)?),
@@ -195,7 +201,7 @@ macro_rules! commands {
 }
 
 commands! {
-    1 Get "get" 2, Slot(string::get), one RO_ACCESS, READONLY | FAST | STRING,
+    1 Get "get" 2, Slot(string::get), one RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE,
         String "1.0.0" "Get the value of a key";
     2 Set "set" -3, Slot(string::set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
         String "1.0.0" "Set the string value of a key";
@@ -205,11 +211,11 @@ commands! {
         String "2.6.0" "Set the value and expiration in milliseconds of a key";
     5 SetNx "setnx" 3, Slot(string::set_nx), one OW_INSERT, WRITE | DENYOOM | FAST | STRING,
         String "1.0.0" "Set the value of a key, only if the key does not exist";
-    6 GetSet "getset" 3, Slot(string::get_set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
+    6 GetSet "getset" 3, Slot(string::get_set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING | COUNTED,
         String "1.0.0" "Set the string value of a key and return its old value";
-    7 GetDel "getdel" 2, Slot(string::get_del), one RW_ACCESS_DELETE, WRITE | FAST | STRING,
+    7 GetDel "getdel" 2, Slot(string::get_del), one RW_ACCESS_DELETE, WRITE | FAST | STRING | COUNTED,
         String "6.2.0" "Get the value of a key and delete the key";
-    8 GetEx "getex" -2, Slot(string::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | STRING,
+    8 GetEx "getex" -2, Slot(string::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | STRING | COUNTED,
         String "6.2.0" "Get the value of a key and optionally set its expiration";
     9 Append "append" 3, Slot(string::append), one RW_INSERT, WRITE | DENYOOM | FAST | STRING,
         String "2.0.0" "Append a value to a key";
@@ -231,7 +237,7 @@ commands! {
         String "1.0.0" "Decrement the integer value of a key by the given number";
     18 IncrByFloat "incrbyfloat" 3, Slot(string::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
         String "2.6.0" "Increment the float value of a key by the given amount";
-    19 MGet "mget" -2, Array(string::mget), all RO_ACCESS, READONLY | FAST | STRING,
+    19 MGet "mget" -2, Array(string::mget), all RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE,
         String "1.0.0" "Get the values of all the given keys"
         ["request_policy:multi_shard"];
     20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
@@ -255,23 +261,23 @@ commands! {
     23 Unlink "unlink" -2, Sum(key::del), all RM_DELETE, WRITE | FAST | KEYSPACE,
         Generic "4.0.0" "Delete a key; memory is given back later"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
-    24 Exists "exists" -2, Sum(key::exists), all RO, READONLY | FAST | KEYSPACE,
+    24 Exists "exists" -2, Sum(key::exists), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "1.0.0" "Determine if a key exists"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
-    25 Touch "touch" -2, Sum(key::touch), all RO, READONLY | FAST | KEYSPACE,
+    25 Touch "touch" -2, Sum(key::touch), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "3.2.1" "Count a use of keys and return how many exist"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
-    26 Type "type" 2, Slot(key::kind), one RO, READONLY | FAST | KEYSPACE,
+    26 Type "type" 2, Slot(key::kind), one RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "1.0.0" "Determine the type stored at key";
-    27 Ttl "ttl" 2, Slot(key::ttl), one RO_ACCESS, READONLY | FAST | KEYSPACE,
+    27 Ttl "ttl" 2, Slot(key::ttl), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "1.0.0" "Get the time to live for a key in seconds"
         ["nondeterministic_output"];
-    28 PTtl "pttl" 2, Slot(key::pttl), one RO_ACCESS, READONLY | FAST | KEYSPACE,
+    28 PTtl "pttl" 2, Slot(key::pttl), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "2.6.0" "Get the time to live for a key in milliseconds"
         ["nondeterministic_output"];
-    29 ExpireTime "expiretime" 2, Slot(key::expire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE,
+    29 ExpireTime "expiretime" 2, Slot(key::expire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "7.0.0" "Get the expiration Unix timestamp for a key";
-    30 PExpireTime "pexpiretime" 2, Slot(key::pexpire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE,
+    30 PExpireTime "pexpiretime" 2, Slot(key::pexpire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "7.0.0" "Get the expiration Unix timestamp for a key in milliseconds";
     31 Expire "expire" -3, Slot(key::expire), one RW_UPDATE, WRITE | FAST | KEYSPACE,
         Generic "1.0.0" "Set a key's time to live in seconds";
@@ -719,13 +725,13 @@ commands! {
         Hash "2.0.0" "Set the string value of a hash field";
     401 HSetNx "hsetnx" 4, Slot(hash::set_nx), one RW_INSERT, WRITE | DENYOOM | FAST | HASH,
         Hash "2.0.0" "Set the value of a hash field, only if the field does not exist";
-    402 HGet "hget" 3, Slot(hash::get), one RO_ACCESS, READONLY | FAST | HASH,
+    402 HGet "hget" 3, Slot(hash::get), one RO_ACCESS, READONLY | FAST | HASH | LOOKS_UP_ONCE,
         Hash "2.0.0" "Get the value of a hash field";
     403 HMSet "hmset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
         Hash "2.0.0" "Set multiple hash fields to multiple values";
-    404 HMGet "hmget" -3, Slot(hash::mget), one RO_ACCESS, READONLY | FAST | HASH,
+    404 HMGet "hmget" -3, Slot(hash::mget), one RO_ACCESS, READONLY | FAST | HASH | LOOKS_UP_ONCE,
         Hash "2.0.0" "Get the values of all the given hash fields";
-    405 HGetAll "hgetall" 2, Slot(hash::get_all), one RO_ACCESS, READONLY | HASH,
+    405 HGetAll "hgetall" 2, Slot(hash::get_all), one RO_ACCESS, READONLY | HASH | LOOKS_UP_ONCE,
         Hash "2.0.0" "Get all the fields and values in a hash"
             ["nondeterministic_output_order"];
     406 HDel "hdel" -3, Slot(hash::del), one RW_DELETE, WRITE | FAST | HASH,
@@ -780,10 +786,10 @@ commands! {
         Set "1.0.0" "Add one or more members to a set";
     421 SRem "srem" -3, Slot(set::rem), one RW_DELETE, WRITE | FAST | SET,
         Set "1.0.0" "Remove one or more members from a set";
-    422 SMembers "smembers" 2, Slot(set::members), one RO_ACCESS, READONLY | SET,
+    422 SMembers "smembers" 2, Slot(set::members), one RO_ACCESS, READONLY | SET | LOOKS_UP_ONCE,
         Set "1.0.0" "Get all the members in a set"
             ["nondeterministic_output_order"];
-    423 SIsMember "sismember" 3, Slot(set::is_member), one RO, READONLY | FAST | SET,
+    423 SIsMember "sismember" 3, Slot(set::is_member), one RO, READONLY | FAST | SET | LOOKS_UP_ONCE,
         Set "1.0.0" "Determine if a given value is a member of a set";
     424 SMIsMember "smismember" -3, Slot(set::are_members), one RO_ACCESS, READONLY | FAST | SET,
         Set "6.2.0" "Returns the membership associated with the given elements for a set";
@@ -803,19 +809,19 @@ commands! {
     430 SInter "sinter" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
         Set "1.0.0" "Intersect multiple sets"
             ["nondeterministic_output_order"];
-    431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET,
+    431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
         Set "1.0.0" "Intersect multiple sets and store the resulting set in a key";
     432 SInterCard "sintercard" -3, Slot(set::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SET,
         Set "7.0.0" "Intersect multiple sets and return the cardinality of the result";
     433 SUnion "sunion" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
         Set "1.0.0" "Add multiple sets"
             ["nondeterministic_output_order"];
-    434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET,
+    434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
         Set "1.0.0" "Add multiple sets and store the resulting set in a key";
     435 SDiff "sdiff" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
         Set "1.0.0" "Subtract multiple sets"
             ["nondeterministic_output_order"];
-    436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET,
+    436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
         Set "1.0.0" "Subtract multiple sets and store the resulting set in a key";
     440 LPush "lpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
         List "1.0.0" "Prepend one or multiple elements to a list";
@@ -879,7 +885,7 @@ commands! {
         SortedSet "2.0.0" "Determine the index of a member in a sorted set, with scores ordered from high to low";
     478 ZRange "zrange" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
         SortedSet "1.2.0" "Return a range of members in a sorted set";
-    479 ZRangeStore "zrangestore" -5, Slot(range::get_store), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SORTED_SET,
+    479 ZRangeStore "zrangestore" -5, Slot(range::get_store), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SORTED_SET | COUNTED,
         SortedSet "6.2.0" "Store a range of members from sorted set into another key";
     480 ZRevRange "zrevrange" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
         SortedSet "1.2.0" "Return a range of members in a sorted set, by index, with scores ordered from high to low";
@@ -919,11 +925,11 @@ commands! {
         SortedSet "6.2.0" "Intersect multiple sorted sets";
     497 ZDiff "zdiff" -3, Slot(combine::combine), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
         SortedSet "6.2.0" "Subtract multiple sorted sets";
-    498 ZUnionStore "zunionstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
+    498 ZUnionStore "zunionstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
         SortedSet "2.0.0" "Add multiple sorted sets and store the resulting sorted set in a new key";
-    499 ZInterStore "zinterstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
+    499 ZInterStore "zinterstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
         SortedSet "2.0.0" "Intersect multiple sorted sets and store the resulting sorted set in a new key";
-    500 ZDiffStore "zdiffstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET,
+    500 ZDiffStore "zdiffstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
         SortedSet "6.2.0" "Subtract multiple sorted sets and store the resulting sorted set in a new key";
     501 ZInterCard "zintercard" -3, Slot(combine::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
         SortedSet "7.0.0" "Intersect multiple sorted sets and return the cardinality of the result";
@@ -937,11 +943,11 @@ commands! {
         Generic "1.0.0" "Rename a key";
     511 RenameNx "renamenx" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_INSERT, WRITE | FAST | KEYSPACE,
         Generic "1.0.0" "Rename a key, only if the new key does not exist";
-    512 Copy "copy" -3, Slot(transfer::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE,
+    512 Copy "copy" -3, Slot(transfer::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE | COUNTED,
         Generic "6.2.0" "Copy a key";
     1004 Move "move" 3, Slot(transfer::move_to_db), one RW_ACCESS_UPDATE, WRITE | FAST | KEYSPACE,
         Generic "1.0.0" "Move a key to another database";
-    513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
+    513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS | COUNTED,
         Generic "1.0.0" "Sort the elements in a list, set or sorted set";
     514 SortRo "sort_ro" -2, Slot(sort::sort), one RO_ACCESS, READONLY | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
         Generic "7.0.0" "Sort the elements in a list, set or sorted set. Read-only variant of SORT";
@@ -960,7 +966,7 @@ commands! {
         Bitmap "2.6.0" "Count set bits in a string";
     523 BitPos "bitpos" -3, Slot(bits::bit_pos), one RO_ACCESS, READONLY,
         Bitmap "2.8.7" "Find first bit set or clear in a string";
-    524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE then RO_ACCESS, WRITE | DENYOOM,
+    524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED,
         Bitmap "2.6.0" "Perform bitwise operations between strings";
     525 BitField "bitfield" -2, Slot(bit_field::run), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
         Bitmap "3.2.0" "Perform arbitrary bitfield integer operations on strings";
@@ -972,7 +978,7 @@ commands! {
         HyperLogLog "2.8.9" "Adds the specified elements to the specified HyperLogLog.";
     529 PfCount "pfcount" -2, Slot(hyperloglog::count), all RW_ACCESS, READONLY,
         HyperLogLog "2.8.9" "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).";
-    530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_INSERT then RO_ACCESS, WRITE | DENYOOM,
+    530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_INSERT then RO_ACCESS, WRITE | DENYOOM | COUNTED,
         HyperLogLog "2.8.9" "Merge N different HyperLogLogs into a single one.";
     531 GeoAdd "geoadd" -5, Slot(geo::add), one RW_UPDATE, WRITE | DENYOOM,
         Geo "3.2.0" "Add one or more geospatial items in the geospatial index represented using a sorted set";
@@ -984,13 +990,13 @@ commands! {
         Geo "3.2.0" "Returns longitude and latitude of members of a geospatial index";
     535 GeoSearch "geosearch" -7, Slot(geo_search::search), one RO_ACCESS, READONLY,
         Geo "6.2.0" "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.";
-    536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM,
+    536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED,
         Geo "6.2.0" "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.";
-    537 GeoRadius "georadius" -6, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS,
+    537 GeoRadius "georadius" -6, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED,
         Geo "3.2.0" "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point";
     538 GeoRadiusRo "georadius_ro" -6, Slot(geo_search::search), one RO_ACCESS, READONLY,
         Geo "3.2.10" "A read-only variant for GEORADIUS";
-    539 GeoRadiusByMember "georadiusbymember" -5, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS,
+    539 GeoRadiusByMember "georadiusbymember" -5, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED,
         Geo "3.2.0" "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member";
     540 GeoRadiusByMemberRo "georadiusbymember_ro" -5, Slot(geo_search::search), one RO_ACCESS, READONLY,
         Geo "3.2.10" "A read-only variant for GEORADIUSBYMEMBER";
@@ -1015,7 +1021,7 @@ commands! {
         Stream "5.0.0" "Return never seen elements in multiple streams, with IDs greater than the ones reported by the caller for each stream. Can block.";
     552 XReadGroup "xreadgroup" -7, Slot(read::read), group_streams RO_ACCESS, WRITE | BLOCKING | MOVABLE_KEYS,
         Stream "5.0.0" "Return new entries from a stream using a consumer group, or access the history of the pending entries for a given consumer. Can block.";
-    553 XAck "xack" -4, Slot(group::ack), one RW_UPDATE, WRITE | FAST,
+    553 XAck "xack" -4, Slot(group::ack), one RW_UPDATE, WRITE | FAST | COUNTED,
         Stream "5.0.0" "Marks a pending message as correctly processed, effectively removing it from the pending entries list of the consumer group. Return value of the command is the number of messages successfully acknowledged, that is, the IDs we were actually able to resolve in the PEL.";
     554 XPending "xpending" -3, Slot(group::pending), one RO_ACCESS, READONLY,
         Stream "5.0.0" "Return information and entries from a stream consumer group pending entries list, that are messages fetched but never acknowledged."

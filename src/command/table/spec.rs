@@ -53,6 +53,15 @@ pub(in crate::command) const fn level_of(number: u16, runs: Runs) -> u16 {
     }
 }
 
+/// Adds [`Flags::COUNTED`] to the flags of a command that only reads keys.
+pub(in crate::command) const fn flags_of(id: Id, flags: Flags, runs: Runs) -> Flags {
+    let is_counted = flags.has(Flags::READONLY)
+        && !flags.has(Flags::BLOCKING)
+        && !matches!(id, Id::MemoryUsage)
+        && matches!(runs, Runs::Slot | Runs::FanOut(_));
+    if is_counted { flags.with(Flags::COUNTED) } else { flags }
+}
+
 impl CommandSpec {
     /// Returns the error for a client if the cluster's level is too low for the command.
     pub fn check_level(&self, cluster: impl FnOnce() -> u16) -> Result<(), String> {
@@ -180,7 +189,7 @@ impl Eq for CommandSpec {}
 
 /// The properties of a command, as a bit set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Flags(u32);
+pub struct Flags(u64);
 
 macro_rules! flags {
     ($($(#[$doc:meta])* $bit:literal $name:ident $word:expr;)+) => {
@@ -250,6 +259,10 @@ flags! {
     19 WHILE_LISTENING None;
     /// Replies with pub/sub messages, which are sent even if the client has turned replies off.
     18 MESSAGES None;
+    /// The keys that it reads count as hits or misses. Most `READONLY` rows get this implicitly.
+    32 COUNTED None;
+    /// Looks up each of its keys exactly once, so that counting needs no lookups of its own.
+    33 LOOKS_UP_ONCE None;
     /// ACL category `string`.
     12 STRING None;
     /// ACL category `keyspace`.

@@ -14,6 +14,8 @@ use super::raw::{Args, Raw};
 const HEAD: usize = 4;
 /// The size of an operation's fixed fields, which precede its arguments.
 const RUN_HEAD: usize = 16;
+/// The flag of an operation that asks for its hits and misses. From cluster level 3.
+const WANTS_LOOKUP: u8 = 4;
 
 /// Appends a part whose content `write` produces.
 pub(crate) fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
@@ -32,10 +34,18 @@ impl<'a> SlotOperation<'a> {
     /// Appends the operation as the content of a part: `command u16 | db u8 | flags u8 | term u16 |
     /// slot u16 | reply_limit u64`, then each argument as a part.
     pub fn put(&self, out: &mut Vec<u8>) {
+        self.put_with(false, out);
+    }
+
+    /// Like [`Self::put`], and may ask for the hits and misses.
+    #[inline]
+    pub(super) fn put_with(&self, wants_lookup: bool, out: &mut Vec<u8>) {
+        let lookup = if wants_lookup { WANTS_LOOKUP } else { 0 };
+        let flags = u8::from(self.resp3) | u8::from(self.failover) << 1 | lookup;
         let mut head = [0; RUN_HEAD];
         let mut free = &mut head[..];
         free.put_u16_le(self.command);
-        free.put_slice(&[self.db.get(), u8::from(self.resp3) | u8::from(self.failover) << 1]);
+        free.put_slice(&[self.db.get(), flags]);
         free.put_u16_le(self.term);
         free.put_u16_le(self.slot.get());
         free.put_u64_le(self.reply_limit);
@@ -73,6 +83,12 @@ impl<'a> SlotOperation<'a> {
         let args = Args::Own(args);
         (left == 0).then_some(Self { command, db, resp3, failover, term, slot, reply_limit, args })
     }
+}
+
+/// Returns whether the operation in a part asks for its hits and misses.
+#[inline]
+pub(super) const fn wants_lookup(part: &[u8]) -> bool {
+    matches!(part, [_, _, _, flags, ..] if *flags & WANTS_LOOKUP != 0)
 }
 
 /// Returns the slot, the database and the first argument after the command name (usually a key) of

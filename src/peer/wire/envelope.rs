@@ -3,6 +3,7 @@
 //! An operation without a context or a script is a `Run` at every level, because that is the
 //! cheapest. Any other is an `Execute` from level 3, and is translated by `legacy` below that. A
 //! reply has the encoding of its request, so nodes need not learn of a new level at the same time.
+//! In a bundle, a request for hits and misses is only a flag, because almost every read has one.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -12,10 +13,10 @@ use crate::command::transaction::has_script;
 use crate::command::{CommandSpec, table};
 use crate::types::level::Feature;
 
-use super::legacy;
 use super::message::{EXECUTED, HEAD_MAX, Request, Response, SlotOperation};
 use super::operation::{OperationContext, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm};
 use super::raw::{Args, Raw};
+use super::{bundle, legacy};
 
 /// The first byte of a part of a bundle's answer, if a reply for the client follows.
 pub(crate) const REPLY: u8 = 0;
@@ -52,7 +53,9 @@ impl<'a> Envelope<'a> {
     ) -> Self {
         let needs_fields = !context.is_empty() || has_script(row, &run.args);
         let is_typed = needs_fields && Feature::TypedOperations.is_at(level());
-        Self { row, run, context: context.clone(), is_long: false, is_typed }
+        let wants_lookup = context.wants_lookup && is_typed;
+        let context = OperationContext { wants_lookup, ..context.clone() };
+        Self { row, run, context, is_long: false, is_typed }
     }
 
     /// Returns the operation of a request; `None` if it has none, or its command is unknown.
@@ -60,7 +63,7 @@ impl<'a> Envelope<'a> {
     pub(crate) fn of(request: Request<'a>) -> Option<Self> {
         match request {
             Request::Run(run) => Self::untyped(run, false),
-            Request::RunLong(run) => Self::untyped(run, true),
+            Request::RunLong(run) => Some(Self { is_long: true, ..Self::untyped(run, false)? }),
             Request::Execute { context, is_long, run } => Self::typed(run, context, is_long),
             _ => None,
         }
@@ -75,7 +78,7 @@ impl<'a> Envelope<'a> {
     #[inline]
     pub(crate) fn of_part(part: &'a [u8]) -> Option<Self> {
         let Some(rest) = part.strip_prefix(&CONTEXT_MARKER) else {
-            return Self::untyped(SlotOperation::read(part)?, false);
+            return Self::untyped(SlotOperation::read(part)?, bundle::wants_lookup(part));
         };
         let (context, rest) = postcard::take_from_bytes(rest).ok()?;
         Self::typed(SlotOperation::read(rest)?, context, false)
@@ -88,14 +91,14 @@ impl<'a> Envelope<'a> {
 
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "a call copies the operation twice")]
-    fn untyped(mut run: SlotOperation<'a>, is_long: bool) -> Option<Self> {
+    fn untyped(mut run: SlotOperation<'a>, wants_lookup: bool) -> Option<Self> {
         let row = table::by_wire(run.command)?;
         let context = if legacy::may_have_context(row, &run) {
-            legacy::take_context(row, &mut run)
+            OperationContext { wants_lookup, ..legacy::take_context(row, &mut run) }
         } else {
-            OperationContext::default()
+            OperationContext::plain(wants_lookup)
         };
-        Some(Self { row, run, context, is_long, is_typed: false })
+        Some(Self { row, run, context, is_long: false, is_typed: false })
     }
 
     /// Encodes the operation as a request of its own.
@@ -105,7 +108,7 @@ impl<'a> Envelope<'a> {
         let untyped = |run: SlotOperation<'_>| {
             if is_long { Request::RunLong(run).encode() } else { Request::Run(run).encode() }
         };
-        if self.is_typed || self.context.receipt.is_some() {
+        if self.is_typed || self.context.receipt.is_some() || self.context.wants_lookup {
             Request::Execute { context: self.context.clone(), is_long, run }.encode()
         } else if self.context.is_empty() {
             untyped(run)
@@ -200,15 +203,16 @@ pub(crate) fn put_part(
     context: &OperationContext,
     level: impl FnOnce() -> u16,
 ) -> ReplyDecoder {
-    if !context.is_empty() {
-        if !Feature::TypedOperations.is_at(level()) {
-            legacy::with_context(row, run, context, |run| run.put(out));
-            return ReplyDecoder { has_legacy_age: context.wants_ledger_age };
-        }
+    if context.is_plain() {
+        run.put_with(context.wants_lookup && Feature::TypedOperations.is_at(level()), out);
+    } else if Feature::TypedOperations.is_at(level()) {
         out.extend_from_slice(&CONTEXT_MARKER);
         out.extend_from_slice(&encoded(context));
+        run.put(out);
+    } else {
+        legacy::with_context(row, run, context, |run| run.put(out));
+        return ReplyDecoder { has_legacy_age: context.wants_ledger_age };
     }
-    run.put(out);
     ReplyDecoder { has_legacy_age: false }
 }
 

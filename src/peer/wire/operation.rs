@@ -48,23 +48,34 @@ pub(crate) struct ReceiptRequest {
 }
 
 /// The context of most operations.
-pub(crate) static NO_CONTEXT: OperationContext = OperationContext {
-    writer: None,
-    wants_lookup: false,
-    rights: Vec::new(),
-    trace: None,
-    wants_ledger_age: false,
-    accepts_replica: false,
-    receipt: None,
-};
+pub(crate) static NO_CONTEXT: OperationContext = OperationContext::plain(false);
 
 impl OperationContext {
+    /// Creates a context that asks for hits and misses at most.
+    pub(crate) const fn plain(wants_lookup: bool) -> Self {
+        Self {
+            writer: None,
+            wants_lookup,
+            rights: Vec::new(),
+            trace: None,
+            wants_ledger_age: false,
+            accepts_replica: false,
+            receipt: None,
+        }
+    }
+
     /// Returns whether no field is set.
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
+        self.is_plain() && !self.wants_lookup
+    }
+
+    /// Returns whether no field is set, except perhaps `wants_lookup`.
+    #[inline]
+    pub(crate) const fn is_plain(&self) -> bool {
         let Self {
             writer,
-            wants_lookup,
+            wants_lookup: _,
             rights,
             trace,
             wants_ledger_age,
@@ -72,7 +83,6 @@ impl OperationContext {
             receipt,
         } = self;
         writer.is_none()
-            && !*wants_lookup
             && rights.is_empty()
             && trace.is_none()
             && !*wants_ledger_age

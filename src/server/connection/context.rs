@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
+use crate::command::lookups::is_counted;
 use crate::command::script_trace::TRACED_BYTES_MAX;
 use crate::command::{CommandSpec, Id, Runs};
 use crate::resp::Encoder;
@@ -109,18 +110,24 @@ impl<B: Backend> RequestContext<'_, B> {
         is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
     }
 
-    /// Adds the request for hits and misses to a context, if they are wanted.
-    #[inline]
-    pub(super) fn with_lookups(
+    /// Returns the context of a command in a `MULTI`. All its writes share one tag, so if it has a
+    /// script, that decides whether they are tagged.
+    pub(super) fn queued_context(
         &self,
-        context: Option<OperationContext>,
-        wants_lookup: bool,
+        row: &CommandSpec,
+        has_script: bool,
+        reports_lookups: bool,
     ) -> Option<OperationContext> {
-        if wants_lookup && Feature::TypedOperations.is_at(self.backend.level()) {
-            Some(OperationContext { wants_lookup, ..context.unwrap_or_default() })
+        let is_script = row.runs == Runs::Script;
+        let context = if is_script {
+            self.rights_context()
         } else {
-            context
+            self.writer_context(row).filter(|_| !has_script)
+        };
+        if reports_lookups && (is_script || is_counted(row)) {
+            return Some(OperationContext { wants_lookup: true, ..context.unwrap_or_default() });
         }
+        context
     }
 
     /// Returns the context of a script, if its user has limited rights or its writes need a tag.

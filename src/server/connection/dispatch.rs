@@ -5,21 +5,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::command::lookups::is_counted;
 use crate::command::pubsub::subscribes;
 use crate::command::table::parse::written_keys;
 use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::resp::is_null;
-use crate::server::backend::ReadScope;
+use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
 use crate::server::connection::review::ScriptReview;
-use crate::server::lookups::Read;
 use crate::server::monitor::has_secrets;
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
 
 const BLOCKING_WRITE: Flags = Flags::BLOCKING.with(Flags::WRITE);
+/// The context of most reads.
+static READ_CONTEXT: OperationContext = OperationContext::plain(true);
 
 /// The destination of a command's reply.
 #[derive(Clone, Copy)]
@@ -154,8 +156,15 @@ impl<B: Backend> RequestContext<'_, B> {
         {
             tracking.record(row, args);
         }
-        let started = match self.with_lookups(self.writer_context(row), Read::needs_lookup(row)) {
-            Some(context) => self.backend.start_with(&call, &context, &mut self.replies.ready),
+        let wants_lookup = is_counted(row);
+        let started = match self.writer_context(row) {
+            Some(context) => {
+                let context = OperationContext { wants_lookup, ..context };
+                self.backend.start_with(&call, &context, &mut self.replies.ready)
+            }
+            None if wants_lookup => {
+                self.backend.start_with(&call, &READ_CONTEXT, &mut self.replies.ready)
+            }
             None => self.backend.start(&call, &mut self.replies.ready),
         };
         if let Some(tracking) = &self.session.tracking

@@ -166,6 +166,9 @@ impl Replies {
             Route::Local => {
                 let length = read.count(self.ready.get(from..).unwrap_or_default(), lookups);
                 self.ready.truncate(from + length);
+                if let Some(range) = self.write_ranges.last_mut() {
+                    range.end = range.end.min(self.ready.len());
+                }
             }
             Route::Proxied => self.review_last(Review::Read(read)),
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::command::lookups::Lookups;
+use crate::resp::elements;
 use crate::server::Server;
 use crate::server::backend::ReplyDetails;
 use crate::server::lookups::Read;
@@ -12,8 +13,8 @@ use crate::server::session::tracking::ScriptKeys;
 /// The kind of a reply that the connection examines before it is sent.
 pub(super) enum Review {
     Read(Read),
-    /// The reply to `EXEC`.
-    Transaction,
+    /// The reply to `EXEC`, with the position of each read whose hits have to be estimated.
+    Transaction(Box<[(usize, Read)]>),
     Script(Box<ScriptReview>),
 }
 
@@ -31,7 +32,15 @@ impl Review {
                 let length = read.count(reply, lookups);
                 reply.truncate(length);
             }
-            Self::Transaction => reply.truncate(lookups.add_trailer(reply)),
+            Self::Transaction(reads) if reads.is_empty() => {
+                reply.truncate(lookups.add_trailer(reply));
+            }
+            Self::Transaction(reads) => {
+                let replies = elements(reply).unwrap_or_default();
+                for (position, read) in reads {
+                    read.estimate(replies.get(position).map_or(&[], |reply| reply), lookups);
+                }
+            }
             Self::Script(script) => script.apply(server, session),
         }
     }

@@ -11,7 +11,6 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use tokio::sync::oneshot;
 
-use crate::command::lookups::is_counted;
 use crate::command::table::parse;
 use crate::command::{CommandError, CommandSpec, Id, Runs};
 use crate::resp::{Encoder, errors, is_null};
@@ -21,10 +20,12 @@ use crate::server::auth::permission::Rejection;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
 use crate::server::connection::review::Review;
+use crate::server::lookups::Read;
 use crate::server::session::queue::TransactionQueue;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
 use crate::types::Db;
+use crate::types::level::Feature;
 
 impl<B: Backend> RequestContext<'_, B> {
     /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
@@ -102,6 +103,8 @@ impl<B: Backend> RequestContext<'_, B> {
         let mut commands = Vec::with_capacity(queue.commands.len());
         let mut contexts = BTreeMap::new();
         let has_script = queue.commands.iter().any(|(row, _)| row.runs == Runs::Script);
+        let reports_lookups = Feature::TypedOperations.is_at(self.backend.level());
+        let mut estimated = Vec::new();
         for (row, args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
@@ -129,13 +132,9 @@ impl<B: Backend> RequestContext<'_, B> {
                 // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
                 None => {
-                    // All writes share one tag, so a script decides whether they have it.
-                    let context = match row.runs {
-                        Runs::Script => self.rights_context(),
-                        _ => self.writer_context(row).filter(|_| !has_script),
-                    };
-                    let context =
-                        self.with_lookups(context, row.runs == Runs::Script || is_counted(row));
+                    let read = Read::of(row, args.len()).filter(|_| !reports_lookups);
+                    estimated.extend(read.map(|read| (commands.len(), read)));
+                    let context = self.queued_context(row, has_script, reports_lookups);
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
@@ -155,7 +154,7 @@ impl<B: Backend> RequestContext<'_, B> {
             reply = self.restore_db_on_abort(reply, db);
         }
         self.replies.push_pending(reply, wanted);
-        self.replies.review_last(Review::Transaction);
+        self.replies.review_last(Review::Transaction(estimated.into()));
         self.hold_until_tracked();
         (Route::Proxied, after)
     }

@@ -199,7 +199,9 @@ fn statistics_cover_the_clients_of_the_node() {
          a: hgetall #none; a: multi; a: get #k; a: incr #k; a: ttl #none; a: exec
          a: eval return(redis.call('mget',KEYS[1],KEYS[2])) 2 #k #none
          a: sadd #a 1; a: sadd #b 2; a: sinter #a #b; a: sunion #a #none other
-         a: hgetdel #h fields 1 x
+         a: hgetdel #h fields 1 x; a: mget #h #k #none; a: touch #h #h; a: type #h; a: smembers #a
+         a: sunionstore #d #a #none; a: copy #k #d replace; a: getset #d 2; a: getdel #d
+         a: get #h; a: hgetall #k
          a: multi; a: hget #h none; a: sinter #a #b; a: del #a; a: sismember #a 1; a: exec
          a: multi; a: eval return(redis.call('exists',KEYS[1])) 1 #b; a: exec
          a: xadd #s 1 f v; a: xgroup setid #s g 0; a? eval return(redis.error_reply('MINE\\32x')) 0",
@@ -211,7 +213,7 @@ fn statistics_cover_the_clients_of_the_node() {
         lines.map(|line| line.split(',').next().unwrap().to_owned()).collect::<BTreeSet<_>>()
     });
     assert_eq!(chickadee, redis);
-    assert_eq!(redis.len(), 5, "{redis:?}");
+    assert_eq!(redis.len(), 6, "{redis:?}");
 }
 
 #[test]

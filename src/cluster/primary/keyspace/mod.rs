@@ -23,8 +23,8 @@ use crate::cluster::view::View;
 use crate::collections;
 use crate::command::lookups::Lookups;
 use crate::command::{
-    self, CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, Value, WatchedState,
-    blocking,
+    self, CommandError, CommandSpec, EntryStats, EntryView, Flags, Id, Keyspace, Value,
+    WatchedState, blocking,
 };
 use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
 use crate::peer::wire::message::SlotOperation;
@@ -70,8 +70,12 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     /// The tag of the client that sent the command, if that client uses client-side caching. The
     /// command's key events carry the tag.
     writer: Option<WriterTag>,
-    /// The hits and misses so far, if the context asks for them.
-    lookups: Option<Lookups>,
+    /// Whether the hits and misses follow the reply.
+    wants_lookup: bool,
+    /// The results of all lookups.
+    lookups: Lookups,
+    /// The hits and misses of the commands that were passed to `count_lookups`.
+    counted: Lookups,
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
@@ -107,10 +111,9 @@ impl<'a> SlotKeyspace<'a> {
         let Operation { run, now, place, .. } = operation;
         let db = run.db;
         let command = operation.row.id;
-        let lookups = operation.context.wants_lookup.then(Lookups::default);
         Self {
             first_key: place,
-            lookups,
+            wants_lookup: operation.context.wants_lookup,
             db,
             command,
             ..Self::of_slot(primary, shard, run.slot, now)
@@ -139,7 +142,9 @@ impl<'a> SlotKeyspace<'a> {
             db: Db::default(),
             command: Id::Exec,
             writer: None,
-            lookups: None,
+            wants_lookup: false,
+            lookups: Lookups::default(),
+            counted: Lookups::default(),
             now,
             term: shard.header(slot).copy.term(),
             is_committed: false,
@@ -188,10 +193,15 @@ impl<'a> SlotKeyspace<'a> {
         if let Some(grows) = grows {
             reply = reply.asking(grows);
         }
-        self.count_lookups(row, &run.args);
-        command::execute(row, &run.args, self, &mut reply);
-        if let Some(lookups) = self.lookups {
-            lookups.put_trailer(out);
+        if !self.wants_lookup {
+            command::execute(row, &run.args, self, &mut reply);
+        } else if row.flags.has(Flags::LOOKS_UP_ONCE) {
+            command::execute(row, &run.args, self, &mut reply);
+            self.lookups.put_trailer(out);
+        } else {
+            self.count_lookups(row, &run.args);
+            command::execute(row, &run.args, self, &mut reply);
+            self.counted.put_trailer(out);
         }
     }
 
@@ -521,11 +531,12 @@ impl Keyspace for SlotKeyspace<'_> {
         self.command = command;
     }
 
-    #[inline]
+    #[inline(never)]
     fn count_lookups(&mut self, row: &CommandSpec, args: &[&[u8]]) {
-        if let Some(mut lookups) = self.lookups {
-            lookups.add_keys(row, args, self);
-            self.lookups = Some(lookups);
+        if self.wants_lookup {
+            let mut counted = self.counted;
+            counted.add_keys(row, args, self);
+            self.counted = counted;
         }
     }
 
@@ -574,11 +585,14 @@ impl Keyspace for SlotKeyspace<'_> {
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let place = self.place(name);
         let found = self.shard.get(&place, self.now).filter(|entry| is_visible(*entry, self.now));
+        self.lookups.add_one(found.is_some());
         found.and_then(entry_view)
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        self.live(name).and_then(entry_view)
+        let found = self.shard.look(&self.place(name)).filter(|entry| is_visible(*entry, self.now));
+        self.lookups.add_one(found.is_some());
+        found.and_then(entry_view)
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {

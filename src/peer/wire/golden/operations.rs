@@ -207,6 +207,22 @@ fn the_parts_of_a_bundle_carry_contexts_and_details() {
 }
 
 #[test]
+fn a_bundled_read_asks_for_its_lookup_with_a_flag_from_level_3() {
+    let context = OperationContext::plain(true);
+    for (level, flag) in [(2, 0), (3, 4)] {
+        let sent = envelope(Id::Get, &context, level);
+        let mut expected = Vec::new();
+        sent.run.put(&mut expected);
+        *expected.get_mut(3).unwrap() |= flag;
+        let mut part = Vec::new();
+        put_part(&mut part, sent.row, &sent.run, &context, || level);
+        assert_eq!(part, expected);
+        // A retry outside the bundle still asks.
+        assert_eq!(Envelope::of_part(&part).unwrap().encode(), sent.encode());
+    }
+}
+
+#[test]
 fn each_outcome_has_its_number_and_its_error_text() {
     let many = "ERR Script attempted to access keys that do not hash to the same slot, or all \
                 keys: that is for the client port";
