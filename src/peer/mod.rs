@@ -23,11 +23,12 @@ pub mod shipment;
 pub(crate) mod vitals;
 pub mod wire;
 
+use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -91,20 +92,34 @@ pub(crate) type Answer = Result<Bytes, CallError>;
 
 /// A future for the answer of a started call. Dropping it discards the answer, but does not cancel
 /// the call.
-#[derive(Debug)]
-pub struct Call(oneshot::Receiver<Answer>);
+pub struct Call(AnswerSource);
+
+enum AnswerSource {
+    Channel(oneshot::Receiver<Answer>),
+    /// A numbered place, until the answer has been taken from it.
+    Place(Arc<dyn AnswerPlaces>, Option<usize>),
+}
+
+/// The owner of numbered places for answers.
+trait AnswerPlaces: Send + Sync {
+    /// Takes the answer, which releases the place.
+    fn poll_answer(&self, place: usize, context: &Context<'_>) -> Poll<Answer>;
+
+    /// Releases a place whose answer was not taken.
+    fn release(&self, place: usize);
+}
 
 impl Call {
     /// Creates a call that `receiver` completes. A dropped sender yields [`CallError::Lost`].
     pub const fn new(receiver: oneshot::Receiver<Answer>) -> Self {
-        Self(receiver)
+        Self(AnswerSource::Channel(receiver))
     }
 
     /// Creates a call that is already complete.
     pub fn ready(answer: Answer) -> Self {
         let (sender, receiver) = oneshot::channel();
         let _receiver_is_held_below = sender.send(answer);
-        Self(receiver)
+        Self::new(receiver)
     }
 }
 
@@ -112,7 +127,30 @@ impl Future for Call {
     type Output = Answer;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        Pin::new(&mut self.0).poll(context).map(|got| got.unwrap_or(Err(CallError::Lost)))
+        match &mut self.0 {
+            AnswerSource::Channel(receiver) => {
+                Pin::new(receiver).poll(context).map(|got| got.unwrap_or(Err(CallError::Lost)))
+            }
+            AnswerSource::Place(places, place) => {
+                let answer = ready!(places.poll_answer(place.expect("a call ends once"), context));
+                *place = None;
+                Poll::Ready(answer)
+            }
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let AnswerSource::Place(places, Some(place)) = &self.0 {
+            places.release(*place);
+        }
+    }
+}
+
+impl fmt::Debug for Call {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Call").finish_non_exhaustive()
     }
 }
 

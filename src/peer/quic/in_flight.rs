@@ -4,13 +4,9 @@
 //! used. A late answer to an abandoned call therefore matches no other call, and the table never
 //! grows beyond the highest number of calls that were in flight at once.
 
-use tokio::sync::oneshot;
-
-use crate::peer::Answer;
 use crate::types::Instant;
 
-/// The sender that completes a call.
-pub(super) type Waiter = oneshot::Sender<Answer>;
+use super::answer_table::Waiter;
 
 /// The table of calls. It enforces no size limit: the caller must check [`InFlight::len`] before it
 /// adds a call.
@@ -105,6 +101,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::peer::quic::answer_table::AnswerTable;
 
     fn at(millis: u64) -> Instant {
         Instant::from_origin(Duration::from_millis(millis))
@@ -113,11 +110,11 @@ mod tests {
     #[test]
     fn a_late_answer_does_not_match_a_reused_entry() {
         let mut calls = InFlight::default();
-        let first = calls.insert(at(1), oneshot::channel().0);
+        let first = calls.insert(at(1), AnswerTable::default().reserve());
         let mut expired = Vec::new();
         assert_eq!(calls.expire(at(1), &mut expired), None);
         assert_eq!((expired.len(), calls.len()), (1, 0));
-        let second = calls.insert(at(2), oneshot::channel().0);
+        let second = calls.insert(at(2), AnswerTable::default().reserve());
         assert_eq!(first & 0xffff_ffff, second & 0xffff_ffff);
         assert!(calls.remove(first).is_none());
         assert!(calls.remove(second).is_some());
@@ -129,7 +126,7 @@ mod tests {
     fn the_earliest_deadline_is_known_after_each_sweep() {
         let mut calls = InFlight::default();
         for millis in [30, 10, 20] {
-            calls.insert(at(millis), oneshot::channel().0);
+            calls.insert(at(millis), AnswerTable::default().reserve());
         }
         let mut expired = Vec::new();
         assert_eq!(calls.expire(at(10), &mut expired), Some(at(20)));

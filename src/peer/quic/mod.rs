@@ -24,7 +24,7 @@
 //! - `endpoint`, `connections`: configuration and dialling, and the table of open connections.
 //! - `silence`: the detection of connections whose peer acknowledges nothing.
 //! - `handshake_times`: the timeouts of handshakes under overload.
-//! - `pool`, `lane`, `in_flight`: the client side of calls.
+//! - `pool`, `lane`, `in_flight`, `answer_table`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
 //! - `liveness`, `roll_call`: waiting for a busy peer.
 //! - `relay`: connections around a broken link.
@@ -56,6 +56,7 @@ use crate::types::{ClusterName, NodeId, WallMillis};
 
 mod accept;
 mod answer;
+mod answer_table;
 mod bulk;
 mod congestion;
 mod connections;

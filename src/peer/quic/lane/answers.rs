@@ -107,7 +107,7 @@ impl Lane {
             let is_valid =
                 kind == FrameKind::Answer || kind == FrameKind::Provisional && shipment.is_applied;
             if is_valid && let Some(waiter) = state.in_flight.remove(id) {
-                let _caller_may_have_gone = waiter.send(Ok(Bytes::copy_from_slice(payload)));
+                state.answers.fill(waiter, Ok(Bytes::copy_from_slice(payload)));
             }
             buffer.advance(header.frame_len());
         }

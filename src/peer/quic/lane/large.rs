@@ -2,19 +2,62 @@
 
 use std::sync::Arc;
 
-use crate::peer::CallError;
+use bytes::Bytes;
+
+use crate::peer::quic::answer_table::Waiter;
 use crate::peer::quic::driver::{Connection, RecvStream};
 use crate::peer::quic::freshness::stamp;
 use crate::peer::quic::liveness::PeerTimer;
 use crate::peer::quic::stream::{self, ReadError};
 use crate::peer::wire::frame::FrameHeader;
+use crate::peer::{Answer, CallError};
+use crate::types::Instant;
 
 use super::{Lane, QueuedCall, unsent};
 
+/// A call that a task of its own ends. The call is lost if that task is aborted.
+struct DetachedCall {
+    lane: Arc<Lane>,
+    waiter: Option<Waiter>,
+}
+
+impl DetachedCall {
+    fn new(lane: &Arc<Lane>, waiter: Waiter) -> Self {
+        Self { lane: Arc::clone(lane), waiter: Some(waiter) }
+    }
+
+    fn end(&mut self, answer: Answer) {
+        if let Some(waiter) = self.waiter.take() {
+            self.lane.lock().answers.fill(waiter, answer);
+        }
+    }
+}
+
+impl Drop for DetachedCall {
+    fn drop(&mut self) {
+        self.end(Err(CallError::Lost));
+    }
+}
+
 impl Lane {
-    /// Makes a call on a dedicated stream.
-    pub(super) async fn large_call(self: Arc<Self>, connection: Connection, call: QueuedCall) {
-        let budget = call.deadline.saturating_since(self.context.clock.now());
+    /// Starts a call on a dedicated stream.
+    pub(super) fn start_large_call(self: &Arc<Self>, connection: &Connection, call: QueuedCall) {
+        let QueuedCall { payload, deadline, waiter } = call;
+        let mut call = DetachedCall::new(self, waiter);
+        let connection = connection.clone();
+        self.context.tasks.spawn("large call", async move {
+            let answer = call.lane.large_call(connection, payload, deadline).await;
+            call.end(answer);
+        });
+    }
+
+    async fn large_call(
+        &self,
+        connection: Connection,
+        payload: Bytes,
+        deadline: Instant,
+    ) -> Answer {
+        let budget = deadline.saturating_since(self.context.clock.now());
         let sent = stamp(self.context.clock.now());
         let timer = self.timer(&connection);
         let exchange = async {
@@ -23,18 +66,14 @@ impl Lane {
                 Some(opened) => opened.map_err(|_| CallError::Lost)?,
                 None => return Err(unsent()),
             };
-            stream::exchange(&timer, &mut send, &mut recv, budget, sent, call.payload).await
+            stream::exchange(&timer, &mut send, &mut recv, budget, sent, payload).await
         };
         let outcome = exchange.await;
         self.lock().large -= 1;
-        match outcome {
-            Err(late @ (CallError::TimedOut | CallError::Unreachable(_))) => {
-                self.expired([call.waiter], &late);
-            }
-            outcome => {
-                let _caller_may_have_gone = call.waiter.send(outcome);
-            }
+        if matches!(outcome, Err(CallError::TimedOut | CallError::Unreachable(_))) {
+            self.context.metrics.timeouts.increment(1);
         }
+        outcome
     }
 
     /// Receives the answers that arrive on dedicated streams.
@@ -60,7 +99,7 @@ impl Lane {
     /// Reads an answer from a dedicated stream. Once the answer has begun to arrive, the call's
     /// deadline no longer applies.
     async fn read_large_answer(
-        &self,
+        self: &Arc<Self>,
         timer: &PeerTimer,
         header: FrameHeader,
         mut recv: RecvStream,
@@ -73,8 +112,9 @@ impl Lane {
         };
         // The call has already timed out or failed. Dropping the stream stops the transfer.
         let Some(waiter) = waiter else { return };
+        let mut call = DetachedCall::new(self, waiter);
         let outcome = stream::read_payload(timer, &mut recv, header.payload_len).await;
         self.lock().arriving -= 1;
-        let _caller_may_have_gone = waiter.send(outcome.map_err(CallError::from));
+        call.end(outcome.map_err(CallError::from));
     }
 }

@@ -27,7 +27,7 @@ use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::limits::{
     BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
@@ -35,16 +35,17 @@ use crate::limits::{
 };
 use crate::peer::wire::frame::{FrameHeader, HEADER_LEN, encode_frame};
 use crate::peer::wire::hello::Purpose;
-use crate::peer::{Call, CallError};
+use crate::peer::{Answer, AnswerPlaces, AnswerSource, Call, CallError};
 use crate::runtime::clock::{Alarm, sleep_until};
 use crate::runtime::wake::when_woken;
 use crate::types::{Instant, NodeId};
 
 use super::Context;
+use super::answer_table::{AnswerTable, Waiter};
 use super::driver::{Connection, RecvStream, SendStream};
 use super::endpoint::{Dialer, OutgoingConnection, close};
 use super::freshness::stamp;
-use super::in_flight::{InFlight, Waiter};
+use super::in_flight::InFlight;
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::stream::ReadError;
 
@@ -100,6 +101,7 @@ struct State {
     /// The queued payload bytes, excluding large calls.
     waiting_bytes: usize,
     in_flight: InFlight,
+    answers: AnswerTable,
     confirmations: answers::Confirmations,
     /// The waker of the lane's task, while the lane is up.
     writer: Option<Waker>,
@@ -154,6 +156,7 @@ impl Lane {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             in_flight: InFlight::default(),
+            answers: AnswerTable::default(),
             confirmations: answers::Confirmations::default(),
             writer: None,
             large: 0,
@@ -178,29 +181,33 @@ impl Lane {
     }
 
     /// Starts a call. On return, the call is either queued or has already failed.
-    pub(super) fn call(self: &Arc<Self>, payload: Bytes, budget: Duration) -> Call {
+    pub(super) fn call(self: Arc<Self>, payload: Bytes, budget: Duration) -> Call {
         if payload.len() > CALL_PAYLOAD_MAX {
             return Call::ready(Err(CallError::TooLarge));
         }
-        let (waiter, receiver) = oneshot::channel();
-        let now = self.context.clock.now();
-        let waiting = QueuedCall { payload, deadline: now + budget, waiter };
-        match self.enqueue(waiting, now) {
-            Ok(()) => Call::new(receiver),
+        match self.enqueue(payload, budget) {
+            Ok(place) => self.call_at(place),
             Err(error) => Call::ready(Err(error)),
         }
     }
 
-    fn enqueue(self: &Arc<Self>, mut call: QueuedCall, now: Instant) -> Result<(), CallError> {
+    fn call_at(self: Arc<Self>, place: usize) -> Call {
+        Call(AnswerSource::Place(self, Some(place)))
+    }
+
+    /// Queues a call, and returns the place of its answer.
+    fn enqueue(self: &Arc<Self>, payload: Bytes, budget: Duration) -> Result<usize, CallError> {
+        let now = self.context.clock.now();
         let mut state = self.lock();
-        call.deadline +=
-            BUDGET_PER_PENDING_CALL * u32::try_from(state.pending()).unwrap_or(u32::MAX);
-        if let Err(busy) = state.admit(&call) {
+        let deadline = now
+            + budget
+            + BUDGET_PER_PENDING_CALL * u32::try_from(state.pending()).unwrap_or(u32::MAX);
+        if let Err(busy) = state.admit(payload.len()) {
             self.context.metrics.busy.increment(1);
             return Err(busy);
         }
         let start = match &state.phase {
-            Phase::Backoff { until, error } if *until >= call.deadline => {
+            Phase::Backoff { until, error } if *until >= deadline => {
                 return Err(error.clone());
             }
             Phase::Up | Phase::Dialling | Phase::Backoff { .. } => false,
@@ -215,29 +222,35 @@ impl Lane {
                 true
             }
         };
-        let earlier_deadline = state.armed.is_none_or(|armed| call.deadline < armed);
+        let earlier_deadline = state.armed.is_none_or(|armed| deadline < armed);
         if earlier_deadline {
-            state.armed = Some(call.deadline);
+            state.armed = Some(deadline);
         }
         state.last_call = now;
         if state.waiting.is_empty() {
             state.wake_writer();
         }
-        state.push(call);
+        let waiter = state.answers.reserve();
+        let place = waiter.place();
+        state.push(QueuedCall { payload, deadline, waiter });
         drop(state);
         if start {
-            self.context.tasks.spawn_on(&self.dialer.executor, "peer lane", Arc::clone(self).run());
+            let guard = AbortGuard { lane: Arc::clone(self), armed: true };
+            self.context.tasks.spawn_on(
+                &self.dialer.executor,
+                "peer lane",
+                Arc::clone(self).run(guard),
+            );
         } else if earlier_deadline {
             self.earlier_deadline.notify_one();
         }
-        Ok(())
+        Ok(place)
     }
 
     /// Fails all calls because the peer is dead. This does not close the connection:
     /// `Transport::disconnect` closes it through `Context::connections`.
     pub(super) fn abandon(&self) {
-        let (waiting, in_flight) = self.lock().take_all();
-        end_all(waiting, in_flight, &CallError::Unreachable("peer is dead".to_owned()));
+        self.lock().fail_all(&CallError::Unreachable("peer is dead".to_owned()));
     }
 
     pub(super) fn load(&self) -> Load {
@@ -260,8 +273,7 @@ impl Lane {
     }
 
     /// Runs the lane's task.
-    async fn run(self: Arc<Self>) {
-        let mut ended = AbortGuard { lane: &self, armed: true };
+    async fn run(self: Arc<Self>, mut ended: AbortGuard) {
         tokio::select! {
             biased;
             () = when_woken(self.context.closed.opened()) => {}
@@ -333,7 +345,7 @@ impl Lane {
     /// with a connection numbered `first` or higher.
     async fn back_off(&self, error: CallError, first: u64) {
         let now = self.context.clock.now();
-        let (waiting, until) = {
+        let until = {
             let mut state = self.lock();
             let doubled = BACKOFF_MIN.saturating_mul(1 << state.failures.min(6)).min(BACKOFF_MAX);
             state.failures = state.failures.saturating_add(1);
@@ -342,12 +354,10 @@ impl Lane {
             let until = now + half + Duration::from_micros(jitter);
             state.phase = Phase::Backoff { until, error: error.clone() };
             state.dial_error = Some(error.clone());
-            (state.take_waiting(), until)
+            state.fail_waiting(&error);
+            until
         };
         tracing::debug!(node = %self.node, %error, "lane could not be dialled");
-        for call in waiting {
-            end(call.waiter, error.clone());
-        }
         tokio::select! {
             biased;
             // The peer may be reachable again. End the backoff, so that the next call really tries
@@ -387,10 +397,7 @@ impl Lane {
         if let Err(error) = ended {
             tracing::debug!(node = %self.node, %error, "lane ended");
             connection.close(close::DONE, b"");
-            let lost = self.lock().in_flight.drain();
-            for waiter in lost {
-                end(waiter, CallError::Lost);
-            }
+            self.lock().fail_in_flight();
         } else {
             // Deferred answers still arrive on the replaced connection.
             self.context.tasks.spawn("replaced lane", async move {
@@ -504,9 +511,7 @@ impl Lane {
             out
         };
         for call in large {
-            let lane = Arc::clone(self);
-            let connection = connection.clone();
-            self.context.tasks.spawn("large call", lane.large_call(connection, call));
+            self.start_large_call(connection, call);
         }
         self.expired(late.into_iter().map(|call| call.waiter), &unsent());
         out.freeze()
@@ -524,7 +529,7 @@ impl Lane {
     fn expired(&self, waiters: impl IntoIterator<Item = Waiter>, error: &CallError) {
         for waiter in waiters {
             self.context.metrics.timeouts.increment(1);
-            end(waiter, error.clone());
+            self.lock().answers.fill(waiter, Err(error.clone()));
         }
     }
 
@@ -547,17 +552,27 @@ impl Lane {
     }
 }
 
+impl AnswerPlaces for Lane {
+    fn poll_answer(&self, place: usize, context: &std::task::Context<'_>) -> Poll<Answer> {
+        self.lock().answers.poll(place, context.waker())
+    }
+
+    fn release(&self, place: usize) {
+        self.lock().answers.release(place);
+    }
+}
+
 impl State {
     fn wake_writer(&self) {
         self.writer.as_ref().map(Waker::wake_by_ref);
     }
 
-    /// Checks that the lane has capacity for a call.
-    fn admit(&self, call: &QueuedCall) -> Result<(), CallError> {
-        let has_capacity = if call.is_large() {
+    /// Checks that the lane has capacity for a call of `bytes` bytes.
+    fn admit(&self, bytes: usize) -> Result<(), CallError> {
+        let has_capacity = if bytes > LANE_PAYLOAD_MAX {
             self.large < LARGE_CALLS_MAX
         } else {
-            self.waiting_bytes + call.payload.len() <= LANE_QUEUED_MAX
+            self.waiting_bytes + bytes <= LANE_QUEUED_MAX
         };
         if has_capacity && self.pending() < LANE_IN_FLIGHT_MAX {
             Ok(())
@@ -598,8 +613,21 @@ impl State {
         waiting
     }
 
-    fn take_all(&mut self) -> (VecDeque<QueuedCall>, Vec<Waiter>) {
-        (self.take_waiting(), self.in_flight.drain())
+    fn fail_waiting(&mut self, error: &CallError) {
+        for call in self.take_waiting() {
+            self.answers.fill(call.waiter, Err(error.clone()));
+        }
+    }
+
+    fn fail_in_flight(&mut self) {
+        for waiter in self.in_flight.drain() {
+            self.answers.fill(waiter, Err(CallError::Lost));
+        }
+    }
+
+    fn fail_all(&mut self, unsent: &CallError) {
+        self.fail_waiting(unsent);
+        self.fail_in_flight();
     }
 
     /// Takes the calls that were not written by their deadline.
@@ -623,34 +651,18 @@ impl QueuedCall {
 }
 
 /// A guard that fails the remaining calls when the lane's task is aborted or the node stops.
-struct AbortGuard<'a> {
-    lane: &'a Lane,
+struct AbortGuard {
+    lane: Arc<Lane>,
     armed: bool,
 }
 
-impl Drop for AbortGuard<'_> {
+impl Drop for AbortGuard {
     fn drop(&mut self) {
         if self.armed {
-            let (waiting, in_flight) = {
-                let mut state = self.lane.lock();
-                state.phase = Phase::Idle;
-                state.take_all()
-            };
-            end_all(waiting, in_flight, &stopping());
+            let mut state = self.lane.lock();
+            state.phase = Phase::Idle;
+            state.fail_all(&stopping());
         }
-    }
-}
-
-fn end(waiter: Waiter, error: CallError) {
-    let _caller_may_have_gone = waiter.send(Err(error));
-}
-
-fn end_all(waiting: VecDeque<QueuedCall>, in_flight: Vec<Waiter>, unsent: &CallError) {
-    for call in waiting {
-        end(call.waiter, unsent.clone());
-    }
-    for waiter in in_flight {
-        end(waiter, CallError::Lost);
     }
 }
 

@@ -1,10 +1,10 @@
 //! Moves a lane to a relay when its link breaks, and back when the link works again.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::peer::quic::driver::{Connection, SendStream};
@@ -87,14 +87,15 @@ impl Lane {
 
     /// Sends an empty request, and returns whether it was answered. The peer has then started all
     /// earlier calls, so those on another connection cannot overtake them.
-    pub(super) async fn flush(&self, send: &mut SendStream) -> bool {
+    pub(super) async fn flush(self: &Arc<Self>, send: &mut SendStream) -> bool {
         let now = self.context.clock.now();
-        let (waiter, answer) = oneshot::channel();
+        let waiter = self.lock().answers.reserve();
+        let answer = Arc::clone(self).call_at(waiter.place());
         let id = self.lock().in_flight.insert(now + SIGN_HOLDS, waiter);
         self.earlier_deadline.notify_one();
         let mut frame = BytesMut::new();
         FrameHeader::request(id, SIGN_HOLDS, stamp(now), 0).encode(&mut frame);
         matches!(timeout(SIGN_HOLDS, send.write(frame.freeze())).await, Ok(Ok(())))
-            && matches!(answer.await, Ok(Ok(_)))
+            && answer.await.is_ok()
     }
 }
