@@ -1,0 +1,105 @@
+//! Tests of cumulative acknowledgements.
+
+use std::time::Duration;
+
+use crate::peer::wire::message::ApplyOutcome::{InSync, MissingBase, OutOfSync};
+use crate::peer::wire::replication::{Item, ReplicationOp};
+use crate::runtime::clock::timer_now;
+use crate::types::Term;
+
+use super::quorum::Verdict::{Deposed, Enough, Short};
+use super::quorum::{PendingWrite, acknowledgements};
+use super::*;
+
+const LEASE: Duration = Duration::from_secs(1);
+
+fn link() -> Arc<Link> {
+    let link = Arc::new(Link::new(NodeId(1), 1));
+    link.set_liveness(Liveness::Alive);
+    link
+}
+
+fn group() -> Group {
+    Group::of(&Item { slot: Slot::FIRST, term: Term::default(), op: ReplicationOp::Primary })
+}
+
+fn push(link: &Arc<Link>, lease_end: Option<TimerInstant>) -> Acks {
+    link.push_numbered(Slot::FIRST, &group(), lease_end, &mut ToDrive::new()).unwrap()
+}
+
+fn write(link: &Arc<Link>) -> PendingWrite {
+    PendingWrite::new(push(link, None), Duration::ZERO)
+}
+
+/// Returns a write under a lease, and a read that waits for it.
+fn held_write_and_read(link: &Arc<Link>) -> [PendingWrite; 2] {
+    let end = timer_now() + LEASE;
+    let write = push(link, Some(end));
+    let read = write.observer(end).unwrap().into();
+    [write, read].map(|acks| PendingWrite::new(acks, 2 * LEASE))
+}
+
+#[test]
+fn an_answer_acknowledges_only_the_writes_of_its_message() {
+    let link = link();
+    link.push(OutgoingGroup::unawaited(Slot::FIRST, &group()));
+    let sent = write(&link);
+    let message = link.take(0).unwrap();
+    let waiting = write(&link);
+    link.end(&message, Some(&[]));
+    assert_eq!([sent.verdict(), waiting.verdict()], [Some(Enough), None]);
+    link.disown();
+    assert_eq!([sent.verdict(), waiting.verdict()], [Some(Enough), Some(Deposed)]);
+}
+
+#[test]
+fn each_write_keeps_its_own_outcome() {
+    let link = link();
+    let sent = [(); 3].map(|()| write(&link));
+    let message = link.take(0).unwrap();
+    let waiting = write(&link);
+    link.end(&message, Some(&[OutOfSync, MissingBase, InSync]));
+    let later = [waiting, write(&link)];
+    assert_eq!(later.each_ref().map(PendingWrite::verdict), [None; 2]);
+    link.end(&link.take(0).unwrap(), Some(&[]));
+    assert_eq!(sent.map(|it| it.verdict()), [Some(Short), None, Some(Enough)]);
+    assert_eq!(later.map(|it| it.verdict()), [Some(Enough); 2]);
+}
+
+#[test]
+fn a_later_answer_does_not_acknowledge_a_dropped_write() {
+    let link = link();
+    let abandoned = write(&link);
+    link.end(&link.take(0).unwrap(), None);
+    let dropped = write(&link);
+    link.drop_queue(0);
+    let writes = [abandoned, dropped, write(&link)];
+    link.end(&link.take(0).unwrap(), Some(&[]));
+    assert_eq!(writes.map(|it| it.verdict()), [Short, Short, Enough].map(Some));
+    assert_eq!(link.queued_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_read_is_released_by_the_answer_to_its_write() {
+    for outcomes in [&[][..], &[InSync]] {
+        let link = link();
+        let sent = held_write_and_read(&link);
+        let message = link.take(0).unwrap();
+        let waiting = held_write_and_read(&link);
+        link.end(&message, Some(outcomes));
+        assert_eq!(sent.map(|it| it.verdict()), [Some(Enough); 2]);
+        assert_eq!(waiting.map(|it| it.verdict()), [None; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missed_write_is_held_until_the_lease_ends() {
+    let link = link();
+    let held = held_write_and_read(&link);
+    let end = timer_now() + LEASE;
+    link.set_unreachable();
+    assert_eq!(held.each_ref().map(PendingWrite::verdict), [None; 2]);
+    acknowledgements(&held).await;
+    assert_eq!(timer_now(), end);
+    assert_eq!(held.map(|it| it.verdict()), [Some(Short), Some(Enough)]);
+}
