@@ -180,6 +180,7 @@ impl Serve for PeerService {
                 executor.serve_round(&round)
             }
             Request::WaitForLock { id, slot, request } => executor.serve_lock(id, slot, request),
+            Request::Forward(request) => services.transactor.serve_forward(from.node, request),
             Request::Collect(ticket) => executor.serve_ticket(ticket),
             Request::Failover(slot) => self.fail_over(slot, budget),
             Request::Registry { entries, digest } => {

@@ -593,6 +593,11 @@ family! {
             "Transactions and pipelined commands that committed as part of a group."
             grouped;
         }
+        Counter "chickadee_transactions_forwarded_total" {
+            "Contending transactions that this node sent to another node's group, by outcome."
+            forwarded [result = "committed"] "Committed there.";
+            returned [result = "returned"] "Left to this node.";
+        }
         Counter "chickadee_transaction_retries_total" {
             "Attempts that lost a lock or a primary, and were repeated."
             retries;

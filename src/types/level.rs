@@ -59,6 +59,8 @@ pub(crate) enum Feature {
     MessagesInPrograms,
     /// Longer leases at a node with locks in many slots, which need fewer renewals.
     GrowingLeases,
+    /// Contending transactions of several coordinators run at one node.
+    Forwarding,
     /// A replica stores a ledger only after the large values that its intents change.
     LedgerAfterParts,
     /// Deletions of missing keys in a transaction, without an intent.
@@ -98,6 +100,7 @@ impl Feature {
             | Self::EarlyTombstones
             | Self::ReadLeases
             | Self::GrowingLeases
+            | Self::Forwarding
             | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
         }

@@ -21,6 +21,7 @@ mod example;
 mod export;
 mod failover;
 mod files;
+mod forwarding;
 mod functions;
 mod hosts;
 mod import;

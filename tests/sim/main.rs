@@ -168,6 +168,7 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
     assert!(outcomes.iter().any(|outcome| outcome.fences > 0), "nodes were fenced");
     assert!(outcomes.iter().any(|outcome| outcome.taken_over > 0), "there were failovers");
     assert!(outcomes.iter().any(|outcome| outcome.synced > 0), "slots were synced");
+    assert!(outcomes.iter().any(|outcome| outcome.has_forwarded), "transactions were forwarded");
     assert!(outcomes.iter().all(|outcome| outcome.slowest < SETTLING_MAX));
 }
 

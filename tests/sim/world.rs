@@ -87,6 +87,8 @@ pub(crate) struct Outcome {
     pub(crate) taken_over: usize,
     /// Slots that were synced, over all nodes.
     pub(crate) synced: usize,
+    /// Whether a transaction was seen to commit in another node's group.
+    pub(crate) has_forwarded: bool,
     /// The number of times that a node was fenced.
     pub(crate) fences: u64,
     /// The events, with their times in simulated milliseconds.
@@ -134,6 +136,7 @@ struct WorldState {
     finished_clients: usize,
     taken_over: usize,
     synced: usize,
+    has_forwarded: bool,
     fences: u64,
     history: Vec<(u64, String)>,
 }
@@ -531,6 +534,7 @@ impl World {
             slowest: self.slowest,
             taken_over: state.taken_over,
             synced: state.synced,
+            has_forwarded: state.has_forwarded,
             fences: state.fences,
             history: std::mem::take(&mut state.history),
             faults: self.script.faults().copied().collect(),
@@ -733,6 +737,7 @@ async fn run_node(
     tokio::select! {
         biased;
         () = reads.check_leases(&shared), if script.readers => {}
+        () = watch_forwarding(|| handle.metrics(), &state) => {}
         () = stop.notified() => {
             handle.shutdown().await;
             locked(&state).stopped.insert(node);
@@ -744,6 +749,18 @@ async fn run_node(
         }
     }
     Ok(())
+}
+
+/// Reads a node's metrics until some node has forwarded a transaction. Never returns.
+async fn watch_forwarding(metrics: impl Fn() -> String, state: &SharedWorldState) {
+    let series = "chickadee_transactions_forwarded_total{result=\"committed\"} ";
+    while !locked(state).has_forwarded {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let is_seen =
+            metrics().lines().filter_map(|it| it.strip_prefix(series)).any(|it| it != "0");
+        locked(state).has_forwarded |= is_seen;
+    }
+    std::future::pending::<()>().await;
 }
 
 fn config(node: usize, script: &Script) -> Config {

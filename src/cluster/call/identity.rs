@@ -65,10 +65,18 @@ impl CallIds {
     }
 }
 
+impl OpenCall {
+    /// Makes later calls use a new series, so that none of them frees the receipts of this one.
+    pub(in crate::cluster) fn end_series(&self) {
+        lock(&self.ids.0).retain(|_, series| series.id != self.id.series);
+    }
+}
+
 impl Drop for OpenCall {
     fn drop(&mut self) {
         let mut all = lock(&self.ids.0);
         if let Some(series) = all.get_mut(&self.to)
+            && series.id == self.id.series
             && let Ok(position) = series.open.binary_search(&self.id.number)
         {
             series.open.remove(position);

@@ -6,6 +6,7 @@ use crate::cluster::locks::table::{KeyHashes, has_intent, lock_hash};
 use crate::cluster::program::base::{self, Prefetch};
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::types::Slot;
+use crate::types::level::Feature;
 
 use super::SlotExecutor;
 
@@ -14,6 +15,24 @@ use super::SlotExecutor;
 const PREFETCH_MAX: usize = 4 * 1024 * 1024;
 
 impl SlotExecutor {
+    /// Like [`Self::try_lock`], but reports contention between coordinators.
+    pub(super) fn answer_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: &LockRequest,
+    ) -> SlotResponse {
+        let response = self.try_lock(id, slot, request);
+        let store = &self.context.store;
+        let mut hashes = request.keys.iter().map(|it| lock_hash(store, it.key.name()));
+        let is_contended = response == SlotResponse::Busy
+            && Feature::Forwarding.is_at(self.context.level())
+            && self.key_locks.with_locks(&mut store.lock(slot), slot, |locks| {
+                hashes.any(|key| locks.writer_of(key).is_some_and(|it| it.origin != id.origin))
+            });
+        if is_contended { SlotResponse::Contended } else { response }
+    }
+
     /// Grants all requested locks or none, without waiting. The answer is `Busy` if a key has a
     /// conflicting lock or a pending intent, or if the request must queue behind others.
     pub(in crate::cluster) fn try_lock(

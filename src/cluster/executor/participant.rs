@@ -73,7 +73,7 @@ impl SlotExecutor {
             let mut participant = Participant::new(self, *id, *slot, &mut to_drive);
             let response =
                 if is_busy && is_lock { SlotResponse::Busy } else { participant.execute(request) };
-            is_busy |= is_lock && response == SlotResponse::Busy;
+            is_busy |= is_lock && matches!(response, SlotResponse::Busy | SlotResponse::Contended);
             woken.extend(participant.wakes_waiters.then_some(*slot));
             let held = || is_lock.then(|| self.replication.held_write(*slot)).flatten();
             if let Some(awaited) = participant.awaited.or_else(held) {
@@ -165,7 +165,9 @@ impl<'p> Participant<'p> {
 
     fn execute(&mut self, request: &SlotRequest) -> SlotResponse {
         let done = match request {
-            SlotRequest::Lock(request) => Ok(self.executor.try_lock(self.id, self.slot, request)),
+            SlotRequest::Lock(request) => {
+                Ok(self.executor.answer_lock(self.id, self.slot, request))
+            }
             SlotRequest::Fetch(request) => self.fetch(request),
             SlotRequest::Renew => self.with_shard(|this, shard| this.renew(shard)),
             SlotRequest::Release => self.with_shard(Self::release),

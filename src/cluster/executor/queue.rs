@@ -219,7 +219,7 @@ impl SlotExecutor {
     /// Calls `park` and returns the ticket for its response; `None`, without calling `park`, if no
     /// ticket is available or the cluster is at level 1. At that level, a peer may be unable to
     /// collect a response by its ticket.
-    pub(super) fn issue_ticket(
+    pub(in crate::cluster) fn issue_ticket(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
     ) -> Option<u64> {
@@ -233,7 +233,7 @@ impl SlotExecutor {
     }
 
     /// Queues a peer's request by calling `park`, and answers with the response or with its ticket.
-    pub(super) fn serve_parked(
+    pub(in crate::cluster) fn serve_parked(
         self: &Arc<Self>,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
     ) -> ServerAnswer {

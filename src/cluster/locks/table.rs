@@ -119,6 +119,12 @@ impl<W> SlotLocks<W> {
         })
     }
 
+    /// Returns the transaction that has the exclusive lock of a key.
+    pub(in crate::cluster) fn writer_of(&self, key: u64) -> Option<TransactionId> {
+        let mut writers = self.holders.iter().filter(|holder| holder.mode == LockMode::Exclusive);
+        writers.find(|holder| holder.keys.binary_search(&key).is_ok()).map(|holder| holder.id)
+    }
+
     /// Adds keys to the locks of a transaction. The caller has checked for conflicts.
     pub(in crate::cluster) fn grant(
         &mut self,

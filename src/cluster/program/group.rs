@@ -42,6 +42,8 @@ pub(in crate::cluster) struct GroupCompletion {
     pub(in crate::cluster) replies: Vec<OperationReply>,
     pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
     pub(in crate::cluster) messages: Vec<OwnedCommand>,
+    /// The positions of the programs that have messages.
+    pub(in crate::cluster) publishers: Vec<usize>,
 }
 
 /// Returns whether a program may join a group. A blocking command may not, because it has to end
@@ -66,6 +68,7 @@ impl Programs {
         let mut draft = Draft::new(source, self.draft_options(now, seed, Scope::Cluster));
         let mut replies = Vec::with_capacity(members.len());
         let mut messages = Vec::new();
+        let mut publishers = Vec::new();
         let mut queries = BTreeSet::new();
         let mut first_miss = None;
         let mut work = 0;
@@ -91,6 +94,7 @@ impl Programs {
                 self.undeclared.note(program, draft.missing_after(touched));
             } else if let Some(reply) = run.reply {
                 replies.push(reply);
+                publishers.extend((!run.messages.is_empty()).then_some(position));
                 messages.extend(run.messages);
             } else {
                 return GroupResult::Unfit(position);
@@ -109,6 +113,7 @@ impl Programs {
             replies,
             writes: draft.into_parts().1,
             messages,
+            publishers,
         })
     }
 }

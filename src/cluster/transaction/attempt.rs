@@ -31,6 +31,7 @@ use crate::types::level::Feature;
 use crate::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
 
 use super::Transactor;
+use super::consent::Voter;
 use super::rounds::{Envelope, Messenger};
 
 /// The base values of the locked keys: their stored values when the locks were granted.
@@ -83,6 +84,8 @@ pub(super) struct Attempt<'a, 'c> {
     permit: MemoryPermit,
     /// The time spent waiting for the locks of busy slots.
     pub(super) waited: Duration,
+    /// The forwarded programs, whose coordinators must consent to the commit.
+    pub(super) voters: Vec<Voter>,
 }
 
 impl Leases {
@@ -132,7 +135,7 @@ impl From<SlotResponse> for Interruption {
     fn from(response: SlotResponse) -> Self {
         match response {
             SlotResponse::Refused(error) => Self::Refused(error),
-            SlotResponse::Busy => Self::Busy,
+            SlotResponse::Busy | SlotResponse::Contended => Self::Busy,
             _ => Self::Retry(NO_PRIMARY),
         }
     }
@@ -158,6 +161,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             values: Arc::default(),
             permit: transactor.context.transient_memory.empty_permit(),
             waited: Duration::ZERO,
+            voters: Vec::new(),
         }
     }
 
@@ -294,7 +298,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             }
             match self.note_lock(slot, node, keys, response) {
                 Ok(()) => {}
-                Err(SlotResponse::Busy) => busy = busy.or(Some(slot)),
+                Err(SlotResponse::Busy | SlotResponse::Contended) => busy = busy.or(Some(slot)),
                 Err(response) => failure = Some(response),
             }
         }

@@ -9,6 +9,7 @@
 //! commits. So a timeout cannot cause the writes to be applied twice or in part.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,23 +20,32 @@ use crate::cluster::fault_injection::Rule;
 use crate::cluster::program::draft::SlotWrites;
 use crate::command::OwnedCommand;
 use crate::limits::FAILOVER_TIMEOUT;
+use crate::peer::wire::forwarding::ProposedCommit;
 use crate::peer::wire::transaction::Writes;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::resp::errors;
 use crate::types::level::Feature;
 use crate::types::{Db, Key, NodeId, Receipt, Slot, WallMillis, WriteId};
 
+use super::Transactor;
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
+use super::consent::gather_consent;
 use super::inquiry::WriteFate;
-use super::rounds::Envelope;
+use super::rounds::{Envelope, RETRY_PAUSE};
 
 /// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
 /// home.
 const HOME_SIZE_STEP: usize = 16 * 1024;
-/// The pause before a primary is asked again for the outcome, or to finish.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The error text when the outcome of a transaction is unknown.
-const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
+pub(super) const UNANSWERED: &str = "the commit of the transaction was not acknowledged";
+
+fn written_keys(writes: &Writes<'_>) -> Vec<Key> {
+    let keys = writes.keys.iter().filter_map(|written| {
+        let (db, name) = written.key.0.split_first()?;
+        Some(Key::new(Db::new(*db)?, name))
+    });
+    keys.collect()
+}
 
 impl Attempt<'_, '_> {
     /// Commits the writes of a transaction whose commands have all run, and releases all locks.
@@ -87,9 +97,6 @@ impl Attempt<'_, '_> {
         let is_confirmed = messages.is_empty()
             && matches!(&*envelopes, [only] if only.request == SlotRequest::Renew
                 && self.was_locked_last(only.slot));
-        if !is_confirmed {
-            self.confirm(envelopes).await?;
-        }
 
         let mut participants: Vec<Slot> = writes.into_keys().collect();
         if participants.is_empty()
@@ -100,7 +107,15 @@ impl Attempt<'_, '_> {
             participants.push(home);
         }
         let has_record = !participants.is_empty();
-        self.decide((home, home_node), participants.clone(), &own.view(now), receipt).await?;
+        let own = own.view(now);
+        let mut call = None;
+        if !self.voters.is_empty() {
+            call =
+                Some(Box::pin(self.propose(envelopes, home, home_node, has_record, &own)).await?);
+        } else if !is_confirmed {
+            self.confirm(envelopes).await?;
+        }
+        self.decide((home, home_node), participants.clone(), &own, receipt, call).await?;
         self.transactor.executor.publisher.publish_all(messages).await;
 
         let mut written = Vec::new();
@@ -137,6 +152,28 @@ impl Attempt<'_, '_> {
         Ok(())
     }
 
+    /// Sends the requests that precede the commit, and obtains the consent of the voters meanwhile.
+    /// Returns the call to which they have consented.
+    async fn propose(
+        &mut self,
+        envelopes: Vec<Envelope>,
+        home: Slot,
+        node: NodeId,
+        has_record: bool,
+        own: &Writes<'_>,
+    ) -> Result<Arc<OpenCall>, Interruption> {
+        let Transactor { context, roles, transactions, .. } = &**self.transactor;
+        let call = transactions.proposed_calls.open(context, node, roles.stalls());
+        let call = Arc::new(call.ok_or(Interruption::Busy)?);
+        let receipt = WriteId { call: call.id, index: 0 };
+        let commit =
+            ProposedCommit { id: self.id, home, has_record, receipt, keys: written_keys(own) };
+        let consent = gather_consent(std::mem::take(&mut self.voters), commit, &call);
+        let (has_consent, confirmed) = tokio::join!(biased; consent, self.confirm(envelopes));
+        confirmed?;
+        has_consent.then_some(call).ok_or(Interruption::Retry("a coordinator did not answer"))
+    }
+
     /// Sends the commit to the home. Returns `Ok` if the transaction has committed.
     async fn decide(
         &mut self,
@@ -144,11 +181,14 @@ impl Attempt<'_, '_> {
         participants: Vec<Slot>,
         own: &Writes<'_>,
         receipt: Option<Receipt<'_>>,
+        proposed: Option<Arc<OpenCall>>,
     ) -> Result<(), Interruption> {
         let transactor = self.transactor;
         let has_record = !participants.is_empty();
-        let call = if self.is_local { None } else { transactor.calls.open_call(node) };
-        let id = call.as_ref().map(|call| WriteId { call: call.id, index: 0 });
+        let is_needed = !self.is_local && proposed.is_none();
+        let opened = if is_needed { transactor.calls.open_call(node) } else { None };
+        let call = proposed.as_deref().or(opened.as_ref());
+        let id = call.map(|call| WriteId { call: call.id, index: 0 });
         let writes = own.encode();
         let request = match id.map(|id| Receipt { id, reply: &[] }).or(receipt) {
             Some(Receipt { id, reply }) => {
@@ -167,14 +207,15 @@ impl Attempt<'_, '_> {
             SlotResponse::Unconfirmed if !Rule::CommitOnce.is_broken() => {}
             refusal => return Err(refusal.into()),
         }
-        if has_record && self.has_commit_record(home).await? {
+        let unknown = Interruption::Unknown(UNANSWERED);
+        if has_record && self.messenger.has_commit_record(self.id, home).await.ok_or(unknown)? {
             return Ok(());
         }
         // Either the transaction has not committed, or all its writes are applied and its commit
         // record is removed. In both cases no intent is left that has to be applied.
         self.abort();
         let call = call.ok_or(Interruption::Unknown(UNANSWERED))?;
-        Box::pin(self.ask_for_receipt(home, &call, own)).await
+        Box::pin(self.ask_for_receipt(home, call, own)).await
     }
 
     /// Sends the requests of one step of the transaction. Fails unless all of them succeed.
@@ -186,7 +227,7 @@ impl Attempt<'_, '_> {
         let mut result = Ok(());
         for ((slot, node), response) in targets.into_iter().zip(responses) {
             self.messenger.note(slot, node, &response);
-            if response == SlotResponse::Busy {
+            if matches!(response, SlotResponse::Busy | SlotResponse::Contended) {
                 self.transactor
                     .transactions
                     .contention
@@ -200,19 +241,6 @@ impl Attempt<'_, '_> {
         result
     }
 
-    /// Returns whether the home has the commit record. If not, it never will.
-    async fn has_commit_record(&mut self, home: Slot) -> Result<bool, Interruption> {
-        let context = &self.transactor.context;
-        let deadline = context.clock.now() + context.options.op_timeout;
-        while context.clock.now() < deadline {
-            if let Some(is_committed) = self.messenger.resolve(self.id, home).await {
-                return Ok(is_committed);
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        Err(Interruption::Unknown(UNANSWERED))
-    }
-
     /// Returns `Ok` if the home has the receipt of an unanswered commit.
     async fn ask_for_receipt(
         &self,
@@ -220,11 +248,7 @@ impl Attempt<'_, '_> {
         call: &OpenCall,
         own: &Writes<'_>,
     ) -> Result<(), Interruption> {
-        let keys = own.keys.iter().filter_map(|written| {
-            let (db, name) = written.key.0.split_first()?;
-            Some(Key::new(Db::new(*db)?, name))
-        });
-        match self.transactor.inquire(home, call, 0, keys.collect()).await {
+        match self.transactor.inquire(home, call, 0, written_keys(own)).await {
             WriteFate::Executed(_) => Ok(()),
             WriteFate::NotExecuted if self.transactor.calls.has_stalled_since(call) => {
                 Err(Interruption::Refused(errors::try_again(NO_PRIMARY)))

@@ -344,6 +344,7 @@ impl<'c> Coordinator<'c> {
             (completion.ok_or(Interruption::Retry(LOCKED))??, BTreeMap::new())
         };
         let writes = std::mem::take(&mut completion.writes);
+        attempt.messenger.note_contention(&self.wanted, &writes);
         let has_written = !writes.is_empty();
         let receipt = self.program.context.receipt_for(&completion.reply);
         attempt.commit(writes, locks, completion.now, receipt, &completion.messages).await?;

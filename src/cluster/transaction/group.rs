@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::cluster::call::error_reply;
 use crate::cluster::call::ordering::CommandOrder;
-use crate::cluster::call::program::Program;
+use crate::cluster::call::program::{Program, errors_for};
 use crate::cluster::executor::queue::LOCKED;
 use crate::cluster::program::group::{
     GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, fits_group,
@@ -29,6 +28,7 @@ use crate::runtime::tasks::{self, lock};
 use crate::types::{Slot, SlotSet};
 
 use super::attempt::{Attempt, Interruption, Leases};
+use super::consent::Voter;
 use super::coordinator::LockedSource;
 use super::queue::{QueueId, Submission};
 use super::rounds::Messenger;
@@ -40,6 +40,8 @@ const ATTEMPTS_MAX: usize = 3;
 const RUNS_MAX: usize = 6;
 /// How long an empty queue stays open after a group of several clients, which will probably return.
 const LINGER: Duration = Duration::from_millis(50);
+/// The longest wait of a group for the clients of other nodes.
+const GATHER_MAX: Duration = Duration::from_millis(10);
 /// The error of a program that waited through a stall, after which its client may have given up.
 pub(in crate::cluster) const STALLED: &str = "this node stalled while the command waited";
 
@@ -66,6 +68,12 @@ struct GroupCommitter<'c> {
     read_only: BTreeSet<Slot>,
     /// The number of programs in the last commit.
     committing: usize,
+    /// The duration of the last commit.
+    commit_time: Duration,
+    /// The number of clients at the end of the last group, or 0 if it had none of another node.
+    expected: usize,
+    /// Signals a new submission.
+    changed: &'c Notify,
 }
 
 fn add_keys(wanted: &mut WantedKeys, keys: &WantedKeys) {
@@ -74,8 +82,13 @@ fn add_keys(wanted: &mut WantedKeys, keys: &WantedKeys) {
     }
 }
 
-fn errors_for(programs: &[Arc<Program>], error: &str) -> Vec<OperationReply> {
-    programs.iter().map(|program| error_reply(program.proto, error).into()).collect()
+/// Returns the keys that any of the programs declares.
+pub(super) fn keys_of(programs: &[Arc<Program>]) -> WantedKeys {
+    let mut keys = WantedKeys::new();
+    for program in programs {
+        add_keys(&mut keys, &program.with_step(declared_keys).0);
+    }
+    keys
 }
 
 impl Transactor {
@@ -92,11 +105,14 @@ impl Transactor {
         let mut waited = Duration::ZERO;
         let declared = program.with_step(|step| fits_group(step).then(|| declared_keys(step)));
         if let Some((keys, LockMode::Exclusive)) = declared {
-            let queue = lock(&self.transactions.queues).begin_head(&keys);
-            head = queue.map(|queue| HeadGuard(&self.transactions, queue));
+            let anchor = lock(&self.transactions.anchors).route(&keys, began);
+            if anchor.is_none() {
+                let queue = lock(&self.transactions.queues).begin_head(&keys);
+                head = queue.map(|queue| HeadGuard(&self.transactions, queue));
+            }
             if head.is_none() {
                 let _waits = GaugeGuard::new(&self.context.metrics.transactions.waiting);
-                reply = self.submit(vec![Arc::clone(&program)], keys).await.pop();
+                reply = self.submit(vec![Arc::clone(&program)], keys, anchor).await.pop();
                 waited = self.context.clock.now().saturating_since(began);
             }
         }
@@ -115,26 +131,26 @@ impl Transactor {
         self: &Arc<Self>,
         programs: Vec<Arc<Program>>,
     ) -> Vec<OperationReply> {
-        let mut keys = WantedKeys::new();
-        for program in &programs {
-            add_keys(&mut keys, &program.with_step(declared_keys).0);
-        }
-        self.submit(programs, keys).await
+        let keys = keys_of(&programs);
+        let anchor = lock(&self.transactions.anchors).route(&keys, self.context.clock.now());
+        self.submit(programs, keys, anchor).await
     }
 
     async fn submit(
         self: &Arc<Self>,
         programs: Vec<Arc<Program>>,
         keys: WantedKeys,
+        anchor: Option<Slot>,
     ) -> Vec<OperationReply> {
         let _running = CounterGuard::on(self.transactions.running());
         let stalls = self.roles.stalls();
-        let (replies, receiver) = oneshot::channel();
-        let submission = Submission { programs: programs.clone(), keys, stalls, replies };
-        let opened = lock(&self.transactions.queues).submit(submission);
-        if let Some((queue, changed)) = opened {
-            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed));
+        if let Some(anchor) = anchor
+            && let Some(replies) = Box::pin(self.forward(anchor, &programs, &keys)).await
+        {
+            return replies;
         }
+        let (replies, receiver) = oneshot::channel();
+        self.enqueue(Submission { programs: programs.clone(), keys, stalls, replies, guest: None });
         match receiver.await {
             Ok(replies) if replies.is_empty() && self.has_stalled_since(stalls) => {
                 errors_for(&programs, &errors::try_again(STALLED))
@@ -144,13 +160,20 @@ impl Transactor {
         }
     }
 
+    pub(super) fn enqueue(self: &Arc<Self>, submission: Submission) {
+        let opened = lock(&self.transactions.queues).submit(submission);
+        if let Some((queue, changed)) = opened {
+            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed));
+        }
+    }
+
     /// Returns whether this node has stalled since it counted `stalls`.
     pub(in crate::cluster) fn has_stalled_since(&self, stalls: u64) -> bool {
         self.roles.wake(self.context.clock.now()) != stalls
     }
 
     /// Returns how long a group waits for the head of its queue, and for its locks.
-    fn group_timeout(&self) -> Duration {
+    pub(super) fn group_timeout(&self) -> Duration {
         self.context.options.op_timeout / 2
     }
 
@@ -164,6 +187,9 @@ impl Transactor {
             written: SlotSet::new(),
             read_only: BTreeSet::new(),
             committing: 0,
+            commit_time: Duration::ZERO,
+            expected: 0,
+            changed: &changed,
         });
         let mut timeout = Some(self.group_timeout());
         loop {
@@ -179,7 +205,10 @@ impl Transactor {
                 return;
             }
             let result = Box::pin(committer.commit_group()).await;
-            timeout = (committer.members.len() > 1).then_some(LINGER);
+            let clients = committer.members.len();
+            let has_guests = committer.members.iter().any(|member| member.guest.is_some());
+            committer.expected = if has_guests { clients + lock(queues).waiting(queue) } else { 0 };
+            timeout = (clients > 1 || has_guests).then_some(LINGER);
             committer.answer(result);
             tokio::task::yield_now().await;
         }
@@ -206,6 +235,65 @@ impl<'c> GroupCommitter<'c> {
             count += next.programs.len();
             self.members.push(next);
         }
+    }
+
+    /// Admits submissions until the clients of the last group are back. Those of other nodes need a
+    /// round trip for that, and would otherwise miss every second group.
+    async fn gather(&mut self) {
+        self.admit();
+        if self.members.len() < self.expected {
+            let timeout = (self.commit_time / 2).min(GATHER_MAX);
+            let queues = &self.transactor.transactions.queues;
+            let arrivals = async {
+                while self.members.len() < self.expected && lock(queues).waiting(self.queue) == 0 {
+                    self.changed.notified().await;
+                    self.admit();
+                }
+            };
+            within(timeout, arrivals).await;
+        }
+        self.dismiss_guests();
+    }
+
+    /// Returns to their coordinators the forwarded programs that cannot get consent any more.
+    fn dismiss_guests(&mut self) {
+        let is_spent = |member: &mut Submission| {
+            member
+                .guest
+                .as_ref()
+                .is_some_and(|it| it.proposal.is_none() || member.replies.is_closed())
+        };
+        for member in self.members.extract_if(.., is_spent) {
+            let _the_coordinator_may_be_gone = member.replies.send(Vec::new());
+        }
+    }
+
+    /// Ejects the forwarded programs at these positions, and returns whether there were any.
+    fn eject_guests(&mut self, positions: &[usize]) -> bool {
+        let mut start = 0;
+        let mut has_ejected = false;
+        for member in &mut self.members {
+            let own = start..start + member.programs.len();
+            start = own.end;
+            if member.guest.is_some()
+                && let Some(first) = positions.iter().find(|it| own.contains(it))
+            {
+                member.programs.truncate(first - own.start);
+                has_ejected = true;
+            }
+        }
+        has_ejected
+    }
+
+    /// Returns the forwarded members that have any of these replies.
+    fn take_voters(&mut self, mut replies: &[OperationReply]) -> Vec<Voter> {
+        let voters = self.members.iter_mut().filter_map(|member| {
+            let (own, rest) = replies.split_at(member.programs.len().min(replies.len()));
+            replies = rest;
+            let proposal = member.guest.as_mut()?.proposal.take_if(|_| !own.is_empty())?;
+            Some(Voter { replies: own.to_vec(), proposal })
+        });
+        voters.collect()
     }
 
     fn programs(&self) -> Vec<Arc<Program>> {
@@ -248,6 +336,7 @@ impl<'c> GroupCommitter<'c> {
             if !matches!(result, Err(Interruption::Retry(_))) {
                 return result;
             }
+            self.dismiss_guests();
             transactor.context.metrics.transactions.retries.increment(1);
         }
         Err(Interruption::Busy)
@@ -258,7 +347,7 @@ impl<'c> GroupCommitter<'c> {
         attempt: &mut Attempt<'_, 'c>,
     ) -> Result<Vec<OperationReply>, Interruption> {
         let completion = within(self.transactor.group_timeout(), self.complete_run(attempt)).await;
-        let GroupCompletion { now, replies, writes, messages } =
+        let GroupCompletion { now, replies, writes, messages, .. } =
             completion.ok_or(Interruption::Busy)??;
         if self.members.iter().any(|member| self.transactor.has_stalled_since(member.stalls)) {
             return Err(Interruption::Busy);
@@ -277,7 +366,12 @@ impl<'c> GroupCommitter<'c> {
             .filter(|slot| !self.written.contains(*slot))
             .collect();
         self.committing = replies.len();
+        attempt.voters = self.take_voters(&replies);
+        attempt.messenger.note_contention(&self.wanted, &writes);
+        let clock = &self.transactor.context.clock;
+        let began = clock.now();
         attempt.commit(writes, BTreeMap::new(), now, None, &messages).await?;
+        self.commit_time = clock.now().saturating_since(began);
         Ok(replies)
     }
 
@@ -289,7 +383,7 @@ impl<'c> GroupCommitter<'c> {
         let Transactor { context, programs, executor, .. } = &**self.transactor;
         attempt.acquire(&self.wanted).await?;
         // Most transactions arrive during the wait for the locks.
-        self.admit();
+        self.gather().await;
         let seed = programs.scripts.next_seed();
         let mut history = History::default();
         let mut runs = 0;
@@ -302,7 +396,13 @@ impl<'c> GroupCommitter<'c> {
             let result =
                 programs.run_group(&members, &mut LockedSource::of(attempt), &history, seed);
             match result {
-                GroupResult::Complete(completion) => return Ok(completion),
+                GroupResult::Complete(completion) => {
+                    // If this node died after the commit, a forwarded program would succeed
+                    // without its messages.
+                    if !self.eject_guests(&completion.publishers) {
+                        return Ok(completion);
+                    }
+                }
                 GroupResult::Incomplete(_, missing) if runs < RUNS_MAX => {
                     context.metrics.transactions.reruns.increment(1);
                     self.wanted.extend(missing.keys);
@@ -324,18 +424,11 @@ impl<'c> GroupCommitter<'c> {
     /// Gives each member its replies. Members that the group did not reach wait for the next one.
     fn answer(&mut self, result: Result<Vec<OperationReply>, Interruption>) {
         let metrics = &self.transactor.context.metrics;
+        let is_unknown = matches!(result, Err(Interruption::Unknown(_)));
         let replies = match result {
-            Ok(replies) => {
-                metrics.transactions.committed.increment(replies.len() as u64);
-                metrics.transactions.grouped.increment(replies.len() as u64);
-                replies
-            }
+            Ok(replies) => replies,
             Err(Interruption::Unknown(why)) => {
-                let replies =
-                    errors_for(&self.programs()[..self.committing], &errors::outcome_unknown(why));
-                metrics.transactions.unknown.increment(replies.len() as u64);
-                metrics.cluster.outcome_unknown.increment(replies.len() as u64);
-                replies
+                errors_for(&self.programs()[..self.committing], &errors::outcome_unknown(why))
             }
             // Nothing was written. Each program finds its own error when it runs alone.
             Err(
@@ -352,9 +445,23 @@ impl<'c> GroupCommitter<'c> {
             let own: Vec<_> = replies.by_ref().take(member.programs.len()).collect();
             if has_progressed && own.is_empty() && !member.programs.is_empty() {
                 unreached.push(member);
-            } else {
-                let _the_client_may_be_gone = member.replies.send(own);
+                continue;
             }
+            let count = own.len() as u64;
+            match (&member.guest, is_unknown) {
+                // Without an answer, the member's coordinator asks the home itself.
+                (Some(_), true) => continue,
+                (Some(_), false) => {}
+                (None, true) => {
+                    metrics.transactions.unknown.increment(count);
+                    metrics.cluster.outcome_unknown.increment(count);
+                }
+                (None, false) => {
+                    metrics.transactions.committed.increment(count);
+                    metrics.transactions.grouped.increment(count);
+                }
+            }
+            let _the_client_may_be_gone = member.replies.send(own);
         }
         lock(&self.transactor.transactions.queues).put_back(self.queue, unreached);
     }

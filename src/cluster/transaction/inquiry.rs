@@ -1,19 +1,15 @@
 //! Finds out whether an unanswered write has run, by asking the current primary of its slot.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::call::identity::OpenCall;
 use crate::peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse};
-use crate::types::{Key, Slot, WriteId};
+use crate::types::{Instant, Key, Slot, WriteId};
 
 use super::Transactor;
-use super::rounds::Messenger;
-
-/// The pause before a primary is asked again.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+use super::rounds::{Messenger, RETRY_PAUSE};
 
 /// The result of an inquiry.
 pub(in crate::cluster) enum WriteFate {
@@ -34,11 +30,21 @@ impl Transactor {
         index: u16,
         keys: Vec<Key>,
     ) -> WriteFate {
+        self.inquire_by_id(slot, WriteId { call: call.id, index }, call.sent_at, keys).await
+    }
+
+    /// Like [`Self::inquire`], for a write that any node sent at `sent_at` or later.
+    pub(super) async fn inquire_by_id(
+        self: &Arc<Self>,
+        slot: Slot,
+        id: WriteId,
+        sent_at: Instant,
+        keys: Vec<Key>,
+    ) -> WriteFate {
         let clock = &self.context.clock;
         let metrics = &self.context.metrics.cluster;
         let deadline = clock.now() + self.context.options.op_timeout;
-        let age = || clock.now().saturating_since(call.sent_at);
-        let id = WriteId { call: call.id, index };
+        let age = || clock.now().saturating_since(sent_at);
         let round = self.transactions.next_id();
         let mut messenger = Messenger::new(self);
         while clock.now() < deadline {

@@ -18,7 +18,8 @@
 //! A transaction that writes one slot skips the ledger: its commit applies the writes.
 //!
 //! Programs that contend for keys, or that one connection has pipelined, wait in a `queue`, and
-//! take these steps together as a `group`.
+//! take these steps together as a `group`. If several coordinators contend, they `forward` their
+//! programs to one `leader`, which they find by `anchors`, and which commits with their `consent`.
 //!
 //! Locks exist only in the memory of the primary. They end with the primary's term, or when the
 //! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
@@ -26,12 +27,16 @@
 //! is still stored, the slot's primary asks the transaction's home whether to apply or discard the
 //! intent (module `recovery`).
 
+mod anchors;
 mod attempt;
 mod commit;
+mod consent;
 mod contention;
 mod coordinator;
+mod forward;
 pub(super) mod group;
 pub(super) mod inquiry;
+mod leader;
 mod long_script;
 mod queue;
 pub(super) mod recovery;
@@ -45,6 +50,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use crate::cluster::call::identity::CallIds;
 use crate::cluster::context::NodeContext;
 use crate::cluster::executor::SlotExecutor;
 use crate::cluster::keyspace::KeyspaceCommands;
@@ -56,6 +62,7 @@ use crate::cluster::roles::Roles;
 use crate::limits::TRANSACTIONS_MAX;
 use crate::peer::wire::transaction::TransactionId;
 
+use anchors::Anchors;
 use contention::Contention;
 use queue::GroupQueues;
 use recovery::IntentRecovery;
@@ -74,6 +81,12 @@ pub(super) struct Transactions {
     running: AtomicUsize,
     contention: Contention,
     queues: Mutex<GroupQueues>,
+    anchors: Mutex<Anchors>,
+    /// Bounds the submissions that are being forwarded from or to this node.
+    forwards: Semaphore,
+    /// The ids of commits with forwarded programs. They stay open until the coordinators have the
+    /// outcome, which must not keep the receipts of other writes.
+    proposed_calls: Arc<CallIds>,
     intent_recovery: IntentRecovery,
 }
 
@@ -94,6 +107,9 @@ impl Transactions {
             running: AtomicUsize::default(),
             contention: Contention::new(),
             queues: Mutex::default(),
+            anchors: Mutex::default(),
+            forwards: Semaphore::new(TRANSACTIONS_MAX),
+            proposed_calls: Arc::default(),
             intent_recovery: IntentRecovery::default(),
         })
     }

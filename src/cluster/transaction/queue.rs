@@ -11,8 +11,11 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::cluster::call::program::Program;
 use crate::cluster::program::steps::WantedKeys;
+use crate::cluster::transient_memory::MemoryPermit;
 use crate::peer::wire::operation::OperationReply;
 use crate::types::Key;
+
+use super::consent::Proposal;
 
 /// Consecutive programs of one client.
 pub(super) struct Submission {
@@ -22,6 +25,14 @@ pub(super) struct Submission {
     pub(super) stalls: u64,
     /// Receives the replies of the first programs. The others have not run.
     pub(super) replies: oneshot::Sender<Vec<OperationReply>>,
+    pub(super) guest: Option<Guest>,
+}
+
+/// The state of a submission that another node has forwarded.
+pub(super) struct Guest {
+    /// `None` once an attempt has tried to commit the programs. No other attempt may do so.
+    pub(super) proposal: Option<oneshot::Sender<Proposal>>,
+    pub(super) _room: MemoryPermit,
 }
 
 /// The identity of a queue.
@@ -83,6 +94,11 @@ impl GroupQueues {
     /// Returns whether submissions wait, and the head has ended.
     pub(super) fn is_ready(&self, id: QueueId) -> bool {
         self.queues.get(&id).is_some_and(|queue| !queue.has_head && !queue.waiting.is_empty())
+    }
+
+    /// Returns the number of waiting submissions.
+    pub(super) fn waiting(&self, id: QueueId) -> usize {
+        self.queues.get(&id).map_or(0, |queue| queue.waiting.len())
     }
 
     /// Releases the claims of finished transactions. Returns `false`, and closes the queue, if no

@@ -5,7 +5,7 @@
 //! that fails is reported like a response: `NotPrimary` if it was certainly not executed, else
 //! `Unconfirmed`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +15,21 @@ use crate::cluster::context::transfer_time;
 use crate::cluster::executor::participant::PendingRound;
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::peer_calls::ticket_of;
+use crate::cluster::program::draft::SlotWrites;
+use crate::cluster::program::steps::WantedKeys;
 use crate::limits::{BUNDLE_MAX, FAILOVER_TIMEOUT};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::transaction::{
     LockRequest, Round, SlotRequest, SlotResponse, TransactionId,
 };
 use crate::peer::{Answer, Call};
+use crate::runtime::tasks::lock;
 use crate::types::{NodeId, Slot};
 
 use super::Transactor;
+
+/// The pause before a primary is asked again.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A request with its destination.
 pub(super) struct Envelope {
@@ -59,6 +65,8 @@ pub(super) struct Messenger<'c> {
     /// The nodes that a `NotPrimary` has named. Each gets the next request for its slot, even if it
     /// seems unresponsive.
     redirects: BTreeMap<Slot, NodeId>,
+    /// The slots in which another coordinator held a wanted lock.
+    contended: BTreeSet<Slot>,
 }
 
 /// Returns the bytes that a request and its response take, roughly.
@@ -198,7 +206,7 @@ impl RoundInFlight {
 
 impl<'c> Messenger<'c> {
     pub(super) const fn new(transactor: &'c Arc<Transactor>) -> Self {
-        Self { transactor, redirects: BTreeMap::new() }
+        Self { transactor, redirects: BTreeMap::new(), contended: BTreeSet::new() }
     }
 
     /// Returns the node to ask for each slot. If a primary does not answer, this first asks the
@@ -234,6 +242,7 @@ impl<'c> Messenger<'c> {
 
     /// Updates the hint for a slot's primary from the response of a node.
     pub(super) fn note(&mut self, slot: Slot, node: NodeId, response: &SlotResponse) {
+        self.contended.extend((*response == SlotResponse::Contended).then_some(slot));
         match response {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 self.transactor.roles.hints().set(slot, hint.node, hint.term);
@@ -251,6 +260,17 @@ impl<'c> Messenger<'c> {
                 self.transactor.roles.hints().set(slot, node, 0);
             }
             _ => {}
+        }
+    }
+
+    /// Gives the transaction's keys an anchor, if it has met the locks of another coordinator. The
+    /// anchor is a written slot, because its primary saves the most round trips.
+    pub(super) fn note_contention(&self, keys: &WantedKeys, writes: &BTreeMap<Slot, SlotWrites>) {
+        if !self.contended.is_empty()
+            && let Some(anchor) = writes.keys().min_by_key(|slot| !self.contended.contains(slot))
+        {
+            let now = self.transactor.context.clock.now();
+            lock(&self.transactor.transactions.anchors).note(keys, *anchor, None, now);
         }
     }
 
@@ -274,6 +294,24 @@ impl<'c> Messenger<'c> {
             self.note(*slot, node, response);
         }
         responses
+    }
+
+    /// Returns whether the home has the commit record. If not, it never will. Returns `None` if the
+    /// home does not answer within the operation timeout.
+    pub(super) async fn has_commit_record(
+        &mut self,
+        id: TransactionId,
+        home: Slot,
+    ) -> Option<bool> {
+        let context = &self.transactor.context;
+        let deadline = context.clock.now() + context.options.op_timeout;
+        while context.clock.now() < deadline {
+            if let Some(is_committed) = self.resolve(id, home).await {
+                return Some(is_committed);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        None
     }
 
     /// Asks the primary of the home slot whether a transaction has committed; `None` if no outcome

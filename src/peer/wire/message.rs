@@ -32,6 +32,7 @@
 //! | `Leave` | coordinator → primary | `Present` |
 //! | `Round` | coordinator → primary | `Round` |
 //! | `WaitForLock` | coordinator → primary | `Round`, `Parked`, `MemoryBusy` |
+//! | `Forward` | coordinator → leader | `Forwarded`, `Parked`, `MemoryBusy` |
 //! | `Collect` | coordinator → primary | as the parked request |
 //! | `Failover` | coordinator → replica | `Present` |
 //! | `Registry` | any → any | `Registry` |
@@ -59,6 +60,7 @@ use crate::types::{
 };
 
 use super::clients::{ClientAnswer, ClientRequest};
+use super::forwarding::{ForwardAnswer, ForwardRequest};
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
@@ -323,6 +325,8 @@ pub enum Request<'a> {
     /// Reports that a cluster client was shown the receiver as the master of these slots. From
     /// cluster level 3.
     Mapped(SlotSet),
+    /// Runs programs in one of the receiver's groups. From cluster level 3.
+    Forward(ForwardRequest),
 }
 
 /// The request for the receipts of a bundle.
@@ -694,8 +698,8 @@ pub enum Response<'a> {
         /// The encoded reply for the client.
         reply: Raw<'a>,
     },
-    /// The operations of a `RunAllOnce` have run, but may not survive. The coordinator must ask
-    /// the current primaries.
+    /// The operations of a `RunAllOnce` or a `Forward` have run, but may not survive. The
+    /// coordinator must ask the current primaries.
     Unconfirmed,
     /// For each nominee, whether the primary no longer has it.
     Evicted(Vec<bool>),
@@ -707,6 +711,8 @@ pub enum Response<'a> {
     HandedOverWithEvents(Vec<SlotHandover>, EventHandover),
     /// The answer about the responder's clients.
     Clients(ClientAnswer),
+    /// The state of forwarded programs.
+    Forwarded(ForwardAnswer),
 }
 
 impl Request<'_> {

@@ -10,6 +10,7 @@
 //!   repair.
 //! - `replication`: the items of a replication queue and of a sync.
 //! - `transaction`: the messages and the ledger of transactions over several slots.
+//! - `forwarding`: transactions that run in another node's group.
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
 //! - `registry`: the entries of the state that all nodes share.
 //! - `summary`: the summary of a node's subscriptions.
@@ -24,6 +25,7 @@ pub(crate) mod bundle;
 pub mod clients;
 pub mod compressed;
 pub(crate) mod envelope;
+pub mod forwarding;
 pub mod frame;
 #[cfg(test)]
 mod golden;

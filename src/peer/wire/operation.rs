@@ -212,7 +212,7 @@ pub struct ReplyDetails {
 }
 
 /// The result of an operation.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationReply {
     /// The encoded reply for the client.
     pub(crate) bytes: Bytes,

@@ -35,7 +35,7 @@ pub struct Round {
 /// A request to the primary of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SlotRequest {
-    /// Locks keys without waiting. Answered by `Values` or `Busy`.
+    /// Locks keys without waiting. Answered by `Values`, `Busy` or `Contended`.
     Lock(LockRequest),
     /// Reads more blocks of a locked value. Answered by `Blocks`.
     Fetch(Box<FetchRequest>),
@@ -180,6 +180,8 @@ pub enum SlotResponse {
         /// The answer holds only for a write that was sent less than this long ago.
         horizon: Duration,
     },
+    /// Like `Busy`, if another coordinator has locked a key for writing. From cluster level 3.
+    Contended,
 }
 
 /// The stored state of a key.

@@ -4,16 +4,18 @@ use futures_util::future::join_all;
 
 use super::*;
 
-/// Returns a cluster whose coordinator never seems to have stalled.
-async fn ticking() -> Cluster {
+/// Returns a cluster in which these nodes never seem to have stalled.
+pub(super) async fn ticking(nodes: &[usize]) -> Cluster {
     let cluster = Cluster::at_level(3);
-    let shared = Arc::clone(&cluster.nodes[0].shared);
-    tasks::spawn("ticks", async move {
-        loop {
-            shared.roles.tick(shared.context.clock.now());
-            tokio::time::sleep(MOMENT).await;
-        }
-    });
+    for node in nodes {
+        let shared = Arc::clone(&cluster.nodes[*node].shared);
+        tasks::spawn("ticks", async move {
+            loop {
+                shared.roles.tick(shared.context.clock.now());
+                tokio::time::sleep(MOMENT).await;
+            }
+        });
+    }
     cluster.run(0, &["del", "A", "B"]).await;
     tokio::time::sleep(MOMENT).await;
     cluster
@@ -22,7 +24,7 @@ async fn ticking() -> Cluster {
 #[tokio::test(start_paused = true)]
 async fn contending_transactions_share_one_commit_and_run_once_whatever_its_fate() {
     for (fate, expected) in [(Fate::Delivered, 2), (Fate::Unanswered, 2), (Fate::Lost, 3)] {
-        let cluster = ticking().await;
+        let cluster = ticking(&[0]).await;
         let commits = Arc::new(Mutex::new(0));
         let counted = Arc::clone(&commits);
         cluster.filter(move |_, _, request| {
@@ -38,7 +40,7 @@ async fn contending_transactions_share_one_commit_and_run_once_whatever_its_fate
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_or_failing_member_affects_no_other() {
-    let cluster = ticking().await;
+    let cluster = ticking(&[0]).await;
     let endings = ["", "", "error('own')", "for _ = 1, 300000 do end", "redis.call('ping')"];
     let replies = join_all(endings.map(|ending| {
         let script = format!("redis.call('incr', KEYS[1]) {ending} redis.call('incr', KEYS[2])");

@@ -46,6 +46,8 @@ enum Fate {
     Lost,
     /// It is executed, and its answer is lost.
     Unanswered,
+    /// Like `Unanswered`, including the work that the receiver defers.
+    Completed,
     Delayed(Duration),
 }
 
@@ -67,6 +69,10 @@ impl Serve for Wire {
             Fate::Delivered => return service.serve(from, request, budget),
             Fate::Lost => {}
             Fate::Unanswered => drop(service.serve(from, request, budget)),
+            Fate::Completed => {
+                let answer = service.serve(from, request, budget);
+                tasks::spawn("unanswered", async move { drop(answer.ready().await) });
+            }
             Fate::Delayed(delay) => {
                 let request = request.to_vec();
                 let late = tasks::spawn("late", async move {
@@ -378,6 +384,7 @@ macro_rules! scenarios {
 }
 
 // Declared after the macro that it uses.
+mod forwarding;
 mod groups;
 mod receipts;
 mod unchanged;

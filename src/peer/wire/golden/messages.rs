@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use crate::golden::{Golden, SampleNames, assert_all_variants};
 use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
 use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
+use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::*;
-use crate::peer::wire::operation::OperationContext;
+use crate::peer::wire::operation::{OperationContext, OperationReply};
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::peer::wire::registry::{
@@ -21,7 +22,7 @@ use crate::peer::wire::usage::{
 };
 use crate::types::channel::ChannelKind;
 use crate::types::eviction::{Nominee, NomineeState, UseCount};
-use crate::types::{Figures, Generation, SlotSet, Span, Trailer, WallMillis};
+use crate::types::{Figures, Generation, Key, SlotSet, Span, Trailer, WallMillis};
 
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
@@ -208,6 +209,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
         Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
         Request::Present,
+        Request::Forward(ForwardRequest { anchor: slot(7), programs: vec!["run".into()] }),
         Request::Probe { node: NODE },
         Request::Terms { slots: slots(50), claims: Some(vec![318, u32::MAX]) },
         Request::Terms { slots: SlotSet::new(), claims: None },
@@ -323,6 +325,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Events { next, is_whole: true, events: Raw(b"events") },
         Response::Round(vec![SlotResponse::Done, SlotResponse::Busy]),
         Response::Parked(394),
+        Response::Forwarded(ForwardAnswer::Declined),
         Response::Registry(RegistryAnswer { entries: Some(registry_entries()), is_saved: true }),
         Response::Snapshot(SnapshotProgress::Pending(399)),
         Response::Snapshot(SnapshotProgress::Written),
@@ -376,6 +379,17 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
     ]
 }
 
+fn forward_answers() -> [ForwardAnswer; 3] {
+    let keys = vec![Key::new(db(5), b"key")];
+    let commit = ProposedCommit { id: ID, home: slot(8), has_record: true, receipt: WRITE, keys };
+    let drafted = ForwardAnswer::Drafted {
+        replies: vec![OperationReply { bytes: ":1".into(), details: full_details() }],
+        anchor: Some(slot(7)),
+        proposal: Some((Box::new(commit), 9)),
+    };
+    [ForwardAnswer::Declined, drafted, ForwardAnswer::Committed(Some(10))]
+}
+
 fn usage_responses() -> Vec<Response<'static>> {
     let counts = PrefixCounts {
         keys: 1,
@@ -421,5 +435,6 @@ fn responses_keep_their_bytes() {
     }
     assert_all_variants::<Response<'_>>(&all);
     golden.check_enum("Applied", &outcomes());
+    golden.check_enum("ForwardAnswer", &forward_answers());
     golden.finish();
 }

@@ -72,6 +72,7 @@ fn the_messages_of_transactions_keep_their_bytes() {
         SlotResponse::Refused("OOM".to_owned()),
         SlotResponse::Unconfirmed,
         SlotResponse::Receipt { reply: Some(":1".into()), horizon: Duration::from_millis(2_420) },
+        SlotResponse::Contended,
     ];
     golden.check_enum("SlotResponse", &responses);
     golden.finish();

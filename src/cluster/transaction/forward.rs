@@ -1,0 +1,171 @@
+//! Forwards contending programs to their *leader*, the node that commits them in its groups.
+//!
+//! The leader returns the replies before it commits, and commits only with this node's consent.
+//! Until it consents, this node may run the programs itself. Afterwards it has the replies and the
+//! identity of the commit, so it can find the outcome at the home slot, as for a commit of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::cluster::call::program::{Program, errors_for};
+use crate::cluster::context::transfer_time;
+use crate::cluster::peer_calls::ticket_of;
+use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING};
+use crate::cluster::program::steps::WantedKeys;
+use crate::peer::Answer;
+use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::operation::OperationReply;
+use crate::resp::errors;
+use crate::runtime::clock::within;
+use crate::runtime::tasks::{self, lock};
+use crate::types::{NodeId, Slot};
+
+use super::Transactor;
+use super::commit::UNANSWERED;
+use super::inquiry::WriteFate;
+use super::rounds::Messenger;
+
+/// The most bytes of arguments in one request.
+const FORWARDED_BYTES_MAX: usize = 256 * 1024;
+
+/// Consecutive programs of one client, on their way through a leader.
+struct Forwarder {
+    transactor: Arc<Transactor>,
+    leader: NodeId,
+    programs: Vec<Arc<Program>>,
+    keys: WantedKeys,
+    /// The number of this node's stalls before the programs were sent.
+    stalls: u64,
+}
+
+fn decode_answer(answer: Answer) -> Option<ForwardAnswer> {
+    let bytes = answer.ok()?;
+    let Response::Forwarded(answer) = Response::decode(&bytes)? else { return None };
+    Some(answer)
+}
+
+impl Transactor {
+    /// Has the primary of `anchor` run programs, and returns the replies of the first ones. Returns
+    /// `None` if no other node has committed any of them, or ever will.
+    pub(super) async fn forward(
+        self: &Arc<Self>,
+        anchor: Slot,
+        programs: &[Arc<Program>],
+        keys: &WantedKeys,
+    ) -> Option<Vec<OperationReply>> {
+        let bytes: usize = programs.iter().flat_map(|it| &it.command.args).map(Bytes::len).sum();
+        let forwarder = Forwarder {
+            leader: self.remote_leader(anchor).filter(|_| bytes <= FORWARDED_BYTES_MAX)?,
+            transactor: Arc::clone(self),
+            programs: programs.to_vec(),
+            keys: keys.clone(),
+            stalls: self.roles.stalls(),
+        };
+        let room = self.context.transient_memory.try_reserve(bytes)?;
+        let (sender, receiver) = oneshot::channel();
+        // The whole group waits for the consent, so this must outlive a client that disconnects.
+        tasks::spawn("forward", async move {
+            let _room = room;
+            let replies = forwarder.run(anchor).await;
+            if replies.is_none() {
+                let Self { context, transactions, .. } = &*forwarder.transactor;
+                context.metrics.transactions.returned.increment(forwarder.programs.len() as u64);
+                lock(&transactions.anchors).suspend(&forwarder.keys, context.clock.now());
+            }
+            let _the_client_may_be_gone = sender.send(replies);
+        });
+        let unknown = |_| Some(errors_for(programs, &errors::outcome_unknown(NODE_STOPPING)));
+        receiver.await.unwrap_or_else(unknown)
+    }
+
+    fn remote_leader(&self, anchor: Slot) -> Option<NodeId> {
+        let view = self.context.view.load();
+        let target = self.roles.route_to_primary(&view, anchor);
+        let node = target.node.filter(|node| *node != view.me && !target.failover)?;
+        self.roles.is_serving(&view, node).then_some(node)
+    }
+}
+
+impl Forwarder {
+    async fn run(&self, anchor: Slot) -> Option<Vec<OperationReply>> {
+        let Transactor { context, roles, transactions, .. } = &*self.transactor;
+        let _running = CounterGuard::on(transactions.running());
+        let _permit = transactions.forwards.try_acquire().ok()?;
+        let answer = within(context.options.op_timeout, self.request_draft(anchor)).await?;
+        let ForwardAnswer::Drafted { replies, anchor, proposal } = decode_answer(answer)? else {
+            return None;
+        };
+        let drafted = self.programs.get(..replies.len())?;
+        let count = drafted.len() as u64;
+        let now = context.clock.now();
+        if roles.wake(now) != self.stalls {
+            return None;
+        }
+        if let Some(anchor) = anchor {
+            lock(&transactions.anchors).note(&self.keys, anchor, None, now);
+        }
+        let metrics = &context.metrics.transactions;
+        if let Some((commit, ticket)) = proposal {
+            match self.consent(*commit, ticket).await {
+                WriteFate::Executed(_) => {}
+                WriteFate::NotExecuted => return None,
+                WriteFate::Unknown => {
+                    metrics.unknown.increment(count);
+                    context.metrics.cluster.outcome_unknown.increment(count);
+                    return Some(errors_for(drafted, &errors::outcome_unknown(UNANSWERED)));
+                }
+            }
+        }
+        metrics.committed.increment(count);
+        metrics.grouped.increment(count);
+        metrics.forwarded.increment(count);
+        Some(replies)
+    }
+
+    async fn request_draft(&self, anchor: Slot) -> Answer {
+        let Transactor { calls, links, .. } = &*self.transactor;
+        let programs = self.programs.iter().map(|program| program.to_request(anchor)).collect();
+        let request = Request::Forward(ForwardRequest { anchor, programs }).encode();
+        let answers = links.answers_of(self.leader);
+        let answer = calls.call(self.leader, &request, false, transfer_time(request.len())).await;
+        calls.note_call(self.leader, answers, &answer);
+        match answer.as_deref().ok().and_then(ticket_of) {
+            Some(ticket) => calls.collect(self.leader, ticket).await,
+            None => answer,
+        }
+    }
+
+    /// Lets the leader commit, and returns the outcome.
+    async fn consent(&self, commit: ProposedCommit, ticket: u64) -> WriteFate {
+        let transactor = &self.transactor;
+        let Transactor { context, calls, .. } = &**transactor;
+        // The commit cannot be older than the consent.
+        let sent_at = context.clock.now();
+        let answer = within(context.options.op_timeout, calls.collect(self.leader, ticket)).await;
+        match answer.and_then(decode_answer) {
+            Some(ForwardAnswer::Committed(release)) => {
+                if let Some(ticket) = release {
+                    let request = Request::Collect(ticket).encode();
+                    drop(calls.call(self.leader, &request, false, Duration::ZERO));
+                }
+                return WriteFate::Executed(Bytes::new());
+            }
+            Some(ForwardAnswer::Declined) => return WriteFate::NotExecuted,
+            Some(ForwardAnswer::Drafted { .. }) | None => {}
+        }
+        tracing::debug!("the leader of a group did not report its outcome");
+        let ProposedCommit { id, home, has_record, receipt, keys } = commit;
+        if has_record {
+            match Box::pin(Messenger::new(transactor).has_commit_record(id, home)).await {
+                Some(true) => return WriteFate::Executed(Bytes::new()),
+                Some(false) => {}
+                None => return WriteFate::Unknown,
+            }
+        }
+        Box::pin(transactor.inquire_by_id(home, receipt, sent_at, keys)).await
+    }
+}

@@ -1,0 +1,120 @@
+//! Adds the programs that other nodes forward to this node's groups, and answers those nodes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::cluster::call::identity::OpenCall;
+use crate::cluster::call::program::Program;
+use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
+use crate::peer::ServerAnswer;
+use crate::peer::wire::envelope::Envelope;
+use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest};
+use crate::peer::wire::message::Response;
+use crate::peer::wire::operation::OperationReply;
+use crate::runtime::clock::within;
+use crate::runtime::tasks::lock;
+use crate::types::NodeId;
+
+use super::Transactor;
+use super::consent::Proposal;
+use super::group::keys_of;
+use super::queue::{Guest, Submission};
+
+/// Keeps the receipt of a commit for a coordinator that may ask for it. Unless the guard is
+/// released, the receipt stays until it expires.
+struct ReceiptGuard(Option<Arc<OpenCall>>);
+
+impl ReceiptGuard {
+    fn release(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for ReceiptGuard {
+    fn drop(&mut self) {
+        if let Some(call) = &self.0 {
+            call.end_series();
+        }
+    }
+}
+
+fn decode_program(request: &[u8]) -> Option<Arc<Program>> {
+    let Envelope { row, run, context, .. } = Envelope::decode(request)?;
+    let program = Program::of(row, &run, &context);
+    program.with_step(fits_group).then(|| Arc::new(program))
+}
+
+impl Transactor {
+    /// Answers a coordinator that forwards programs.
+    pub(in crate::cluster) fn serve_forward(
+        self: &Arc<Self>,
+        from: NodeId,
+        request: ForwardRequest,
+    ) -> ServerAnswer {
+        let transactor = Arc::clone(self);
+        self.executor.serve_parked(|| {
+            Box::pin(async move {
+                let drafted = transactor.draft_for(from, request);
+                let answer = within(transactor.group_timeout(), drafted).await.flatten();
+                Response::Forwarded(answer.unwrap_or(ForwardAnswer::Declined)).encode()
+            })
+        })
+    }
+
+    /// Waits until a group has run the programs. They cannot commit if this is cancelled, or
+    /// returns `None`.
+    async fn draft_for(
+        self: &Arc<Self>,
+        from: NodeId,
+        ForwardRequest { anchor, programs }: ForwardRequest,
+    ) -> Option<ForwardAnswer> {
+        let context = &self.context;
+        let is_serving = self.roles.is_serving(&context.view.load(), context.options.me);
+        if !is_serving || programs.len() > GROUP_PROGRAMS_MAX {
+            return None;
+        }
+        let _permit = self.transactions.forwards.try_acquire().ok()?;
+        let room = context.transient_memory.try_reserve(programs.iter().map(Bytes::len).sum())?;
+        let programs: Vec<_> =
+            programs.into_iter().map(|it| decode_program(&it)).collect::<Option<_>>()?;
+        let keys = keys_of(&programs);
+        let now = context.clock.now();
+        let anchor = lock(&self.transactions.anchors).note(&keys, anchor, Some(from), now);
+        let (replies, outcome) = oneshot::channel();
+        let (proposal, proposed) = oneshot::channel();
+        let guest = Some(Guest { proposal: Some(proposal), _room: room });
+        self.enqueue(Submission { programs, keys, stalls: self.roles.stalls(), replies, guest });
+        let Ok(Proposal { replies, commit, call, consent }) = proposed.await else {
+            let replies = outcome.await.ok().filter(|replies| !replies.is_empty())?;
+            return Some(ForwardAnswer::Drafted { replies, anchor, proposal: None });
+        };
+        let report = Arc::clone(self).report_outcome(consent, call, outcome);
+        let ticket = self.executor.issue_ticket(|| Box::pin(report))?;
+        Some(ForwardAnswer::Drafted { replies, anchor, proposal: Some((Box::new(commit), ticket)) })
+    }
+
+    /// Passes on the consent, and returns the encoded outcome. As the future of a ticket, this
+    /// starts only when the coordinator collects it.
+    async fn report_outcome(
+        self: Arc<Self>,
+        consent: oneshot::Sender<()>,
+        call: Arc<OpenCall>,
+        outcome: oneshot::Receiver<Vec<OperationReply>>,
+    ) -> Bytes {
+        let guard = ReceiptGuard(Some(call));
+        let _the_group_may_have_given_up = consent.send(());
+        let Ok(replies) = outcome.await else { return Response::Unconfirmed.encode() };
+        if replies.is_empty() {
+            guard.release();
+            return Response::Forwarded(ForwardAnswer::Declined).encode();
+        }
+        let release = async move {
+            guard.release();
+            Response::Present(true).encode()
+        };
+        let ticket = self.executor.issue_ticket(|| Box::pin(release));
+        Response::Forwarded(ForwardAnswer::Committed(ticket)).encode()
+    }
+}
