@@ -181,6 +181,9 @@ impl Serve for PeerService {
             }
             Request::WaitForLock { id, slot, request } => executor.serve_lock(id, slot, request),
             Request::Forward(request) => services.transactor.serve_forward(from.node, request),
+            Request::Withdraw(ticket) => {
+                respond_now(&Response::Present(shared.key_locks.tickets.remove(ticket).is_some()))
+            }
             Request::Collect(ticket) => executor.serve_ticket(ticket),
             Request::Failover(slot) => self.fail_over(slot, budget),
             Request::Registry { entries, digest } => {

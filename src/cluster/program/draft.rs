@@ -159,6 +159,10 @@ impl SlotWrites {
         self.changes_data
     }
 
+    pub(in crate::cluster) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.keys.iter().map(|written| &written.key)
+    }
+
     /// Returns the size of the encoded effects in bytes.
     pub(in crate::cluster) const fn len(&self) -> usize {
         self.effects.len()

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{FutureExt, try_join};
 
 use crate::cluster::call::identity::OpenCall;
 use crate::cluster::context::transfer_time;
@@ -98,7 +99,7 @@ impl Attempt<'_, '_> {
             && matches!(&*envelopes, [only] if only.request == SlotRequest::Renew
                 && self.was_locked_last(only.slot));
 
-        let mut participants: Vec<Slot> = writes.into_keys().collect();
+        let mut participants: Vec<Slot> = writes.keys().copied().collect();
         if participants.is_empty()
             && !messages.is_empty()
             && self.transactor.context.has_transactions()
@@ -107,15 +108,16 @@ impl Attempt<'_, '_> {
             participants.push(home);
         }
         let has_record = !participants.is_empty();
-        let own = own.view(now);
         let mut call = None;
         if !self.voters.is_empty() {
+            let keys = writes.values().chain([&own]).flat_map(SlotWrites::keys).cloned().collect();
             call =
-                Some(Box::pin(self.propose(envelopes, home, home_node, has_record, &own)).await?);
+                Some(Box::pin(self.propose(envelopes, home, home_node, has_record, keys)).await?);
         } else if !is_confirmed {
             self.confirm(envelopes).await?;
         }
-        self.decide((home, home_node), participants.clone(), &own, receipt, call).await?;
+        drop(writes);
+        self.decide((home, home_node), participants.clone(), &own.view(now), receipt, call).await?;
         self.transactor.executor.publisher.publish_all(messages).await;
 
         let mut written = Vec::new();
@@ -160,18 +162,16 @@ impl Attempt<'_, '_> {
         home: Slot,
         node: NodeId,
         has_record: bool,
-        own: &Writes<'_>,
+        keys: Vec<Key>,
     ) -> Result<Arc<OpenCall>, Interruption> {
         let Transactor { context, roles, transactions, .. } = &**self.transactor;
         let call = transactions.proposed_calls.open(context, node, roles.stalls());
         let call = Arc::new(call.ok_or(Interruption::Busy)?);
         let receipt = WriteId { call: call.id, index: 0 };
-        let commit =
-            ProposedCommit { id: self.id, home, has_record, receipt, keys: written_keys(own) };
+        let commit = ProposedCommit { id: self.id, home, has_record, receipt, keys };
         let consent = gather_consent(std::mem::take(&mut self.voters), commit, &call);
-        let (has_consent, confirmed) = tokio::join!(biased; consent, self.confirm(envelopes));
-        confirmed?;
-        has_consent.then_some(call).ok_or(Interruption::Retry("a coordinator did not answer"))
+        let (has_consent, ()) = try_join(consent.map(Ok), self.confirm(envelopes)).await?;
+        has_consent.then_some(call).ok_or(Interruption::Retry("a coordinator did not consent"))
     }
 
     /// Sends the commit to the home. Returns `Ok` if the transaction has committed.

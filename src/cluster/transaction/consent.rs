@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::cluster::call::identity::OpenCall;
@@ -10,9 +10,6 @@ use crate::cluster::locks::table::LEASE;
 use crate::peer::wire::forwarding::ProposedCommit;
 use crate::peer::wire::operation::OperationReply;
 use crate::runtime::clock::within;
-
-/// The most bytes of key names in a proposal. Each voter gets a copy.
-const PROPOSED_KEY_BYTES_MAX: usize = 16 * 1024;
 
 /// A forwarded member of a group that is about to commit.
 pub(super) struct Voter {
@@ -36,17 +33,13 @@ pub(super) async fn gather_consent(
     commit: ProposedCommit,
     call: &Arc<OpenCall>,
 ) -> bool {
-    if commit.keys.iter().map(|key| key.stored().len()).sum::<usize>() > PROPOSED_KEY_BYTES_MAX {
-        return false;
-    }
     let mut votes = Vec::with_capacity(voters.len());
     for Voter { replies, proposal } in voters {
         let (consent, vote) = oneshot::channel();
         let call = Arc::clone(call);
-        if proposal.send(Proposal { replies, commit: commit.clone(), call, consent }).is_err() {
-            return false;
-        }
+        // A proposal that nobody receives is dropped, which refuses it.
+        drop(proposal.send(Proposal { replies, commit: commit.clone(), call, consent }));
         votes.push(vote);
     }
-    matches!(within(LEASE, try_join_all(votes)).await, Some(Ok(_)))
+    within(LEASE, join_all(votes)).await.is_some_and(|votes| votes.iter().all(Result::is_ok))
 }

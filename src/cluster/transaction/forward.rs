@@ -4,6 +4,7 @@
 //! Until it consents, this node may run the programs itself. Afterwards it has the replies and the
 //! identity of the commit, so it can find the outcome at the home slot, as for a commit of its own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,9 +21,10 @@ use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommi
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::operation::OperationReply;
 use crate::resp::errors;
+use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, lock};
-use crate::types::{NodeId, Slot};
+use crate::types::{Instant, Key, NodeId, Slot};
 
 use super::Transactor;
 use super::commit::UNANSWERED;
@@ -40,6 +42,7 @@ struct Forwarder {
     keys: WantedKeys,
     /// The number of this node's stalls before the programs were sent.
     stalls: u64,
+    client: oneshot::Sender<Option<Vec<OperationReply>>>,
 }
 
 fn decode_answer(answer: Answer) -> Option<ForwardAnswer> {
@@ -58,25 +61,25 @@ impl Transactor {
         keys: &WantedKeys,
     ) -> Option<Vec<OperationReply>> {
         let bytes: usize = programs.iter().flat_map(|it| &it.command.args).map(Bytes::len).sum();
+        let (client, receiver) = oneshot::channel();
         let forwarder = Forwarder {
             leader: self.remote_leader(anchor).filter(|_| bytes <= FORWARDED_BYTES_MAX)?,
             transactor: Arc::clone(self),
             programs: programs.to_vec(),
             keys: keys.clone(),
             stalls: self.roles.stalls(),
+            client,
         };
         let room = self.context.transient_memory.try_reserve(bytes)?;
-        let (sender, receiver) = oneshot::channel();
-        // The whole group waits for the consent, so this must outlive a client that disconnects.
+        // The whole group waits for an answer, so this must outlive a client that disconnects.
         tasks::spawn("forward", async move {
             let _room = room;
             let replies = forwarder.run(anchor).await;
             if replies.is_none() {
-                let Self { context, transactions, .. } = &*forwarder.transactor;
-                context.metrics.transactions.returned.increment(forwarder.programs.len() as u64);
-                lock(&transactions.anchors).suspend(&forwarder.keys, context.clock.now());
+                let metrics = &forwarder.transactor.context.metrics.transactions;
+                metrics.returned.increment(forwarder.programs.len() as u64);
             }
-            let _the_client_may_be_gone = sender.send(replies);
+            let _the_client_may_be_gone = forwarder.client.send(replies);
         });
         let unknown = |_| Some(errors_for(programs, &errors::outcome_unknown(NODE_STOPPING)));
         receiver.await.unwrap_or_else(unknown)
@@ -95,14 +98,20 @@ impl Forwarder {
         let Transactor { context, roles, transactions, .. } = &*self.transactor;
         let _running = CounterGuard::on(transactions.running());
         let _permit = transactions.forwards.try_acquire().ok()?;
-        let answer = within(context.options.op_timeout, self.request_draft(anchor)).await?;
-        let ForwardAnswer::Drafted { replies, anchor, proposal } = decode_answer(answer)? else {
+        let answer = within(context.options.op_timeout, self.request_draft(anchor)).await;
+        let Some(ForwardAnswer::Drafted { replies, anchor, proposal }) =
+            answer.and_then(decode_answer)
+        else {
+            self.suspend();
             return None;
         };
         let drafted = self.programs.get(..replies.len())?;
         let count = drafted.len() as u64;
         let now = context.clock.now();
-        if roles.wake(now) != self.stalls {
+        if roles.wake(now) != self.stalls || self.client.is_closed() {
+            if let Some((_, ticket)) = proposal {
+                self.notify(&Request::Withdraw(ticket));
+            }
             return None;
         }
         if let Some(anchor) = anchor {
@@ -126,6 +135,16 @@ impl Forwarder {
         Some(replies)
     }
 
+    fn suspend(&self) {
+        let now = self.transactor.context.clock.now();
+        lock(&self.transactor.transactions.anchors).suspend(&self.keys, now);
+    }
+
+    /// Ends a ticket at the leader. If the request is lost, the ticket expires.
+    fn notify(&self, request: &Request<'_>) {
+        drop(self.transactor.calls.call(self.leader, &request.encode(), false, Duration::ZERO));
+    }
+
     async fn request_draft(&self, anchor: Slot) -> Answer {
         let Transactor { calls, links, .. } = &*self.transactor;
         let programs = self.programs.iter().map(|program| program.to_request(anchor)).collect();
@@ -141,31 +160,51 @@ impl Forwarder {
 
     /// Lets the leader commit, and returns the outcome.
     async fn consent(&self, commit: ProposedCommit, ticket: u64) -> WriteFate {
-        let transactor = &self.transactor;
-        let Transactor { context, calls, .. } = &**transactor;
+        let Transactor { context, calls, .. } = &*self.transactor;
         // The commit cannot be older than the consent.
         let sent_at = context.clock.now();
         let answer = within(context.options.op_timeout, calls.collect(self.leader, ticket)).await;
         match answer.and_then(decode_answer) {
             Some(ForwardAnswer::Committed(release)) => {
                 if let Some(ticket) = release {
-                    let request = Request::Collect(ticket).encode();
-                    drop(calls.call(self.leader, &request, false, Duration::ZERO));
+                    self.notify(&Request::Collect(ticket));
                 }
-                return WriteFate::Executed(Bytes::new());
+                WriteFate::Executed(Bytes::new())
             }
-            Some(ForwardAnswer::Declined) => return WriteFate::NotExecuted,
-            Some(ForwardAnswer::Drafted { .. }) | None => {}
+            Some(ForwardAnswer::Aborted) => WriteFate::NotExecuted,
+            Some(ForwardAnswer::Declined) => {
+                self.suspend();
+                WriteFate::NotExecuted
+            }
+            Some(ForwardAnswer::Drafted { .. }) | None => {
+                self.suspend();
+                Box::pin(self.find_outcome(commit, sent_at)).await
+            }
         }
+    }
+
+    /// Finds the outcome of a commit without its leader, and makes it final.
+    async fn find_outcome(&self, commit: ProposedCommit, sent_at: Instant) -> WriteFate {
+        let transactor = &self.transactor;
         tracing::debug!("the leader of a group did not report its outcome");
         let ProposedCommit { id, home, has_record, receipt, keys } = commit;
         if has_record {
-            match Box::pin(Messenger::new(transactor).has_commit_record(id, home)).await {
+            match Messenger::new(transactor).has_commit_record(id, home).await {
                 Some(true) => return WriteFate::Executed(Bytes::new()),
                 Some(false) => {}
                 None => return WriteFate::Unknown,
             }
         }
-        Box::pin(transactor.inquire_by_id(home, receipt, sent_at, keys)).await
+        let mut by_slot = BTreeMap::<Slot, Vec<Key>>::new();
+        for key in keys {
+            by_slot.entry(slot_of(key.name())).or_default().push(key);
+        }
+        let keys = by_slot.remove(&home).unwrap_or_default();
+        let fate = transactor.inquire_by_id(home, receipt, sent_at, keys).await;
+        if matches!(fate, WriteFate::NotExecuted) && !transactor.revoke(id, receipt, by_slot).await
+        {
+            return WriteFate::Unknown;
+        }
+        fate
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::program::{Program, errors_for};
 use crate::cluster::executor::queue::LOCKED;
+use crate::cluster::program::draft::SlotWrites;
 use crate::cluster::program::group::{
     GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, fits_group,
 };
@@ -40,6 +41,8 @@ const ATTEMPTS_MAX: usize = 3;
 const RUNS_MAX: usize = 6;
 /// How long an empty queue stays open after a group of several clients, which will probably return.
 const LINGER: Duration = Duration::from_millis(50);
+/// The most bytes of written key names in a group with forwarded programs. Each gets a copy.
+const PROPOSED_KEY_BYTES_MAX: usize = 16 * 1024;
 /// The longest wait of a group for the clients of other nodes.
 const GATHER_MAX: Duration = Duration::from_millis(10);
 /// The error of a program that waited through a stall, after which its client may have given up.
@@ -285,6 +288,14 @@ impl<'c> GroupCommitter<'c> {
         has_ejected
     }
 
+    /// Returns whether a run has forwarded programs, and too many keys to send to each of them.
+    fn is_too_wide(&self, completion: &GroupCompletion) -> bool {
+        let owners = self.members.iter().flat_map(|it| std::iter::repeat_n(it, it.programs.len()));
+        let keys = completion.writes.values().flat_map(SlotWrites::keys);
+        owners.take(completion.replies.len()).any(|member| member.guest.is_some())
+            && keys.map(|key| key.stored().len()).sum::<usize>() > PROPOSED_KEY_BYTES_MAX
+    }
+
     /// Returns the forwarded members that have any of these replies.
     fn take_voters(&mut self, mut replies: &[OperationReply]) -> Vec<Voter> {
         let voters = self.members.iter_mut().filter_map(|member| {
@@ -396,6 +407,12 @@ impl<'c> GroupCommitter<'c> {
             let result =
                 programs.run_group(&members, &mut LockedSource::of(attempt), &history, seed);
             match result {
+                GroupResult::Complete(completion) if self.is_too_wide(&completion) => {
+                    match completion.replies.len() / 2 {
+                        0 => self.eject(0),
+                        half => limit = half,
+                    }
+                }
                 GroupResult::Complete(completion) => {
                     // If this node died after the commit, a forwarded program would succeed
                     // without its messages.

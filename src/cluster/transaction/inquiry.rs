@@ -1,15 +1,17 @@
 //! Finds out whether an unanswered write has run, by asking the current primary of its slot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::call::identity::OpenCall;
-use crate::peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse};
+use crate::peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse, TransactionId};
 use crate::types::{Instant, Key, Slot, WriteId};
 
 use super::Transactor;
-use super::rounds::{Messenger, RETRY_PAUSE};
+use super::rounds::{Envelope, Messenger, RETRY_PAUSE};
 
 /// The result of an inquiry.
 pub(in crate::cluster) enum WriteFate {
@@ -31,6 +33,43 @@ impl Transactor {
         keys: Vec<Key>,
     ) -> WriteFate {
         self.inquire_by_id(slot, WriteId { call: call.id, index }, call.sent_at, keys).await
+    }
+
+    /// Discards the intents of another node's attempt that has not committed, and overrules their
+    /// keys. That node may be cut off, and have applied them to its own copies. Returns `false` if
+    /// a slot has no primary in time.
+    pub(super) async fn revoke(
+        self: &Arc<Self>,
+        attempt: TransactionId,
+        id: WriteId,
+        mut keys: BTreeMap<Slot, Vec<Key>>,
+    ) -> bool {
+        let context = &self.context;
+        let deadline = context.clock.now() + context.options.op_timeout;
+        let mut messenger = Messenger::new(self);
+        loop {
+            let slots: Vec<Slot> = keys.keys().copied().collect();
+            let nodes = messenger.locate(&slots).await;
+            let mut envelopes = Vec::new();
+            for ((&slot, keys), &node) in keys.iter().zip(&nodes) {
+                // Only the effect of the inquiry is needed, so its horizon does not matter.
+                let inquiry = Inquiry { id, age: Duration::ZERO, keys: keys.clone() };
+                let requests = [SlotRequest::Abort, SlotRequest::Inquire(inquiry)];
+                envelopes.extend(requests.map(|request| Envelope { slot, node, request }));
+            }
+            let round = self.send_round(attempt, envelopes, context.options.call_timeout);
+            let responses = round.responses().await.into_iter().skip(1).step_by(2);
+            for ((slot, node), response) in slots.into_iter().zip(nodes).zip(responses) {
+                messenger.note(slot, node, &response);
+                if !matches!(response, SlotResponse::NotPrimary(_) | SlotResponse::Unconfirmed) {
+                    keys.remove(&slot);
+                }
+            }
+            if keys.is_empty() || context.clock.now() >= deadline {
+                return keys.is_empty();
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Like [`Self::inquire`], for a write that any node sent at `sent_at` or later.

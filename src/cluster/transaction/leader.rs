@@ -103,12 +103,14 @@ impl Transactor {
         call: Arc<OpenCall>,
         outcome: oneshot::Receiver<Vec<OperationReply>>,
     ) -> Bytes {
+        if consent.send(()).is_err() {
+            return Response::Forwarded(ForwardAnswer::Declined).encode();
+        }
         let guard = ReceiptGuard(Some(call));
-        let _the_group_may_have_given_up = consent.send(());
         let Ok(replies) = outcome.await else { return Response::Unconfirmed.encode() };
         if replies.is_empty() {
             guard.release();
-            return Response::Forwarded(ForwardAnswer::Declined).encode();
+            return Response::Forwarded(ForwardAnswer::Aborted).encode();
         }
         let release = async move {
             guard.release();

@@ -35,6 +35,8 @@ pub enum ForwardAnswer {
     },
     /// The group has committed. Collecting this ticket frees its receipt.
     Committed(Option<u64>),
+    /// Like `Declined`, but the cause was the group, and not these programs or their coordinator.
+    Aborted,
 }
 
 /// The data with which any node can find the outcome of a commit.
@@ -48,6 +50,6 @@ pub struct ProposedCommit {
     pub has_record: bool,
     /// The id of the receipt.
     pub receipt: WriteId,
-    /// The written keys of the home.
+    /// The written keys of the home and of the slots with an intent.
     pub keys: Vec<Key>,
 }

@@ -33,6 +33,7 @@
 //! | `Round` | coordinator → primary | `Round` |
 //! | `WaitForLock` | coordinator → primary | `Round`, `Parked`, `MemoryBusy` |
 //! | `Forward` | coordinator → leader | `Forwarded`, `Parked`, `MemoryBusy` |
+//! | `Withdraw` | coordinator → leader | `Present` |
 //! | `Collect` | coordinator → primary | as the parked request |
 //! | `Failover` | coordinator → replica | `Present` |
 //! | `Registry` | any → any | `Registry` |
@@ -327,6 +328,8 @@ pub enum Request<'a> {
     Mapped(SlotSet),
     /// Runs programs in one of the receiver's groups. From cluster level 3.
     Forward(ForwardRequest),
+    /// Refuses the commit that was proposed with this ticket. From cluster level 3.
+    Withdraw(u64),
 }
 
 /// The request for the receipts of a bundle.

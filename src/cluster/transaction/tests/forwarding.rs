@@ -1,5 +1,7 @@
 //! Tests of transactions that node 0 forwards to the primary of the home.
 
+use futures_util::FutureExt;
+
 use super::groups::ticking;
 use super::*;
 
@@ -86,9 +88,14 @@ async fn later_groups_keep_the_receipt_of_an_outcome_that_was_not_delivered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_script_that_publishes_or_is_slow_commits_at_its_coordinator() {
-    let starts =
-        [("", false), ("redis.call('publish', 'c', 1)", true), ("for _ = 1, 300000 do end", true)];
+async fn a_script_that_publishes_or_is_slow_or_wide_commits_at_its_coordinator() {
+    let wide = "redis.call('set', '{' .. KEYS[1] .. '}' .. string.rep('k', 17000), 1)";
+    let starts = [
+        ("", false),
+        (wide, true),
+        ("redis.call('publish', 'c', 1)", true),
+        ("for _ = 1, 300000 do end", true),
+    ];
     for (start, stays) in starts {
         let cluster = ticking(&[0, HOME]).await;
         let has_stayed = Arc::new(Mutex::new(false));
@@ -100,4 +107,31 @@ async fn a_script_that_publishes_or_is_slow_commits_at_its_coordinator() {
         assert_eq!(cluster.run_forwarded(&format!("{start} {}", SCRIPTS[0].0)).await, ":1\r\n");
         assert_eq!(*lock(&has_stayed), stays, "{start}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_transaction_of_a_client_that_is_gone_is_withdrawn() {
+    let cluster = ticking(&[0, HOME]).await;
+    assert_eq!(cluster.run_forwarded(SCRIPTS[0].0).now_or_never(), None);
+    tokio::time::sleep(MOMENT).await;
+    assert!(cluster.nodes[HOME].shared.key_locks.table.slots().is_empty());
+    assert!(cluster.has_values(["", ""]).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_that_is_given_up_is_overruled_in_all_its_slots() {
+    let cluster = ticking(&[0, HOME]).await;
+    cluster.filter(|_, _, request| lost_if(is_consent(request)));
+    // The second run writes nothing, so only the revocation gives `B` a version of the new term.
+    let script = format!("if redis.call('get', KEYS[1]) then return 0 end {}", SCRIPTS[0].0);
+    let meanwhile = async {
+        tokio::time::sleep(MOMENT).await;
+        cluster.fail_over(PARTICIPANT);
+        cluster.run(HOME, &["set", "A", "7"]).await
+    };
+    assert_eq!(tokio::join!(biased; cluster.run_forwarded(&script), meanwhile).0, ":0\r\n");
+    let slot = cluster.slot(PARTICIPANT);
+    let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
+    let store = &cluster.nodes[PARTICIPANT + TO_REPLICA].shared.context.store;
+    assert_eq!(store.lock(slot).find(slot, key.stored()).map(|it| it.version().term), Some(2));
 }

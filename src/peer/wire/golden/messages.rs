@@ -209,6 +209,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
         Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
         Request::Present,
+        Request::Withdraw(9),
         Request::Forward(ForwardRequest { anchor: slot(7), programs: vec!["run".into()] }),
         Request::Probe { node: NODE },
         Request::Terms { slots: slots(50), claims: Some(vec![318, u32::MAX]) },
@@ -379,7 +380,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
     ]
 }
 
-fn forward_answers() -> [ForwardAnswer; 3] {
+fn forward_answers() -> [ForwardAnswer; 4] {
     let keys = vec![Key::new(db(5), b"key")];
     let commit = ProposedCommit { id: ID, home: slot(8), has_record: true, receipt: WRITE, keys };
     let drafted = ForwardAnswer::Drafted {
@@ -387,7 +388,7 @@ fn forward_answers() -> [ForwardAnswer; 3] {
         anchor: Some(slot(7)),
         proposal: Some((Box::new(commit), 9)),
     };
-    [ForwardAnswer::Declined, drafted, ForwardAnswer::Committed(Some(10))]
+    [ForwardAnswer::Declined, drafted, ForwardAnswer::Committed(Some(10)), ForwardAnswer::Aborted]
 }
 
 fn usage_responses() -> Vec<Response<'static>> {
