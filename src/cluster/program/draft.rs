@@ -90,6 +90,8 @@ struct Entry {
     content: Content,
     /// Whether the program depends on the base value.
     is_read: bool,
+    /// Whether the program has compared the version for `WATCH`.
+    is_watched: bool,
     /// If the key was written: its slot, and its position among that slot's written keys.
     written: Option<(Slot, u32)>,
     /// The commands that needed a block of the base value that was not loaded.
@@ -117,8 +119,8 @@ pub(in crate::cluster) struct SlotWrites {
     keys: Vec<WrittenEntry>,
     effects: Vec<u8>,
     needs_memory: bool,
-    /// Whether any effect does more than remove a key that is missing.
-    changes_data: bool,
+    /// Whether any effect does more than remove a missing key that is not watched.
+    needs_intent: bool,
     /// The tag of the last effect.
     writer: Option<WriterTag>,
 }
@@ -154,9 +156,9 @@ impl SlotWrites {
         Writes { now, needs_memory: self.needs_memory, keys, effects }
     }
 
-    /// Returns `false` if the writes only remove keys that are missing at the primary.
-    pub(in crate::cluster) const fn changes_data(&self) -> bool {
-        self.changes_data
+    /// Returns `false` if the writes may be applied before the outcome is known.
+    pub(in crate::cluster) const fn needs_intent(&self) -> bool {
+        self.needs_intent
     }
 
     pub(in crate::cluster) fn keys(&self) -> impl Iterator<Item = &Key> {
@@ -278,6 +280,7 @@ impl<'d> Draft<'d> {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
         entry.is_read = true;
+        entry.is_watched = true;
         if entry.written.is_some() {
             // An earlier program of the group has written the key.
             return Some(WatchedState { version: Version::MAX, is_live: true });
@@ -346,6 +349,7 @@ impl<'d> Draft<'d> {
             base,
             content: Content::Unread,
             is_read: false,
+            is_watched: false,
             written: None,
             traced: Vec::new(),
             traced_bytes: 0,
@@ -396,7 +400,9 @@ impl<'d> Draft<'d> {
         }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         writes.needs_memory |= self.command.row().needs_memory();
-        writes.changes_data |= !matches!(change, Change::Remove)
+        // An early tombstone of a watched key would fail the comparison of the next attempt.
+        writes.needs_intent |= !matches!(change, Change::Remove)
+            || entry.is_watched
             || entry.base.as_ref().is_none_or(|base| base.seen().is_live);
         self.changes += 1;
         // The bytes are held twice: once as an effect, and once in the value.

@@ -72,7 +72,7 @@ impl Attempt<'_, '_> {
         // prefer a slot on this node, which saves a round trip.
         let rank = |(slot, writes): &(&Slot, &SlotWrites)| {
             (
-                writes.changes_data(),
+                writes.needs_intent(),
                 writes.len() / HOME_SIZE_STEP,
                 leases.get(*slot) == Some(&self.transactor.context.options.me),
             )
@@ -136,7 +136,7 @@ impl Attempt<'_, '_> {
     /// Returns the request of the prepare step for a written slot other than the home.
     fn prepare_request(&self, home: Slot, own: &SlotWrites, now: WallMillis) -> SlotRequest {
         let writes = own.view(now).encode();
-        if !own.changes_data() && Feature::EarlyTombstones.is_at(self.transactor.context.level()) {
+        if !own.needs_intent() && Feature::EarlyTombstones.is_at(self.transactor.context.level()) {
             SlotRequest::Tombstones { writes }
         } else {
             SlotRequest::Prepare { home, writes }

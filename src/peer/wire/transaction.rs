@@ -81,8 +81,8 @@ pub enum SlotRequest {
     /// Asks whether a write has run; if not, this prevents it from ever running. Answered by
     /// `Receipt`, or by `Lost` if the primary cannot tell. From cluster level 3.
     Inquire(Inquiry),
-    /// Like `Renew`, and stores tombstones for locked keys that are missing. That changes no data,
-    /// so it does not depend on the outcome. From cluster level 3.
+    /// Like `Renew`, and stores tombstones for locked keys that are missing. That changes no data
+    /// at the primary, so it does not wait for the outcome. From cluster level 3.
     Tombstones {
         /// Encoded [`Writes`], which only remove those keys.
         writes: Bytes,

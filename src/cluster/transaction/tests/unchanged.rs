@@ -61,3 +61,26 @@ async fn a_live_key_is_deleted_only_by_the_commit() {
     crate::runtime::clock::within(MOMENT, increment_with(&cluster, "del B")).await;
     assert!(cluster.has_values(["", "7"]).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watched_key_keeps_its_version_until_the_commit() {
+    let cluster = Cluster::at_level(3);
+    let node = &cluster.nodes[0];
+    let db = Db::default();
+    let [counter, missing] = cluster.keys.clone().map(Bytes::from);
+    let watch = || node.watch(Port::Client, db, Proto::Resp2, vec![missing.clone()]);
+    let queued =
+        |id: Id, key| Queued::Command { row: id.row(), db, args: vec![id.row().name.into(), key] };
+    let transaction = Transaction {
+        commands: vec![queued(Id::Del, missing.clone()), queued(Id::Incr, counter)],
+        watched: watch().await.unwrap(),
+        proto: Proto::Resp2,
+        port: Port::Client,
+        reply_limit: usize::MAX,
+        order: Arc::default(),
+    };
+    cluster.filter(|_, _, request| lost_if(is_commit(request)));
+    crate::runtime::clock::within(MOMENT, node.transact(transaction)).await;
+    assert!(cluster.has_values(["", ""]).await);
+    assert_eq!(watch().await.unwrap()[0].seen.version, Version::ZERO);
+}
