@@ -96,16 +96,20 @@ pub struct SlotOperation<'a> {
 }
 
 impl SlotOperation<'_> {
-    /// Extracts the slot, the database and the first argument from an encoded [`Request::Run`]. For
-    /// most commands that argument is a key. Returns `None` for any other request.
+    /// Extracts the slot, the database and the first argument from an encoded [`Request::Run`], or
+    /// from the [`Request::Execute`] of a plain read. For most commands that argument is a key.
+    /// Returns `None` for any other request.
     pub fn first_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
-        type Start<'s> = ((u8, u16, Db, bool), (bool, u16, Slot, u64), (u32, Raw<'s>, Raw<'s>));
-        let (start, _): (Start<'_>, _) = postcard::take_from_bytes(request).ok()?;
-        let ((kind, _, db, _), (_, _, slot, _), (count, _, key)) = start;
-        (kind == 0 && count > 1).then_some((slot, db, key.0))
+        type Start<'s> = ((u16, Db, bool), (bool, u16, Slot, u64), (u32, Raw<'s>, Raw<'s>));
+        let run = request.strip_prefix(&[0]).or_else(|| request.strip_prefix(&READ_HEAD))?;
+        let (start, _): (Start<'_>, _) = postcard::take_from_bytes(run).ok()?;
+        let ((_, db, _), (_, _, slot, _), (count, _, key)) = start;
+        (count > 1).then_some((slot, db, key.0))
     }
 }
 
+/// The bytes before the operation of a [`Request::Execute`] that asks only for hits and misses.
+const READ_HEAD: [u8; 4] = [38, 1, 6, 0];
 /// The variant number of [`Request::RunAll`] on the wire.
 pub(super) const RUN_ALL: u8 = 2;
 /// The number of [`Request::RunAllOnce`].
@@ -861,6 +865,9 @@ mod tests {
         assert_eq!(SlotOperation::first_key(&set), Some((slot, db, &b"foo"[..])));
         assert!(!read(run(&[b"SET"])) && !read(Request::Present));
         assert!(!read(Request::Replicate(Raw(&set))));
+        let context = OperationContext::plain(true);
+        assert!(matches!(run(&[b"GET", b"foo"]), Request::Run(run)
+            if read(Request::Execute { context, is_long: false, run: run.clone() })));
     }
 
     #[test]
