@@ -21,6 +21,8 @@ const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
 /// The maximum number of consecutive windows. A further one follows only while nodes keep becoming
 /// active and others are still joining.
 const WINDOWS_MAX: usize = 4;
+/// How long the first peer of a new cluster waits for the node file.
+const FIRST_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Publishes member tables to the cluster layer, and disconnects dead members.
 pub(super) async fn follow_members(inner: Arc<NodeState>) {
@@ -51,8 +53,9 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
 /// Writes the node file before the node that formed the cluster shares any slot. Its seeds may not
 /// lead to its peers, so after a crash it would form a second cluster and claim their slots.
 async fn store_first_peer(inner: &NodeState, table: &MemberTable) {
-    if table.get(table.me).is_some_and(|own| own.identity.phase == Phase::Active) {
-        inner.update_node_file().await;
+    let is_active = table.get(table.me).is_some_and(|own| own.identity.phase == Phase::Active);
+    if is_active && within(FIRST_PEER_TIMEOUT, inner.update_node_file()).await.is_none() {
+        tracing::warn!("first peer was not stored in time: a crash now may split the cluster");
     }
 }
 
