@@ -9,6 +9,10 @@ pub(super) async fn ticking(nodes: &[usize]) -> Cluster {
     let cluster = Cluster::at_level(3);
     for node in nodes {
         let shared = Arc::clone(&cluster.nodes[*node].shared);
+        // All nodes have the same seed, and must not draw the same ids for their calls.
+        for _ in 0..node * 1_000 {
+            let _skipped = shared.context.rng.next_u64();
+        }
         tasks::spawn("ticks", async move {
             loop {
                 shared.roles.tick(shared.context.clock.now());
