@@ -131,8 +131,8 @@ impl LevelOne {
         let Some(_permit) = wait_for_permit(&self.programs.scripts, &owned).await else {
             return error_reply(owned.proto, SCRIPTS_BUSY);
         };
-        let _runs = CounterGuard::on(&self.programs.scripts.running);
         let limits = self.programs.script_limits();
+        let _runs = CounterGuard::on(&self.programs.scripts.running);
         let seed = self.programs.scripts.next_seed();
         let mut left = self.context.transient_memory.limit();
         let mut looked = ReadSet::default();

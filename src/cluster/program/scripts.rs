@@ -171,7 +171,7 @@ impl Scripts {
     /// Stops the running *long* scripts: those that run on the script threads. Returns whether
     /// there were any.
     pub(in crate::cluster) fn kill(&self) -> bool {
-        let runs = self.running.load(Ordering::Relaxed) > 0;
+        let runs = self.running.load(Ordering::Acquire) > 0;
         if runs {
             self.kills.fetch_add(1, Ordering::Relaxed);
         }
@@ -279,7 +279,7 @@ pub(in crate::cluster) struct CounterGuard<'c>(&'c AtomicUsize);
 
 impl<'c> CounterGuard<'c> {
     pub(in crate::cluster) fn on(counter: &'c AtomicUsize) -> Self {
-        counter.fetch_add(1, Ordering::Relaxed);
+        counter.fetch_add(1, Ordering::Release);
         Self(counter)
     }
 }
@@ -291,7 +291,8 @@ impl Drop for CounterGuard<'_> {
 }
 
 impl Programs {
-    /// Returns the limits of a script that starts now.
+    /// Returns the limits of a script that starts now. Call it before the script counts as running,
+    /// or a `SCRIPT KILL` in between would succeed without stopping it.
     pub(in crate::cluster) fn script_limits(&self) -> ScriptLimits {
         let kills = self.scripts.kills.load(Ordering::Relaxed);
         ScriptLimits {

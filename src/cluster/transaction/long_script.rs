@@ -111,10 +111,10 @@ impl Transactor {
             let head = SlotOperation { args: Args::Borrowed(&[]), ..*run };
             let executor = Arc::clone(&self.executor);
             let history = Arc::clone(history);
+            let limits = ScriptLimits { is_on_spare, ..self.programs.script_limits() };
             let result = permit.run(&self.programs, move |programs| {
                 program.with_step(|step| {
                     let run = SlotOperation { args: Args::Borrowed(step.args), ..head };
-                    let limits = ScriptLimits { is_on_spare, ..programs.script_limits() };
                     let now = programs.context.wall();
                     let operation =
                         Operation { row, run: &run, context: &program.context, now, place: None };
