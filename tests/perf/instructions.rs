@@ -17,6 +17,7 @@ use std::process::{Command, ExitCode};
 use harness::deployment::Deployment;
 use harness::load::{GET, Request, SET, fill};
 use harness::options::{self, Options};
+use harness::pipelines::Routes;
 use harness::table::Table;
 use support::resp::Client;
 
@@ -24,10 +25,12 @@ const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/perf/instruct
 /// Read leases are off, because the share of reads that they cover depends on timing.
 const SETTINGS: [&str; 3] = ["node.threads=1", "memory.limit=1GiB", "client.reads=primary"];
 const ROUNDS: usize = 3;
+/// The limit of rounds, including those that do not count.
+const ATTEMPTS: usize = 10;
 const PIPELINES_PER_ROUND: u32 = 1_000;
 /// The numbers of nodes, each with the growth that it tolerates. Two nodes vary more, because their
-/// shares of the slots and their timers do.
-const CLUSTERS: [(usize, f64); 2] = [(1, 1.03), (2, 1.08)];
+/// timers do.
+const CLUSTERS: [(usize, f64); 2] = [(1, 1.03), (2, 1.05)];
 
 /// Writes a program that runs nodes under callgrind, with the profiles in `folder`.
 fn write_launcher(program: &Path, folder: &Path) -> std::io::Result<PathBuf> {
@@ -63,25 +66,31 @@ fn take_profile(folder: &Path, pid: u32) -> u32 {
     u32::try_from(totals.max().expect("a profile was written")).expect("the program is optimized")
 }
 
-/// Returns the instructions of all nodes for one command.
-fn count(side: &Deployment, folder: &Path, template: &str, pipeline: u32) -> u32 {
+/// Returns the instructions of all nodes for one command. A round counts only if it has proxied
+/// the expected share: after a failover, commands would seem cheaper than they are.
+fn count(side: &Deployment, folder: &Path, keys: &[u32], template: &str, pipeline: u32) -> u32 {
     let request = Request::new(template);
     let mut client = Client::connect(side.address);
+    let commands = PIPELINES_PER_ROUND * pipeline;
+    let local = commands / u32::try_from(side.nodes().len()).expect("there are few nodes");
+    let proxied = || side.nodes()[0].metric("chickadee_proxied_requests_total", "");
     let round = |_| {
+        let expected = proxied() + f64::from(commands - local);
         control(side, &["zero"]);
-        for first in (0..PIPELINES_PER_ROUND).map(|number| number * pipeline) {
-            let requests: String =
-                (first..first + pipeline).map(|key| request.encode(key)).collect();
+        for keys in keys[..commands as usize].chunks(pipeline as usize) {
+            let requests: String = keys.iter().map(|key| request.encode(*key)).collect();
             client.send_raw(requests.as_bytes()).expect("the node reads");
-            for _ in 0..pipeline {
+            for _ in keys {
                 let reply = client.receive().expect("the node answers");
                 assert!(!reply.is_error(), "{template}: {reply:?}");
             }
         }
         control(side, &["dump"]);
-        side.nodes().iter().map(|node| take_profile(folder, node.pid())).sum::<u32>()
+        let total: u32 = side.nodes().iter().map(|node| take_profile(folder, node.pid())).sum();
+        ((proxied() - expected).abs() < 1.0).then_some(total)
     };
-    (0..ROUNDS).map(round).min().expect("there are rounds") / (PIPELINES_PER_ROUND * pipeline)
+    let rounds = (0..ATTEMPTS).filter_map(round).take(ROUNDS);
+    rounds.min().expect("the slots keep their primaries in some round") / commands
 }
 
 fn compare(options: &Options) -> Result<(), String> {
@@ -97,10 +106,12 @@ fn compare(options: &Options) -> Result<(), String> {
     for (nodes, tolerance) in CLUSTERS {
         let sides = [Deployment::chickadee(&launcher, nodes, &SETTINGS)];
         fill(&sides, SET);
+        // Node ids are random, so fixed keys would be proxied in a different share in each run.
+        let keys = Routes::by_slot(&sides[0]).alternating_keys();
         control(&sides[0], &["instrumentation", "on"]);
         for (template, pipeline) in [(SET, 1), (SET, 16), (GET, 1), (GET, 16)] {
             let name = format!("{}, nodes {nodes}, pipeline {pipeline}", &template[..3]);
-            let counted = count(&sides[0], folder.path(), template, pipeline);
+            let counted = count(&sides[0], folder.path(), &keys, template, pipeline);
             let known = baseline
                 .lines()
                 .find_map(|line| line.strip_prefix(&name)?.strip_prefix(": ")?.parse::<f64>().ok());

@@ -48,6 +48,16 @@ impl Routes {
         let slot = |key| usize::from(slot_of(format!("key:{key:012}").as_bytes()).get());
         Self { servers, by_key: (0..KEYS).map(|key| by_slot[slot(key)]).collect() }
     }
+
+    /// Returns the numbers of keys whose servers take turns.
+    pub(crate) fn alternating_keys(&self) -> Vec<u32> {
+        let mut by_server = vec![Vec::new(); self.servers.len()];
+        for (key, server) in (0..).zip(&self.by_key) {
+            by_server[*server].push(key);
+        }
+        let turns = by_server.iter().map(Vec::len).min().unwrap_or(0);
+        (0..turns).flat_map(|turn| by_server.iter().map(move |keys| keys[turn])).collect()
+    }
 }
 
 /// The commands of one run.
