@@ -148,6 +148,11 @@ impl ClusterState {
         self.roles.wake(now)
     }
 
+    /// Like [`Self::wake`], at the current time.
+    pub(crate) fn fence_if_stalled(&self) {
+        self.roles.wake(self.context.clock.now());
+    }
+
     /// Waits for a stall that lasted `client.op_timeout` or longer.
     pub async fn has_stood_still(&self) {
         self.roles.has_stood_still().await;

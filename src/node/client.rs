@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -325,7 +326,11 @@ impl Cache {
             return Err(Error::Command(errors::MINORITY.to_owned()));
         }
         let shard = self.next_shard();
+        let state = Arc::clone(shard.cache.shared());
+        // The application stalls with its node, and may resume before the node's timer does.
+        let check = async move { state.fence_if_stalled() };
         let work = work(shard.cache.clone());
+        let work = check.then(|()| work);
         match &shard.executor {
             // Already on the node's runtime: no need to change tasks.
             Executor::Caller => Ok(work.await),

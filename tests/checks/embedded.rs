@@ -1,11 +1,18 @@
 //! The library API: one node in this process, and every method of its cache.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee::clock::SimulatedClock;
 use chickadee::config::{AcksShortfall, MemoryPolicy};
-use chickadee::types::ByteSize;
-use chickadee::{Cache, Config, Db, Event, KeyEvent, Node, Outcome, Reply};
+use chickadee::internals::peer::wire::hello::Protocols;
+use chickadee::net::Net;
+use chickadee::persist::DirectoryStorage;
+use chickadee::rng::Randomness;
+use chickadee::types::{ByteSize, WallMillis};
+use chickadee::{Cache, Config, Db, Event, KeyEvent, Node, Outcome, Reply, Seams};
+use futures_util::FutureExt;
 
 async fn started(folder: &tempfile::TempDir) -> Result<Node, chickadee::Error> {
     let name = "lone".parse().expect("a name");
@@ -173,7 +180,7 @@ async fn the_liveness_check_takes_every_lock() -> Result<(), Box<dyn Error>> {
     assert_eq!(node.pulse(Duration::from_secs(20)).await, Ok(()));
     let held = std::sync::mpsc::channel::<()>();
     let release = std::sync::mpsc::channel::<()>();
-    let shared = std::sync::Arc::clone(node.cluster());
+    let shared = Arc::clone(node.cluster());
     let holder = std::thread::spawn(move || {
         let last = shared.store().shards() - 1;
         let lock = shared.store().lock_shard(last);
@@ -187,6 +194,30 @@ async fn the_liveness_check_takes_every_lock() -> Result<(), Box<dyn Error>> {
     release.0.send(())?;
     holder.join().expect("the thread releases the lock");
     assert_eq!(node.pulse(Duration::from_secs(20)).await, Ok(()));
+    node.shutdown().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_first_command_after_a_stall_waits_for_the_fence() -> Result<(), Box<dyn Error>> {
+    let folder = tempfile::tempdir()?;
+    let clock = Arc::new(SimulatedClock::new(WallMillis(1_700_000_000_000)));
+    let seams = Seams {
+        net: Net::Os,
+        clock: Arc::<SimulatedClock>::clone(&clock),
+        rng: Randomness::from_system(),
+        storage: Arc::new(DirectoryStorage::open(folder.path())?),
+        protocols: Protocols { oldest: 1, newest: 3 },
+    };
+    let node = Node::start_in(Config::on_loopback("lone".parse()?, folder.path()), seams).await?;
+    node.ready().await?;
+    let cache = node.cache();
+    cache.set("key", "value").await?;
+
+    clock.skip(Duration::from_secs(5));
+    assert!(cache.get("key").now_or_never().is_none());
+    assert!(node.cluster().fenced().is_some());
+    assert_eq!(cache.get("key").await?.as_deref(), Some(&b"value"[..]));
     node.shutdown().await;
     Ok(())
 }
