@@ -136,6 +136,10 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 /// machine, was suspended. Other nodes may have taken its primary roles meanwhile.
 pub(crate) const TICK_LATE: Duration = Duration::from_secs(1);
 
+/// Like [`TICK_LATE`], for a node with peers from cluster level 3. It is shorter than a failover,
+/// which takes the default `peer.call_timeout` and then [`PROBE_TIMEOUT`].
+pub(crate) const TICK_LATE_AMONG_PEERS: Duration = Duration::from_millis(400);
+
 /// How long a shard thread may be occupied by one task before its node loses its slots.
 pub(crate) const SHARD_STUCK: Duration = Duration::from_secs(20);
 

@@ -573,6 +573,27 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     assert!(link.queued_bytes() > 0, "the write is still sent");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stall_fences_as_soon_as_a_failover_is_possible() {
+    let members = [(0, Phase::Active), (1, Phase::Active)];
+    let failover = crate::peer::vitals::SIGN_HOLDS + crate::limits::PROBE_TIMEOUT;
+    for (nodes, level, stall, is_fenced) in [
+        (2, 3, failover, true),
+        (2, 3, Duration::from_millis(350), false),
+        (1, 3, failover, false),
+        (2, 2, failover, false),
+        (2, 2, Duration::from_millis(1_100), true),
+    ] {
+        let mut table = table_of(ME, &members[..nodes]);
+        table.level.current = level;
+        let clock = clock();
+        let shared = node_by(Arc::clone(&clock), table.into());
+        clock.skip(stall);
+        shared.fence_if_stalled();
+        assert_eq!(shared.fenced().is_some(), is_fenced, "{nodes} nodes, level {level}, {stall:?}");
+    }
+}
+
 /// If the flush succeeded before every slot had been flushed by a primary, slots without a primary
 /// would keep their keys although the client got a success reply.
 #[tokio::test(start_paused = true)]

@@ -11,8 +11,11 @@ use crate::types::level::Feature;
 
 use super::NodeState;
 
-const TICK: Duration = Duration::from_millis(250);
-/// A node is overloaded if the delay was at least this long in most of the last 32 ticks.
+/// The interval of ticks. It is far below the gap that causes a fence.
+const TICK: Duration = Duration::from_millis(125);
+/// The ticks for each measurement of the delay, which wakes all shard threads.
+const TICKS_PER_MEASUREMENT: usize = 2;
+/// A node is overloaded if the delay was at least this long in most of the last 32 measurements.
 const OVERLOAD_DELAY: Duration = Duration::from_millis(10);
 
 /// Records that the node runs, for as long as no shard thread is stuck.
@@ -20,7 +23,15 @@ pub(super) async fn watch_shards(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     let mut was_stuck = false;
     let mut delayed_ticks = 0u32;
-    while stop.sleep(beat::pause(TICK)).await {
+    loop {
+        for _ in 0..TICKS_PER_MEASUREMENT {
+            if !stop.sleep(beat::pause(TICK)).await {
+                return;
+            }
+            if !was_stuck {
+                tick(&inner);
+            }
+        }
         let delay = inner.vitals.shard_delay();
         delayed_ticks = delayed_ticks << 1 | u32::from(delay >= OVERLOAD_DELAY);
         let is_overloaded = delayed_ticks.count_ones() > delayed_ticks.count_zeros();
@@ -32,15 +43,15 @@ pub(super) async fn watch_shards(inner: Arc<NodeState>) {
             tracing::error!(?delay, "a shard thread is stuck: other nodes take over the slots");
         }
         was_stuck = is_stuck;
-        if is_stuck {
-            continue;
-        }
-        let now = inner.clock.now();
-        inner.vitals.tick(now);
-        // The control thread may be waiting for a lock that a long command holds. That is no reason
-        // for a fence if the peers wait too.
-        if Feature::LivenessChecks.is_at(inner.members.level()) {
-            inner.shared.tick(now);
-        }
+    }
+}
+
+fn tick(inner: &NodeState) {
+    let now = inner.clock.now();
+    inner.vitals.tick(now);
+    // The control thread may be waiting for a lock that a long command holds. That is no reason
+    // for a fence if the peers wait too.
+    if Feature::LivenessChecks.is_at(inner.members.level()) {
+        inner.shared.tick(now);
     }
 }

@@ -42,3 +42,28 @@ fn replicas_serve_current_values_to_their_zone() {
         assert_eq!((before, sum.int(), after), (&bulk("1"), Some(2), &bulk("2")));
     }
 }
+
+/// The stall ends as soon as the others have failed over, and the read is already in the socket.
+#[test]
+fn a_primary_serves_no_old_value_after_the_shortest_stall_with_a_failover() {
+    let cluster = Cluster::started(3, &[]);
+    for (number, stalled) in cluster.nodes.iter().enumerate() {
+        let mut keys = (0..u32::MAX).map(|it| format!("key{it}"));
+        let key = wait_for("the node is the primary of a key", || {
+            let key = keys.next()?;
+            let located = stalled.json(&format!("/v1/ring/locate?key={key}"))?;
+            (located["replicas"][0]["name"] == stalled.name).then_some(key)
+        });
+        let mut reader = cluster.client(number);
+        let mut writer = cluster.client((number + 1) % 3);
+        assert_eq!(writer.run(&["SET", &key, "old"]), ok());
+        assert_eq!(reader.run(&["GET", &key]), bulk("old"));
+
+        stalled.signal("STOP");
+        assert_eq!(writer.run(&["SET", &key, "new"]), ok());
+        reader.send(&["GET", &key]).unwrap();
+        stalled.signal("CONT");
+        assert_eq!(reader.receive().unwrap(), bulk("new"));
+        cluster.wait_settled(3);
+    }
+}

@@ -4,7 +4,7 @@
 //!
 //! - it refuted another member's suspicion that it had failed;
 //! - it saw no other member for a while, and now sees some again;
-//! - its periodic timer last ticked more than a second ago, which means that it has stalled.
+//! - its periodic timer is late, which means that it has stalled.
 //!
 //! A fenced node drops its roles before it executes anything else, and abandons all attempts to
 //! take new ones. The outcome of its writes in flight is unknown, because other nodes may take the
@@ -20,9 +20,10 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::cluster::fault_injection::Rule;
-use crate::limits::TICK_LATE;
+use crate::limits::{TICK_LATE, TICK_LATE_AMONG_PEERS};
 use crate::runtime::beat;
 use crate::runtime::tasks::lock;
+use crate::types::level::Feature;
 use crate::types::{Instant, Slot};
 
 use super::Roles;
@@ -148,7 +149,8 @@ impl Roles {
     /// abandoned the requests that they sent before the latest such stall.
     pub(in crate::cluster) fn wake(&self, now: Instant) -> u64 {
         let now = millis(now);
-        if now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst)) > span(TICK_LATE) {
+        let late = now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst));
+        if late > span(TICK_LATE_AMONG_PEERS) {
             self.wake_late(now);
         }
         self.stalls()
@@ -159,11 +161,23 @@ impl Roles {
         self.fence.stalls.load(Ordering::SeqCst)
     }
 
+    /// Returns the longest time without a tick that causes no fence. Below cluster level 3, only
+    /// the control thread ticks, and a long command can block it.
+    fn tick_gap_max(&self) -> Duration {
+        if Feature::LivenessChecks.is_at(self.context.level())
+            && self.context.view.load().expects_answers()
+        {
+            TICK_LATE_AMONG_PEERS
+        } else {
+            TICK_LATE
+        }
+    }
+
     #[cold]
     fn wake_late(&self, now: u64) {
         let _one_at_a_time = lock(&self.fence.waking);
         let late = now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst));
-        if late <= span(TICK_LATE) {
+        if late <= span(self.tick_gap_max()) {
             return;
         }
         self.fence_off(FenceReason::Late);
