@@ -188,6 +188,11 @@ impl Backend for FrontEnd {
         self.slot_map.redirect(slot, tls)
     }
 
+    #[inline]
+    fn has_joined(&self) -> bool {
+        self.node.has_joined()
+    }
+
     fn is_refusing(&self) -> bool {
         self.node.minority.is_refusing()
     }

@@ -174,6 +174,8 @@ pub(crate) struct NodeState {
     transport: Arc<Transport>,
     vitals: Arc<Vitals>,
     is_overloaded: AtomicBool,
+    /// Whether the node has ever known an active member.
+    has_joined: AtomicBool,
     shared: Arc<cluster::ClusterState>,
     /// The control thread's handle to the cluster layer.
     control: cluster::ClusterHandle,

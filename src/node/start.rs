@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::cluster::{self, MemberPort, PeerService};
@@ -141,6 +142,7 @@ async fn start(
         stopping: Latch::new(),
         is_leaving: false.into(),
         is_overloaded: false.into(),
+        has_joined: false.into(),
         stopped: Latch::new(),
         shared,
         metrics,
@@ -195,6 +197,7 @@ fn run(
     let transport = Arc::clone(&inner.transport);
     tasks.spawn_on(gossip, "watch shards", watch_shards(Arc::clone(inner)));
     tasks.spawn_on(gossip, "peer port", async move { transport.run().await });
+    tasks.spawn_on(control, "await join", await_join(Arc::clone(inner)));
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
     tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
@@ -277,8 +280,13 @@ async fn serve_peers(
     Ok(handles)
 }
 
-/// Accepts clients once the cluster can serve them, and assigns them to the shard threads
-/// round-robin. Clients that connect earlier are rejected.
+/// Records the join even if no client asks for it.
+async fn await_join(inner: Arc<NodeState>) {
+    inner.tasks.stop_signal().until(inner.wait_for_active_member()).await;
+}
+
+/// Accepts clients, and assigns them to the shard threads round-robin. The sentinel port hangs up
+/// until the node has joined.
 fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, ListenerKind)>) {
     let front_ends: Vec<(Executor, Arc<FrontEnd>)> = inner
         .shards
@@ -320,14 +328,12 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, Listener
         listeners.clone().spawn("accept clients", async move {
             let server = Arc::clone(&inner.server);
             let mut stop = listeners.stop_signal();
-            let served = async {
-                tokio::select! {
-                    biased;
-                    () = stop.stopped() => {}
-                    () = inner.wait_for_active_member() => {}
-                }
-            };
-            server.refuse_accepted_until(|| listener.accept(), entrance, served).await;
+            if entrance.sentinel {
+                let served = async {
+                    stop.until(inner.wait_for_active_member()).await;
+                };
+                server.refuse_accepted_until(|| listener.accept(), entrance, served).await;
+            }
             let shared = Arc::clone(&inner.shared);
             let wake = move |now| shared.wake(now);
             let give = move |accepted| {
@@ -355,21 +361,24 @@ impl NodeState {
         );
     }
 
-    /// Waits until the node knows an active member, itself or another.
+    /// Returns whether the node has ever known an active member, itself or another.
+    #[inline]
+    pub(super) fn has_joined(&self) -> bool {
+        self.has_joined.load(Ordering::Relaxed) || self.record_join()
+    }
+
+    #[cold]
+    fn record_join(&self) -> bool {
+        let table = &self.shared.view().table;
+        let has_joined =
+            table.formed && table.members.iter().any(|it| it.identity.phase == Phase::Active);
+        self.has_joined.fetch_or(has_joined, Ordering::Relaxed);
+        has_joined
+    }
+
     async fn wait_for_active_member(&self) {
         let mut views = self.shared.view_changes();
-        loop {
-            let view = self.shared.view();
-            let active = |phase: Phase| phase == Phase::Active;
-            if view.table.formed
-                && view.table.members.iter().any(|member| active(member.identity.phase))
-            {
-                return;
-            }
-            if views.changed().await.is_err() {
-                return;
-            }
-        }
+        while !self.has_joined() && views.changed().await.is_ok() {}
     }
 }
 

@@ -161,6 +161,11 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether the node has joined or formed a cluster.
+    fn has_joined(&self) -> bool {
+        true
+    }
+
     /// Returns whether the node refuses commands, because it sees no majority of its cluster.
     fn is_refusing(&self) -> bool {
         false

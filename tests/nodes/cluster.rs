@@ -580,6 +580,32 @@ fn a_node_with_another_secret_is_refused_and_both_sides_log_why() {
     assert_eq!(cluster.nodes[0].status().unwrap()["members"]["alive"], 1);
 }
 
+/// Redisson repeats its handshake on the same connection after `LOADING`.
+#[test]
+fn a_client_can_wait_for_the_join_with_ping() {
+    let mut cluster = Cluster::new(&[]);
+    let seed = free_port();
+    cluster.add_at(free_port(), &[seed], &[]);
+    let is_loading = |reply| matches!(reply, Reply::Error(text) if text.starts_with("LOADING "));
+    let mut waiting = cluster.client(0);
+    for _ in 0..2 {
+        assert_eq!(waiting.run(&["SELECT", "1"]), ok());
+        assert!(is_loading(waiting.run(&["PING"])));
+    }
+    for request in [&["GET", "key"][..], &["SUBSCRIBE", "news"], &["MULTI"]] {
+        let mut client = cluster.client(0);
+        assert!(is_loading(client.run(request)), "{request:?}");
+        assert!(client.try_run(&["PING"]).is_err(), "{request:?} closes the connection");
+    }
+
+    cluster.add_at(seed, &[], &[]);
+    cluster.wait_settled(2);
+    assert_eq!(waiting.run(&["SET", "key", "v"]), ok());
+    let mut other = cluster.client(1);
+    assert_eq!(other.run(&["SELECT", "1"]), ok());
+    assert_eq!(other.run(&["GET", "key"]), bulk("v"));
+}
+
 /// The node returns with a new id, while the others still list its old id as alive under the same
 /// name. It must be admitted without the help of failure detection, and must not form a cluster of
 /// its own, which would acknowledge writes.

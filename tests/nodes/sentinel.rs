@@ -190,7 +190,7 @@ fn a_node_without_a_cluster_hangs_up_on_its_sentinel_port() {
         Cluster::new(&[&format!("client.listen={client}"), &format!("sentinel.listen={sentinel}")]);
     let absent_seed = free_port();
     cluster.add_at(free_port(), &[absent_seed], &["client.cluster_listen=127.0.0.1:0"]);
-    let refusal = wait_for("the node listens", || Client::try_connect(client).ok()?.receive().ok());
+    let refusal = wait_for("the node listens", || Client::try_connect(client).ok()).run(&["PING"]);
     assert!(words(&refusal).starts_with("LOADING"), "{refusal:?}");
     assert!(Client::connect(sentinel).try_run(&["SENTINEL", "masters"]).is_err());
 }

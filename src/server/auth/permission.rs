@@ -33,6 +33,8 @@ pub(in crate::server) enum Rejection {
     LimitedScript,
     /// The node sees no majority of its cluster.
     Minority(&'static CommandSpec),
+    /// The node has not joined a cluster yet.
+    Loading { closes: bool },
     /// The client's slot map is outdated. The text is the error reply.
     Moved(String),
 }
@@ -54,6 +56,7 @@ impl Rejection {
             Self::Level(error) | Self::Moved(error) => reply.error(error),
             Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
             Self::Minority(_) => reply.error(errors::MINORITY),
+            Self::Loading { .. } => reply.error(errors::LOADING),
             Self::PubSubOnly(row) => reply.error(errors::not_allowed_while_subscribed(row.name)),
         }
     }
@@ -103,6 +106,24 @@ pub(in crate::server) fn admit(
         return Err(Rejection::Unauthenticated);
     }
     session.check_rights(row, args, cluster_level).map(|()| row)
+}
+
+/// Checks a request to a node that has not joined a cluster yet. A client may set up its
+/// connection, and repeat `PING` until that succeeds: Redisson never reconnects if the connection
+/// closes meanwhile. Any other request closes it, so that the client tries another node.
+#[cold]
+pub(in crate::server) fn admit_before_join(row: Option<&CommandSpec>) -> Result<(), Rejection> {
+    match row.map(|row| row.id) {
+        Some(
+            Id::Auth
+            | Id::Hello
+            | Id::Select
+            | Id::ReadOnly
+            | Id::ClientSetName
+            | Id::ClientSetInfo,
+        ) => Ok(()),
+        command => Err(Rejection::Loading { closes: command != Some(Id::Ping) }),
+    }
 }
 
 /// Returns the command if it is allowed while the node refuses service because it is in a minority.

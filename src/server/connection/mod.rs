@@ -58,7 +58,9 @@ use crate::pubsub::Mail;
 use crate::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::runtime::wake::when_woken;
-use crate::server::auth::permission::{Rejection, admit, admit_in_minority, refresh_rights};
+use crate::server::auth::permission::{
+    Rejection, admit, admit_before_join, admit_in_minority, refresh_rights,
+};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::commands::node as node_commands;
@@ -671,6 +673,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         request: &ParsedRequest,
         args: &[&[u8]],
     ) -> Result<&'static CommandSpec, Rejection> {
+        if !self.backend.has_joined() {
+            admit_before_join(request.row)
+                .inspect_err(|_| self.server.metrics.rejected_early.increment(1))?;
+        }
         let row = admit(request.row, args, &self.session, || self.backend.level())?;
         if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
     }
@@ -684,8 +690,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Returns whether the connection continues or closes after a request that was not admitted.
     fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
-        let closes = matches!(refused, Rejection::Minority(_))
-            && self.server.sentinel.closes_after_refusal(self.port);
+        let closes = matches!(refused, Rejection::Loading { closes: true })
+            || matches!(refused, Rejection::Minority(_))
+                && self.server.sentinel.closes_after_refusal(self.port);
         if closes { AfterCommand::Close } else { AfterCommand::Continue }
     }
 
