@@ -320,8 +320,10 @@ impl Shard {
         let target = Target::End(self.queue_at(place, Some(old), head));
         // If the value moves, its old allocation is freed under the same shard lock, so only the
         // growth must be reserved.
-        let freed = self.log.entry(old).outside().map_or(0, OutsideRef::charged);
-        let growth = large_values::charged(record.key.len(), length).saturating_sub(freed);
+        let outside = self.log.entry(old).outside();
+        let freed = outside.map_or(0, OutsideRef::charged);
+        let growth =
+            large_values::charged_after_edit(&record, outside, length).saturating_sub(freed);
         (target, growth + self.page_for(target, head.len))
     }
 

@@ -21,12 +21,14 @@ use super::slabs::{Extent, SlabPool, extent_len};
 const LENGTH_LEN: usize = 4;
 /// Bytes before key and value.
 const HEAD_LEN: usize = 2 * LENGTH_LEN;
+/// An extent grows by at least 1/N, so that a series of appends takes linear time.
+const GROWTH_DIVISOR: usize = 32;
 
 /// A borrowed outside value with its key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OutsideRef<'a> {
     /// The key and the value, in one extent.
-    Whole(&'a [u8], &'a [u8]),
+    Whole(&'a Extent),
     /// A collection of several blocks.
     Blocks(&'a Collection),
 }
@@ -42,7 +44,10 @@ impl<'a> OutsideRef<'a> {
     /// Returns the key and the value.
     pub(super) fn parts(self) -> (&'a [u8], BlocksRef<'a>) {
         match self {
-            Self::Whole(key, value) => (key, BlocksRef::One(value)),
+            Self::Whole(extent) => {
+                let (key, value) = parts(extent);
+                (key, BlocksRef::One(value))
+            }
             Self::Blocks(collection) => (collection.key(), BlocksRef::Kept(collection)),
         }
     }
@@ -50,7 +55,7 @@ impl<'a> OutsideRef<'a> {
     /// Returns the length of the value in bytes.
     pub(super) fn value_len(self) -> usize {
         match self {
-            Self::Whole(_, value) => value.len(),
+            Self::Whole(extent) => parts(extent).1.len(),
             Self::Blocks(collection) => collection.bytes(),
         }
     }
@@ -58,7 +63,7 @@ impl<'a> OutsideRef<'a> {
     /// Returns the bytes charged for the value.
     pub(super) fn charged(self) -> usize {
         match self {
-            Self::Whole(key, value) => charged(key.len(), value.len()),
+            Self::Whole(extent) => charged_extent(extent.len()),
             Self::Blocks(collection) => collection.charged() + LIST_OVERHEAD,
         }
     }
@@ -94,7 +99,7 @@ pub(super) fn charged_for(record: &RecordRef<'_>) -> usize {
 }
 
 /// Returns the bytes charged for a contiguous value: its extent and its bookkeeping.
-pub(super) const fn charged(key: usize, value: usize) -> usize {
+const fn charged(key: usize, value: usize) -> usize {
     charged_extent(extent_len(HEAD_LEN + key + value))
 }
 
@@ -133,6 +138,25 @@ pub(super) fn copy_to_extent(pool: &SlabPool, record: &RecordRef<'_>) -> Extent 
     extent
 }
 
+/// Returns the length of the extent that replaces one of `current` bytes, to hold `needed` bytes.
+fn grown_len(current: usize, needed: usize) -> usize {
+    if needed <= current {
+        return current;
+    }
+    extent_len(needed.max(current + current / GROWTH_DIVISOR))
+}
+
+/// Returns the bytes charged for a string after an [`edit`] that gives it `length` bytes. `outside`
+/// is its memory, unless it is still in a page.
+pub(super) fn charged_after_edit(
+    record: &RecordRef<'_>,
+    outside: Option<OutsideRef<'_>>,
+    length: usize,
+) -> usize {
+    let current = outside.map_or_else(|| charged_for(record), OutsideRef::charged) - LIST_OVERHEAD;
+    charged_extent(grown_len(current, HEAD_LEN + record.key.len() + length))
+}
+
 /// Sets the length of a value to `length` bytes, and writes `part` at offset `at`. If `part` is not
 /// empty, any gap between the value's old end and `at` is filled with zeros. Returns the value's
 /// extent, which is a new one if `extent` was too short.
@@ -148,7 +172,7 @@ pub(super) fn edit(
     let end = HEAD_LEN + key.len() + value.len();
     let mut is_new = false;
     if start + length > extent.len() {
-        let mut longer = pool.allocate(start + length);
+        let mut longer = pool.allocate(grown_len(extent.len(), start + length));
         is_new = longer.is_zeroed();
         longer[..end].copy_from_slice(&extent[..end]);
         pool.deallocate(std::mem::replace(&mut extent, longer));
@@ -250,10 +274,7 @@ impl OutsideValues {
     /// Returns the value with this number.
     pub(super) fn get(&self, number: u32) -> OutsideRef<'_> {
         match &self.values[number as usize] {
-            OutsideValue::Whole(extent) => {
-                let (key, value) = parts(extent);
-                OutsideRef::Whole(key, value)
-            }
+            OutsideValue::Whole(extent) => OutsideRef::Whole(extent),
             OutsideValue::Blocks(collection) => OutsideRef::Blocks(collection),
         }
     }

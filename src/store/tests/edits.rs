@@ -127,3 +127,23 @@ fn growing_a_value_does_not_evict_it() {
     }
     check(&store, of);
 }
+
+#[test]
+fn a_string_that_grows_by_small_appends_is_rarely_copied() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let of = slot(77);
+    let key = key(0, "k");
+    store.lock(of).put(of, sized(&key, 1, 100_000).as_ref());
+    let mut sizes = Vec::new();
+    for (clock, at) in (2..).zip((100_000..200_000).step_by(50)) {
+        let mut shard = store.lock(of);
+        let place = shard.place_of(of, key.stored());
+        let edit = Edit { at, part: &[7; 50], expires_at: None };
+        shard.edit(&place, &edit, Shard::reserve, |_, _| version(clock));
+        sizes.push(shard.look(&place).unwrap().charged());
+    }
+    check(&store, of);
+    sizes.dedup();
+    assert!(sizes.len() < 30, "{} copies", sizes.len());
+    assert!((200_000..207_000).contains(sizes.last().unwrap()));
+}
