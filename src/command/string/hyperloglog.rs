@@ -8,6 +8,9 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use std::borrow::Cow;
+use std::iter::repeat_n;
+
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::number::refuse_repeats;
@@ -66,50 +69,63 @@ fn index_and_rank(element: &[u8]) -> (usize, u8) {
     (index, u8::try_from(rest.trailing_zeros()).unwrap_or(0).saturating_add(1))
 }
 
+/// The registers of a value, as they are stored.
+enum Encoding<'a> {
+    Dense(&'a [u8]),
+    Sparse(&'a [u8]),
+}
+
+impl<'a> Encoding<'a> {
+    fn of(value: &'a [u8]) -> Result<Self, CommandError> {
+        let body = value.get(HEADER_LEN..).filter(|_| value.starts_with(MAGIC)).ok_or(INVALID)?;
+        match value.get(MAGIC.len()) {
+            Some(0) if value.len() == DENSE => Ok(Self::Dense(body)),
+            Some(1) => Ok(Self::Sparse(body)),
+            _ => Err(INVALID),
+        }
+    }
+}
+
+/// Returns the four dense registers in three bytes. The first is in the lowest bits.
+fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {
+    [a & 63, (a >> 6 | b << 2) & 63, (b >> 4 | c << 4) & 63, c >> 2]
+}
+
+/// Calls `visit` with the rank and the length of each run of sparse registers.
+fn visit_runs(mut body: &[u8], mut visit: impl FnMut(u8, usize)) -> Result<(), CommandError> {
+    let mut left = REGISTERS;
+    while let Some(run) = body.split_off_first() {
+        let (rank, more) = match run >> 6 {
+            0 => (0, usize::from(*run)),
+            1 => {
+                let low = body.split_off_first().ok_or(CORRUPTED)?;
+                (0, usize::from(run & 63) << 8 | usize::from(*low))
+            }
+            _ => ((run >> 2 & 31).saturating_add(1), usize::from(run & 3)),
+        };
+        let length = more.saturating_add(1);
+        left = left.checked_sub(length).ok_or(CORRUPTED)?;
+        visit(rank, length);
+    }
+    if left == 0 { Ok(()) } else { Err(CORRUPTED) }
+}
+
 impl Registers {
     fn new() -> Self {
         Self(vec![0; REGISTERS])
     }
 
     fn read(value: &[u8]) -> Result<Self, CommandError> {
-        let body = value.get(HEADER_LEN..).filter(|_| value.starts_with(MAGIC)).ok_or(INVALID)?;
-        match value.get(MAGIC.len()) {
-            Some(0) if value.len() == DENSE => Ok(Self::dense(body)),
-            Some(1) => Self::sparse(body).ok_or(CORRUPTED),
-            _ => Err(INVALID),
-        }
-    }
-
-    fn dense(body: &[u8]) -> Self {
-        // Four registers in three bytes, the first in the lowest bits.
-        let groups = body.as_chunks::<3>().0.iter();
-        let registers = groups.flat_map(|[a, b, c]| {
-            let bits = u32::from_le_bytes([*a, *b, *c, 0]);
-            [0, 6, 12, 18].map(|shift| u8::try_from(bits >> shift & 63).unwrap_or(0))
-        });
-        Self(registers.collect())
-    }
-
-    fn sparse(mut body: &[u8]) -> Option<Self> {
-        let mut registers = Vec::with_capacity(REGISTERS);
-        while let Some((run, rest)) = body.split_first() {
-            body = rest;
-            let (value, length) = match run >> 6 {
-                0 => (0, usize::from(*run)),
-                1 => {
-                    let (low, rest) = body.split_first()?;
-                    body = rest;
-                    (0, usize::from(run & 63) << 8 | usize::from(*low))
-                }
-                _ => ((run >> 2 & 31).saturating_add(1), usize::from(run & 3)),
-            };
-            let end = registers.len().saturating_add(length).saturating_add(1);
-            if end > REGISTERS {
-                return None;
+        let mut all = Vec::with_capacity(REGISTERS);
+        match Encoding::of(value)? {
+            Encoding::Dense(body) => {
+                all.extend(body.as_chunks().0.iter().flat_map(|it| unpack(*it)));
             }
-            registers.resize(end, value);
+            Encoding::Sparse(body) => {
+                visit_runs(body, |rank, length| all.extend(repeat_n(rank, length)))?;
+            }
         }
-        (registers.len() == REGISTERS).then_some(Self(registers))
+        Ok(Self(all))
     }
 
     /// Adds an element. Returns whether a register changed.
@@ -178,19 +194,47 @@ impl Registers {
         }
         out
     }
+}
+
+/// The number of registers with each rank. It is split over four tables, because consecutive
+/// increments of one counter would wait for each other.
+struct Histogram([[usize; 64]; 4]);
+
+impl Histogram {
+    fn of(groups: impl Iterator<Item = [u8; 4]>) -> Self {
+        let mut tables = [[0; 64]; 4];
+        for ranks in groups {
+            for (table, rank) in tables.iter_mut().zip(ranks) {
+                Self::add(table, rank, 1);
+            }
+        }
+        Self(tables)
+    }
+
+    /// Counts the ranks of a value without expanding its registers.
+    fn read(value: &[u8]) -> Result<Self, CommandError> {
+        match Encoding::of(value)? {
+            Encoding::Dense(body) => Ok(Self::of(body.as_chunks().0.iter().map(|it| unpack(*it)))),
+            Encoding::Sparse(body) => {
+                let mut tables = [[0; 64]; 4];
+                visit_runs(body, |rank, length| Self::add(&mut tables[0], rank, length))?;
+                Ok(Self(tables))
+            }
+        }
+    }
+
+    fn add(table: &mut [usize; 64], rank: u8, registers: usize) {
+        if let Some(count) = table.get_mut(usize::from(rank)) {
+            *count = count.wrapping_add(registers);
+        }
+    }
 
     #[expect(clippy::cast_precision_loss, reason = "there are 16,384 registers")]
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
-    fn count(&self) -> u64 {
-        let mut of_ranks = [0_u32; 64];
-        for rank in &self.0 {
-            if let Some(count) = of_ranks.get_mut(usize::from(*rank)) {
-                *count = count.saturating_add(1);
-            }
-        }
+    fn estimate(&self) -> u64 {
         let all = REGISTERS as f64;
         let max_rank = RANK_BITS as usize;
-        let of = |rank: usize| f64::from(of_ranks.get(rank).copied().unwrap_or(0));
+        let of = |rank: usize| self.0.iter().filter_map(|it| it.get(rank)).sum::<usize>() as f64;
         let mut sum = all * tau((all - of(max_rank.saturating_add(1))) / all);
         for rank in (1..=max_rank).rev() {
             sum = (sum + of(rank)) * 0.5;
@@ -258,8 +302,7 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
         return Ok(());
     };
     let expires_at = string.expires_at;
-    let is_dense = string.value.len() == DENSE && string.value.get(MAGIC.len()) == Some(&0);
-    if !is_dense || !string.value.starts_with(MAGIC) {
+    if let Encoding::Sparse(_) = Encoding::of(string.value)? {
         let mut registers = Registers::read(string.value)?;
         let changed = elements.iter().filter(|element| registers.add(element)).count();
         if changed > 0 {
@@ -268,7 +311,8 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
         call.reply.integer(i64::from(changed > 0));
         return Ok(());
     }
-    let mut value = string.value.to_vec();
+    // Most elements change no register of a dense value.
+    let mut value = Cow::Borrowed(string.value);
     let mut first = usize::MAX;
     let mut end = 0;
     for element in elements {
@@ -281,16 +325,18 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
             continue;
         }
         let bytes = (both & !(63 << shift) | u16::from(rank) << shift).to_le_bytes();
-        for (byte, new) in value.iter_mut().skip(at).zip(bytes) {
+        for (byte, new) in value.to_mut().iter_mut().skip(at).zip(bytes) {
             *byte = new;
         }
         (first, end) = (first.min(at), end.max(next.saturating_add(1)));
     }
+    let Cow::Owned(mut value) = value else {
+        call.reply.integer(0);
+        return Ok(());
+    };
     // Invalidate the cached count. A value that came from Redis may have one, and Redis would trust
     // it if the value is exported again.
-    if let Some(flags) =
-        value.get_mut(COUNT_FLAGS).filter(|it| end > 0 && **it & COUNT_INVALID == 0)
-    {
+    if let Some(flags) = value.get_mut(COUNT_FLAGS).filter(|it| **it & COUNT_INVALID == 0) {
         *flags |= COUNT_INVALID;
         first = COUNT_FLAGS;
     }
@@ -298,20 +344,28 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     if let Some(part) = value.get(first..end.min(value.len())) {
         call.keyspace.overwrite(key, (first, part), expires_at)?;
     }
-    call.reply.integer(i64::from(end > 0));
+    call.reply.integer(1);
     Ok(())
 }
 
 pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     refuse_repeats(keys)?;
-    let mut all = Registers::new();
-    for key in keys {
-        if let Some(registers) = registers(call, key)? {
-            all.merge(&registers);
+    let estimate = if let [key] = keys {
+        match call.keyspace.string(key)? {
+            Some(string) => Histogram::read(string.value)?.estimate(),
+            None => 0,
         }
-    }
-    call.reply.integer(i64::try_from(all.count()).unwrap_or(i64::MAX));
+    } else {
+        let mut all = Registers::new();
+        for key in keys {
+            if let Some(registers) = registers(call, key)? {
+                all.merge(&registers);
+            }
+        }
+        Histogram::of(all.0.as_chunks().0.iter().copied()).estimate()
+    };
+    call.reply.integer(i64::try_from(estimate).unwrap_or(i64::MAX));
     Ok(())
 }
 
