@@ -238,14 +238,23 @@ mod tests {
         assert!(page.contains("\\fIcluster fact\\fR"), "{page}");
     }
 
-    #[test]
-    fn the_manual_page_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual/settings.md");
-        let manual = Manual.to_string();
+    fn assert_up_to_date(path: &str, generated: &str) {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
         if std::env::var_os("UPDATE").is_some() {
-            fs::write(&path, &manual).unwrap();
+            fs::write(&path, generated).unwrap();
         }
         let committed = fs::read_to_string(&path).unwrap_or_default();
-        assert!(committed == manual, "run the tests with UPDATE=1 to write {}", path.display());
+        assert!(committed == generated, "run the tests with UPDATE=1 to write {}", path.display());
+    }
+
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        assert_up_to_date("src/manual/settings.md", &Manual.to_string());
+    }
+
+    #[test]
+    fn the_helm_chart_knows_every_setting() {
+        let keys: String = SETTINGS.iter().flat_map(|setting| [setting.key, "\n"]).collect();
+        assert_up_to_date("deploy/helm/files/settings.txt", &keys);
     }
 }

@@ -49,6 +49,8 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
     {{- $key = print $section "." $key -}}
     {{- if hasKey $fixed $key -}}
       {{- fail (printf "settings.%s is set by the chart: see values.yaml for what can be changed" $key) -}}
+    {{- else if not (has $key (regexFindAll "\\S+" ($.Files.Get "files/settings.txt") -1)) -}}
+      {{- fail (printf "settings.%s is not a setting: see src/manual/settings.md" $key) -}}
     {{- else if kindIs "slice" $value -}}
       {{- $value = join "," $value -}}
     {{- else if not (kindIs "string" $value) -}}
