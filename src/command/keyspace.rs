@@ -1,5 +1,8 @@
 //! The interface through which commands read and write data.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use crate::collections::{
     HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
 };
@@ -85,6 +88,17 @@ pub trait Keyspace {
 
     /// Returns the live entry, without counting an access.
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>>;
+
+    /// Like [`Self::get`], for a command that needs only a range of a string, or none of the value.
+    /// A transaction then does not have to load the rest.
+    fn get_part(&mut self, name: &[u8], range: Range<usize>) -> Option<EntryPart<'_>> {
+        self.get(name).map(|entry| entry.part(range))
+    }
+
+    /// Like [`Self::get_part`], without counting an access.
+    fn peek_part(&mut self, name: &[u8], range: Range<usize>) -> Option<EntryPart<'_>> {
+        self.peek(name).map(|entry| entry.part(range))
+    }
 
     /// Returns the statistics of the live entry, without counting an access.
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats>;
@@ -186,6 +200,28 @@ pub struct StringView<'a> {
     pub expires_at: Option<WallMillis>,
 }
 
+/// The range for a command that needs no byte of a value.
+pub(crate) const NO_BYTES: Range<usize> = 0..0;
+
+/// The description of a live entry, and a range of its value if that is a string.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EntryPart<'a> {
+    /// The type of a collection; `None` for a string.
+    pub kind: Option<Kind>,
+    /// The length of the whole string.
+    pub len: usize,
+    /// The bytes of the range, as far as the string reaches.
+    pub bytes: Cow<'a, [u8]>,
+    /// The expiry time, or `None` if the entry does not expire.
+    pub expires_at: Option<WallMillis>,
+}
+
+impl EntryPart<'_> {
+    fn require_string(self) -> Result<Self, CommandError> {
+        if self.kind.is_none() { Ok(self) } else { Err(CommandError::WrongType) }
+    }
+}
+
 impl Value<'_> {
     /// Returns the name of the type, as reported by `TYPE`.
     pub const fn kind(self) -> &'static str {
@@ -197,6 +233,16 @@ impl Value<'_> {
 }
 
 impl<'a> EntryView<'a> {
+    #[inline]
+    pub(crate) fn part(self, range: Range<usize>) -> EntryPart<'a> {
+        let (kind, value) = match self.value {
+            Value::String(value) => (None, value),
+            Value::Collection(kind, _) => (Some(kind), &[][..]),
+        };
+        let bytes = value.get(range.start..range.end.min(value.len())).unwrap_or_default();
+        EntryPart { kind, len: value.len(), bytes: bytes.into(), expires_at: self.expires_at }
+    }
+
     /// Returns the entry as a string.
     ///
     /// # Errors
@@ -225,6 +271,24 @@ impl dyn Keyspace + '_ {
     /// The value has another type.
     pub fn peek_string(&mut self, name: &[u8]) -> Result<Option<StringView<'_>>, CommandError> {
         self.peek(name).map(EntryView::string).transpose()
+    }
+
+    /// Like [`Self::string`], for a range. A missing key reads as an empty string.
+    pub(super) fn string_part(
+        &mut self,
+        name: &[u8],
+        range: Range<usize>,
+    ) -> Result<EntryPart<'_>, CommandError> {
+        self.get_part(name, range).unwrap_or_default().require_string()
+    }
+
+    /// Like [`Self::string_part`], without counting an access.
+    pub(super) fn peek_string_part(
+        &mut self,
+        name: &[u8],
+        range: Range<usize>,
+    ) -> Result<EntryPart<'_>, CommandError> {
+        self.peek_part(name, range).unwrap_or_default().require_string()
     }
 
     /// Returns the blocks of the live collection of type `kind`, or empty blocks if the key is

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::keyspace::Keyspace;
+use crate::command::keyspace::{Keyspace, NO_BYTES};
 use crate::command::table::Id;
 use crate::command::table::parse::keys;
 use crate::command::table::spec::{CommandSpec, Flags};
@@ -67,7 +67,7 @@ impl Lookups {
         if is_counted(row) {
             for (position, name) in keys(row, args).enumerate() {
                 if !is_destination(row.id, position) {
-                    self.add_one(keyspace.peek(name).is_some());
+                    self.add_one(keyspace.peek_part(name, NO_BYTES).is_some());
                 }
             }
         }

@@ -65,6 +65,8 @@ pub(crate) enum Feature {
     LedgerAfterParts,
     /// Deletions of missing keys in a transaction, without an intent.
     EarlyTombstones,
+    /// Requests of a transaction for chunks of a large string.
+    StringChunks,
     /// Reads at replicas, under leases.
     ReadLeases,
     /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
@@ -98,6 +100,7 @@ impl Feature {
             | Self::LivenessChecks
             | Self::Receipts
             | Self::EarlyTombstones
+            | Self::StringChunks
             | Self::ReadLeases
             | Self::GrowingLeases
             | Self::Forwarding

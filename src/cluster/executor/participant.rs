@@ -229,10 +229,10 @@ impl<'p> Participant<'p> {
             this.renew(shard)?;
             Ok(Arc::new(BaseValue::local(&executor.context.store, shard, slot, key, false, *now)))
         })?;
-        executor.programs.trace(key, &base, commands, *now);
         for number in wanted {
             base.block(*number as usize);
         }
+        executor.programs.trace(key, &base, commands, *now);
         if base.seen().version != *version || !base.seen().is_live || base.has_missing() {
             return Err(SlotResponse::Lost);
         }

@@ -5,6 +5,8 @@
 //! else from the primary. Until a block has arrived it reads as empty and is noted as missing,
 //! which invalidates the current run of the transaction's commands: they must run again once the
 //! block is there.
+//!
+//! A string is block 0. A large one can also be loaded in *chunks*, which are numbered from 1.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -35,6 +37,13 @@ const BLOCKS_MAX: usize = 1 << 27;
 /// The number of fetches for one value that ask only for the missing blocks. Later fetches also ask
 /// for the neighbouring blocks.
 const EXACT_FETCHES: u32 = 3;
+
+/// The length of a chunk of a string. It is part of the peer protocol.
+pub(super) const CHUNK: usize = 1024;
+/// The bytes whose transfer costs about as much as a fetch. Only longer strings have chunks.
+pub(super) const FETCH_COST: usize = 64 * 1024;
+/// The most fetches of chunks, after which a string is fetched whole.
+const CHUNK_FETCHES_MAX: usize = 16;
 
 type Page = Box<[OnceLock<Bytes>; PAGE]>;
 
@@ -77,6 +86,29 @@ fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
         BodyRef::Collection(_, blocks) => blocks,
         BodyRef::Tombstone => BlocksRef::One(&[]),
     }
+}
+
+/// Returns the number of chunks of a large string, and 0 for any other value.
+fn chunk_count(head: &ValueHead) -> usize {
+    let bytes = usize::try_from(head.bytes).unwrap_or(usize::MAX);
+    if head.kind == 0 && bytes > FETCH_COST { bytes.div_ceil(CHUNK) } else { 0 }
+}
+
+/// Returns the number of blocks and chunks of a value.
+fn cell_count(head: &ValueHead) -> usize {
+    (head.count as usize).saturating_add(chunk_count(head)).min(BLOCKS_MAX)
+}
+
+/// Returns the block or the chunk with this number.
+fn block_or_chunk(entry: EntryRef<'_>, number: usize) -> &[u8] {
+    match (entry.body(), number.checked_sub(1)) {
+        (BodyRef::String(value), Some(index)) => chunk_of(value, index),
+        _ => blocks_of(entry).block(number),
+    }
+}
+
+fn chunk_of(string: &[u8], index: usize) -> &[u8] {
+    string.chunks(CHUNK).nth(index).unwrap_or_default()
 }
 
 /// Reads the value of a key from a shard. The read counts as a hit or a miss, unless `prefetch` is
@@ -124,7 +156,7 @@ impl BaseValue {
         let StoredValue { version, value: head } = stored;
         let is_partial = |head: &&ValueHead| head.first.len() < head.count as usize;
         let rest = head.as_ref().filter(is_partial).map(|head| {
-            let pages = (head.count as usize).min(BLOCKS_MAX).div_ceil(PAGE);
+            let pages = cell_count(head).div_ceil(PAGE);
             Box::new(LazyBlocks {
                 store: Arc::clone(store),
                 slot,
@@ -172,6 +204,23 @@ impl BaseValue {
         self.rest.is_some()
     }
 
+    /// Returns whether the value is a string that can be loaded in chunks.
+    pub(super) fn has_chunks(&self) -> bool {
+        self.head.as_ref().is_some_and(|head| chunk_count(head) > 0)
+    }
+
+    /// Returns the chunk of a string that begins at `index * CHUNK`.
+    pub(super) fn chunk(&self, index: usize) -> &[u8] {
+        self.loaded(0).map_or_else(|| self.block(index + 1), |whole| chunk_of(whole, index))
+    }
+
+    /// Estimates the size of the blocks or chunks that [`Self::take_wanted`] has returned.
+    pub(in crate::cluster) fn bytes_of(&self, wanted: &[u32]) -> usize {
+        let are_chunks = self.has_chunks() && wanted != [0];
+        let each = if are_chunks { CHUNK } else { self.bytes() / self.count().max(1) };
+        wanted.len().saturating_mul(each)
+    }
+
     /// Returns whether a block was found missing since the last call.
     pub(super) fn take_miss(&self) -> bool {
         self.rest.as_ref().is_some_and(|rest| rest.has_missed.swap(false, Ordering::Relaxed))
@@ -188,11 +237,14 @@ impl BaseValue {
     pub(in crate::cluster) fn take_wanted(&self) -> Vec<u32> {
         let Some(rest) = &self.rest else { return Vec::new() };
         let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);
+        let missing = std::mem::take(&mut *lock(&rest.missing));
+        if self.has_chunks() {
+            return self.wanted_of_string(&missing, fetches);
+        }
         let doublings = 2 * (fetches + 1).saturating_sub(EXACT_FETCHES);
         let reach = 1_usize.checked_shl(doublings).map_or(usize::MAX, |blocks| blocks - 1);
         let mut wanted = Vec::new();
         let mut next = 0;
-        let missing = std::mem::take(&mut *lock(&rest.missing));
         for number in missing {
             let end = number.saturating_add(reach).saturating_add(1).min(self.count());
             let around = number.saturating_sub(reach).max(next)..end;
@@ -201,6 +253,20 @@ impl BaseValue {
             next = end;
         }
         wanted
+    }
+
+    /// Returns the missing chunks, or block 0 if the whole string is needed or probably cheaper.
+    fn wanted_of_string(&self, missing: &BTreeSet<usize>, fetches: u32) -> Vec<u32> {
+        let continues_scan = |number: &usize| {
+            [number - 1, number + 1].iter().any(|next| self.loaded(*next).is_some())
+        };
+        if missing.contains(&0)
+            || fetches as usize >= CHUNK_FETCHES_MAX.min(self.bytes() / FETCH_COST)
+            || fetches >= EXACT_FETCHES && missing.iter().all(continues_scan)
+        {
+            return vec![0];
+        }
+        missing.iter().filter_map(|number| u32::try_from(*number).ok()).collect()
     }
 
     /// Returns the blocks that are in memory, with their numbers.
@@ -228,12 +294,13 @@ impl BaseValue {
     /// Copies a block from this node's store. The caller must hold no shard lock.
     #[cold]
     fn load(&self, number: usize) -> Option<&Bytes> {
-        let rest = self.rest.as_ref().filter(|_| number < self.count())?;
+        let cells = cell_count(self.head.as_ref()?);
+        let rest = self.rest.as_ref().filter(|_| number < cells)?;
         let block = {
             let shard = rest.store.lock(rest.slot);
             let entry = shard.find(rest.slot, rest.key.stored());
             let entry = entry.filter(|it| it.version() == self.version && !it.is_tombstone());
-            entry.map(|entry| Bytes::copy_from_slice(blocks_of(entry).block(number)))
+            entry.map(|entry| Bytes::copy_from_slice(block_or_chunk(entry, number)))
         };
         let Some(block) = block else {
             lock(&rest.missing).insert(number);

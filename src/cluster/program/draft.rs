@@ -10,6 +10,7 @@
 //! needs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use smallvec::SmallVec;
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
 use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
+use crate::command::keyspace::EntryPart;
 use crate::command::{
     CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value,
     WatchedState, transaction,
@@ -31,7 +33,8 @@ use crate::types::{
     WriterTag, put_block,
 };
 
-use super::base::BaseValue;
+use super::base::{BaseValue, FETCH_COST};
+use super::string_layer::StringLayer;
 
 /// Bytes that a key takes in a draft, apart from its name and value.
 const KEY_OVERHEAD: usize = 256;
@@ -105,6 +108,11 @@ enum Content {
     Absent,
     /// A value that the draft owns completely, and that does not refer to the base value.
     Own(OwnedEntry),
+    /// A large string, until a command needs all of it.
+    Chunked {
+        layer: StringLayer,
+        expires_at: Option<WallMillis>,
+    },
     /// The base value, with the blocks that commands have changed.
     Base {
         kind: Option<Kind>,
@@ -172,9 +180,10 @@ impl SlotWrites {
 }
 
 impl Entry {
+    /// Returns the value, which [`Draft::read_whole`] must have prepared if it is a string.
     fn view(&self) -> Option<EntryView<'_>> {
         match &self.content {
-            Content::Unread | Content::Absent => None,
+            Content::Unread | Content::Absent | Content::Chunked { .. } => None,
             Content::Own(held) => Some(held.view()),
             Content::Base { kind, layer, expires_at } => {
                 let base = self.base.as_deref()?;
@@ -364,8 +373,15 @@ impl<'d> Draft<'d> {
         let entry = &mut self.entries[position];
         if matches!(entry.content, Content::Unread) {
             entry.read_base(now);
-            if let (Content::Base { kind: None, .. }, Some(base)) = (&entry.content, &entry.base) {
-                self.bytes += base.bytes();
+            if let (Content::Base { kind: None, expires_at, .. }, Some(base)) =
+                (&entry.content, &entry.base)
+            {
+                if base.has_chunks() && Feature::StringChunks.is_at(self.options.cluster_level) {
+                    let layer = StringLayer::over(Arc::clone(base));
+                    entry.content = Content::Chunked { layer, expires_at: *expires_at };
+                } else {
+                    self.bytes += base.bytes();
+                }
             }
         }
         if entry.has_only_expired_fields(now) {
@@ -376,6 +392,26 @@ impl<'d> Draft<'d> {
             self.partial.push(position);
         }
         position
+    }
+
+    /// Like [`Self::read`], for a command that needs all of a string.
+    fn read_whole(&mut self, name: &[u8]) -> usize {
+        let position = self.read(name);
+        let Entry { content, base, .. } = &mut self.entries[position];
+        if let (Content::Chunked { layer, expires_at }, Some(base)) = (&*content, base.as_deref()) {
+            let expires_at = *expires_at;
+            self.bytes += layer.len() - layer.charged();
+            *content = match layer.changed_value(expires_at) {
+                Some(held) => Content::Own(held),
+                None => Content::Base { kind: None, layer: Layer::over(base), expires_at },
+            };
+        }
+        position
+    }
+
+    /// Like [`Self::read`], for a command that uses `length` bytes of a string.
+    fn read_part(&mut self, name: &[u8], length: usize) -> usize {
+        if length > FETCH_COST { self.read_whole(name) } else { self.read(name) }
     }
 
     fn record(&mut self, position: usize, change: Change<'_>) {
@@ -472,8 +508,24 @@ impl Keyspace for Draft<'_> {
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        let position = self.read(name);
+        let position = self.read_whole(name);
         self.entries[position].view()
+    }
+
+    fn get_part(&mut self, name: &[u8], range: Range<usize>) -> Option<EntryPart<'_>> {
+        self.peek_part(name, range)
+    }
+
+    fn peek_part(&mut self, name: &[u8], range: Range<usize>) -> Option<EntryPart<'_>> {
+        let position = self.read_part(name, range.len());
+        let entry = &mut self.entries[position];
+        let Content::Chunked { layer, expires_at } = &mut entry.content else {
+            return entry.view().map(|entry| entry.part(range));
+        };
+        let charged = layer.charged();
+        let bytes = layer.read(range).into();
+        self.bytes += layer.charged() - charged;
+        Some(EntryPart { kind: None, len: layer.len(), bytes, expires_at: *expires_at })
     }
 
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats> {
@@ -482,6 +534,7 @@ impl Keyspace for Draft<'_> {
         let bytes = match &entry.content {
             Content::Unread | Content::Absent => return None,
             Content::Own(held) => held.len(),
+            Content::Chunked { layer, .. } => layer.len(),
             Content::Base { .. } => entry.base.as_deref()?.bytes(),
         };
         Some(EntryStats { uses: 0, bytes: name.len() + bytes })
@@ -524,7 +577,9 @@ impl Keyspace for Draft<'_> {
             (Content::Base { kind: own, layer, .. }, Some(kept)) if *own == Some(kind) => {
                 change_recorded(&mut LayerMut { layer, kept })
             }
-            (Content::Own(_) | Content::Base { .. }, _) => return Err(CommandError::WrongType),
+            (Content::Own(_) | Content::Base { .. } | Content::Chunked { .. }, _) => {
+                return Err(CommandError::WrongType);
+            }
             (Content::Unread | Content::Absent, _) => {
                 let mut held = OwnedEntry::empty_collection(kind);
                 held.change(kind, change)?;
@@ -568,8 +623,18 @@ impl Keyspace for Draft<'_> {
         (at, part): (usize, &[u8]),
         expires_at: Option<WallMillis>,
     ) -> Result<(), CommandError> {
-        let position = self.read(name);
+        let position = self.read_part(name, part.len());
         let entry = &mut self.entries[position];
+        let offset = u32::try_from(at).unwrap_or(u32::MAX);
+        let change = Change::Overwrite { at: offset, part: Raw(part), expires_at };
+        if let Content::Chunked { layer, expires_at: expiry } = &mut entry.content {
+            let charged = layer.charged();
+            layer.write(at, part);
+            *expiry = expires_at;
+            self.bytes += layer.charged() - charged;
+            self.record(position, change);
+            return Ok(());
+        }
         let (mut held, exists) = match std::mem::replace(&mut entry.content, Content::Absent) {
             Content::Own(held) if held.kind.is_none() => (held, true),
             Content::Base { kind: None, .. } => (
@@ -587,8 +652,7 @@ impl Keyspace for Draft<'_> {
         held.expires_at = expires_at;
         if exists {
             entry.content = Content::Own(held);
-            let at = u32::try_from(at).unwrap_or(u32::MAX);
-            self.record(position, Change::Overwrite { at, part: Raw(part), expires_at });
+            self.record(position, change);
         } else {
             self.replace(position, held);
         }
@@ -599,7 +663,9 @@ impl Keyspace for Draft<'_> {
         let position = self.read(name);
         match &mut self.entries[position].content {
             Content::Unread | Content::Absent => return Ok(false),
-            Content::Own(OwnedEntry { expires_at, .. }) | Content::Base { expires_at, .. } => {
+            Content::Own(OwnedEntry { expires_at, .. })
+            | Content::Base { expires_at, .. }
+            | Content::Chunked { expires_at, .. } => {
                 *expires_at = expiry;
             }
         }

@@ -389,7 +389,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             // The slot may have been released since the program ran.
             let (Some(base), Some(node)) = (self.values.get(&key), node) else { continue };
             let wanted = base.take_wanted();
-            bytes += wanted.len().saturating_mul(base.bytes() / base.count().max(1));
+            bytes += base.bytes_of(&wanted);
             let known = base.loaded_blocks().map(|(number, _)| number).collect();
             let version = base.seen().version;
             let request = Box::new(FetchRequest { key, version, now, wanted, known, commands });

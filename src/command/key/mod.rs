@@ -16,8 +16,9 @@ pub(super) mod transfer;
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::Expiry;
+use crate::command::keyspace::NO_BYTES;
 use crate::command::number::parse_integer;
-use crate::types::WallMillis;
+use crate::types::{Kind, WallMillis};
 
 /// DEL and UNLINK.
 pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
@@ -32,20 +33,23 @@ pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {
 
 pub(super) fn exists(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
-    call.reply.count(keys.iter().filter(|key| call.keyspace.peek(key).is_some()).count());
+    call.reply
+        .count(keys.iter().filter(|key| call.keyspace.peek_part(key, NO_BYTES).is_some()).count());
     Ok(())
 }
 
 pub(super) fn touch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
-    call.reply.count(keys.iter().filter(|key| call.keyspace.get(key).is_some()).count());
+    call.reply
+        .count(keys.iter().filter(|key| call.keyspace.get_part(key, NO_BYTES).is_some()).count());
     Ok(())
 }
 
 /// TYPE.
 pub(super) fn kind(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
-    call.reply.simple(call.keyspace.peek(key).map_or("none", |entry| entry.value.kind()));
+    let entry = call.keyspace.peek_part(key, NO_BYTES);
+    call.reply.simple(entry.map_or("none", |entry| entry.kind.map_or("string", Kind::name)));
     Ok(())
 }
 
@@ -77,11 +81,13 @@ fn answer_expiry(
 ) -> CommandResult {
     let [key] = call.all()?;
     let now = call.keyspace.now();
-    call.reply.integer(match call.keyspace.peek(key).map(|entry| entry.expires_at) {
-        None => -2,
-        Some(None) => -1,
-        Some(Some(at)) => i64::try_from(convert(at, now)).unwrap_or(i64::MAX),
-    });
+    call.reply.integer(
+        match call.keyspace.peek_part(key, NO_BYTES).map(|entry| entry.expires_at) {
+            None => -2,
+            Some(None) => -1,
+            Some(Some(at)) => i64::try_from(convert(at, now)).unwrap_or(i64::MAX),
+        },
+    );
     Ok(())
 }
 
@@ -155,7 +161,7 @@ fn change_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> CommandResult {
     let now = call.keyspace.now();
     let instant = unit.instant(parse_integer(number)?, now);
     let instant = instant.ok_or(CommandError::InvalidExpire(call.row.name))?;
-    let Some(present) = call.keyspace.peek(key).map(|entry| entry.expires_at) else {
+    let Some(present) = call.keyspace.peek_part(key, NO_BYTES).map(|entry| entry.expires_at) else {
         call.reply.integer(0);
         return Ok(());
     };
@@ -172,7 +178,8 @@ fn change_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> CommandResult {
 
 pub(super) fn persist(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
-    let expires = call.keyspace.peek(key).is_some_and(|entry| entry.expires_at.is_some());
+    let expires =
+        call.keyspace.peek_part(key, NO_BYTES).is_some_and(|entry| entry.expires_at.is_some());
     let changed = expires && call.keyspace.expire(key, None)?;
     call.reply.integer(i64::from(changed));
     Ok(())

@@ -4,6 +4,7 @@
 
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
+use crate::command::keyspace::{EntryPart, NO_BYTES};
 use crate::command::number::parse_integer;
 use crate::command::string::bits::bit_offset;
 use crate::command::table::Id;
@@ -213,16 +214,15 @@ pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> CommandResult {
         let (first, stop) = field.bytes();
         (start.min(first), end.max(stop))
     });
-    let string = call.keyspace.string(key)?;
+    let is_scattered = end.saturating_sub(start) > WINDOW;
+    let EntryPart { len: length, bytes, expires_at, .. } =
+        call.keyspace.string_part(key, if is_scattered { NO_BYTES } else { start..end })?;
+    let mut window = bytes.into_owned();
     call.reply.array(operations.len());
-    if end.saturating_sub(start) > WINDOW {
+    if is_scattered {
         return run_scattered(call, key, operations);
     }
-    let (value, expires_at) =
-        string.map_or((&[][..], None), |string| (string.value, string.expires_at));
-    let mut window = value.get(start..end.min(value.len())).unwrap_or_default().to_vec();
     window.resize(end.saturating_sub(start), 0);
-    let length = value.len();
     let mut first = usize::MAX;
     let mut stop = 0;
     for (field, operation) in operations {
@@ -261,13 +261,14 @@ fn run_scattered(
         return Err(CommandError::Refused("ERR too many fields that lie far apart"));
     }
     for (field, operation) in operations {
-        let string = call.keyspace.peek_string(key)?;
-        let (value, expires_at) =
-            string.map_or((&[][..], None), |string| (string.value, string.expires_at));
-        let (new, answer) = operation.apply(field, value, field.bytes().1 > value.len());
+        let (start, end) = field.bytes();
+        let field = Field { at: field.at % 8, ..field };
+        let EntryPart { len, bytes, expires_at, .. } =
+            call.keyspace.peek_string_part(key, start..end)?;
+        let (new, answer) = operation.apply(field, &bytes, end > len);
         if let Some(new) = new {
-            let part = field.put(value, new);
-            call.keyspace.overwrite(key, (field.bytes().0, &part), expires_at)?;
+            let part = field.put(&bytes, new);
+            call.keyspace.overwrite(key, (start, &part), expires_at)?;
         }
         reply(call, answer);
     }

@@ -28,10 +28,9 @@ pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
     };
     let at = offset / 8;
     let mask = 0x80_u8 >> (offset % 8);
-    let (old, expires_at) = match call.keyspace.peek_string(key)? {
-        Some(string) => (string.value.get(at).copied(), string.expires_at),
-        None => (None, None),
-    };
+    let string = call.keyspace.peek_string_part(key, at..at.saturating_add(1))?;
+    let old = string.bytes.first().copied();
+    let expires_at = string.expires_at;
     let new = old.unwrap_or(0) & !mask | bit & mask;
     if old != Some(new) {
         call.keyspace.overwrite(key, (at, &[new]), expires_at)?;
@@ -43,8 +42,9 @@ pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
 pub(in crate::command) fn get_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset] = call.all()?;
     let offset = bit_offset(offset, call.keyspace.max_value_size())?;
-    let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
-    let byte = value.get(offset / 8).copied().unwrap_or(0);
+    let at = offset / 8;
+    let string = call.keyspace.string_part(key, at..at.saturating_add(1))?;
+    let byte = string.bytes.first().copied().unwrap_or(0);
     call.reply.integer(i64::from(byte & 0x80 >> (offset % 8) != 0));
     Ok(())
 }

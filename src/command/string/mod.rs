@@ -13,9 +13,12 @@ pub(crate) mod float;
 pub(super) mod hyperloglog;
 pub(super) mod lcs;
 
+use std::ops::Range;
+
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
+use crate::command::keyspace::{EntryPart, NO_BYTES};
 use crate::command::number::parse_integer;
 use crate::command::string::conditional::{Comparison, Operator};
 use crate::command::string::float::Number;
@@ -310,10 +313,8 @@ fn set_pairs(call: &mut Call<'_, '_>) -> CommandResult {
 pub(super) fn append(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, tail] = call.all()?;
     let max = call.keyspace.max_value_size();
-    let (before, expires_at) = match call.keyspace.peek_string(key)? {
-        Some(string) => (string.value.len(), string.expires_at),
-        None => (0, None),
-    };
+    let EntryPart { len: before, expires_at, .. } =
+        call.keyspace.peek_string_part(key, NO_BYTES)?;
     let length = before.saturating_add(tail.len());
     if length > max {
         return Err(CommandError::TooLong);
@@ -325,7 +326,7 @@ pub(super) fn append(call: &mut Call<'_, '_>) -> CommandResult {
 
 pub(super) fn strlen(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
-    call.reply.count(call.keyspace.string(key)?.map_or(0, |string| string.value.len()));
+    call.reply.count(call.keyspace.string_part(key, NO_BYTES)?.len);
     Ok(())
 }
 
@@ -334,31 +335,30 @@ pub(super) fn get_range(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, start, end] = call.all()?;
     let start = parse_integer(start)?;
     let end = parse_integer(end)?;
-    let value = call.keyspace.string(key)?.map_or(&[][..], |string| string.value);
-    call.reply.bulk(part(value, start, end).unwrap_or_default());
+    let length = call.keyspace.string_part(key, NO_BYTES)?.len;
+    let range = resolve_range(length, start, end).unwrap_or_default();
+    call.reply.bulk(&*call.keyspace.peek_string_part(key, range)?.bytes);
     Ok(())
 }
 
-/// Returns the bytes from `start` to `end`, inclusive. Negative positions count from the end.
-fn part(value: &[u8], start: i64, end: i64) -> Option<&[u8]> {
+/// Returns the range from `start` to `end`, inclusive. Negative positions count from the end.
+fn resolve_range(length: usize, start: i64, end: i64) -> Option<Range<usize>> {
     if start < 0 && end < 0 && start > end {
         return None;
     }
-    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    let length = i64::try_from(length).unwrap_or(i64::MAX);
     let resolve = |at: i64| if at < 0 { length.saturating_add(at).max(0) } else { at };
     let first = usize::try_from(resolve(start)).ok()?;
     let last = usize::try_from(resolve(end).min(length.saturating_sub(1))).ok()?;
-    value.get(first..=last)
+    Some(first..last.saturating_add(1))
 }
 
 pub(super) fn set_range(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset, part] = call.all()?;
     let offset = usize::try_from(parse_integer(offset)?).map_err(|_| CommandError::Offset)?;
     let max = call.keyspace.max_value_size();
-    let (length, expires_at) = match call.keyspace.peek_string(key)? {
-        Some(string) => (string.value.len(), string.expires_at),
-        None => (0, None),
-    };
+    let EntryPart { len: length, expires_at, .. } =
+        call.keyspace.peek_string_part(key, NO_BYTES)?;
     let end = if part.is_empty() { 0 } else { offset.saturating_add(part.len()) };
     if end > max {
         return Err(CommandError::TooLong);

@@ -1,7 +1,7 @@
 //! Bit commands, `LCS`, the `PF*` commands and geo commands, compared with Redis.
 
-use super::SeededRng;
-use super::modes::{in_each_mode, run, run_with};
+use super::modes::{Mode, in_each_mode, run, run_with};
+use super::{Pair, SeededRng};
 use crate::support::servers::Server;
 
 #[test]
@@ -253,4 +253,60 @@ fn geo_search_finds_all_nearby_points() {
             pair.same(&[b"geosearch", b"g", b"frommember", b"edge", b"byradius", b"5", b"m"], "");
         }
     });
+}
+
+/// Sends random commands on parts of a string of about 200 KiB, around the borders of its chunks.
+fn edit_large_string(pair: &mut Pair, key: &str, seed: u64) {
+    let mut random = SeededRng(seed);
+    let value: String = (0..40_960).flat_map(|it| [it.to_string(), ",".to_owned()]).collect();
+    for round in 0..40 {
+        if round % 8 == 0 {
+            pair.script(&format!("set {key} {}", &value[..204_790]));
+        }
+        let mut lines = String::new();
+        for _ in 0..8 {
+            let chunk: u64 = random.pick(&["1", "2", "90", "200", "201", "230"]).parse().unwrap();
+            let at = chunk * 1024 + random.next() % 24 - 12;
+            let bit = at * 8 + random.next() % 8;
+            let length: usize = random.pick(&["1", "9", "20", "2100", "66000"]).parse().unwrap();
+            let line = match random.next() % 10 {
+                0 => format!("setbit # {bit} {}", random.next() % 2),
+                1 => format!("getbit # {bit}"),
+                2 => format!("setrange # {at} {}", &value[..length]),
+                3 | 4 => format!("getrange # {at} {}", at + length as u64),
+                5 => format!("append # {}", &value[..length]),
+                6 => format!("bitfield # incrby i61 {bit} 12345678901"),
+                7 => format!("bitfield # incrby u9 8189 3 set u33 {bit} 77"),
+                8 => random
+                    .pick(&[
+                        "strlen #",
+                        "getrange # -30 -1",
+                        "append # ''",
+                        "bitcount #",
+                        "sadd # a",
+                    ])
+                    .to_owned(),
+                _ => random
+                    .pick(&["expireat # 9000000000", "persist #", "expiretime #", "type #"])
+                    .to_owned(),
+            };
+            lines.extend([&line.replace('#', key), "\n"]);
+        }
+        pair.together(&lines);
+        pair.script(&format!("get {key}\nexpiretime {key}"));
+    }
+}
+
+#[test]
+fn parts_of_a_large_string() {
+    in_each_mode(Server::Redis8, |pair| edit_large_string(pair, "k", 0));
+}
+
+#[test]
+fn parts_of_a_large_string_at_other_nodes() {
+    let Some(pair) = Pair::against(Server::Redis8, 4) else { return };
+    let mut pair = Pair { mode: Mode::Draft, ..pair };
+    for seed in 1..=8 {
+        edit_large_string(&mut pair, &format!("k{seed}"), seed);
+    }
 }

@@ -387,6 +387,7 @@ macro_rules! scenarios {
 mod forwarding;
 mod groups;
 mod receipts;
+mod strings;
 mod unchanged;
 
 scenarios! {

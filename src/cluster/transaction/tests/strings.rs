@@ -1,0 +1,56 @@
+//! Tests of transactions on a large string of which the coordinator has no copy.
+
+use super::*;
+
+/// Runs a script whose `KEYS[2]` is 512 KiB of `x`. Returns the reply, and the block numbers of
+/// each fetch.
+async fn fetches_of(level: u16, script: &str) -> (Bytes, Vec<Vec<u32>>) {
+    let cluster = Cluster::at_level(level);
+    let stored = cluster.run(PARTICIPANT, &["set", "B", &"x".repeat(512 << 10)]).await;
+    assert_eq!(stored, "+OK\r\n");
+    let fetches = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&fetches);
+    cluster.filter(move |_, _, request| {
+        if let Request::Round(round) = request {
+            for (_, request) in &round.requests {
+                if let SlotRequest::Fetch(fetch) = request {
+                    lock(&seen).push(fetch.wanted.clone());
+                }
+            }
+        }
+        Fate::Delivered
+    });
+    let reply = cluster.run(0, &["eval", script, "2", "A", "B"]).await;
+    (reply, lock(&fetches).clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn bits_need_only_their_chunks_from_level_three() {
+    let script =
+        "return redis.call('setbit', KEYS[2], 1, 0) + redis.call('getbit', KEYS[2], 81921)";
+    assert_eq!(fetches_of(2, script).await, (":2\r\n".into(), vec![vec![0]]));
+    assert_eq!(fetches_of(3, script).await, (":2\r\n".into(), vec![vec![1, 11]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_description_of_a_string_needs_no_fetch() {
+    let script = "for _, name in ipairs{'exists', 'type', 'ttl', 'touch', 'persist'} do
+                      redis.call(name, KEYS[2])
+                  end
+                  redis.call('expire', KEYS[2], 99) return redis.call('strlen', KEYS[2])";
+    assert_eq!(fetches_of(3, script).await, (":524288\r\n".into(), vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chain_of_reads_ends_with_the_whole_string() {
+    for (step, expected) in [(1, &[1, 2, 3, 0][..]), (10, &[1, 11, 21, 31, 41, 51, 61, 71, 0])] {
+        let script = format!(
+            "for i = 0, 20 do
+                 if redis.call('getbit', KEYS[2], i * {step} * 8192 + 1) == 0 then return 0 end
+             end return 1"
+        );
+        let (reply, fetches) = fetches_of(3, &script).await;
+        assert_eq!(reply, ":1\r\n");
+        assert_eq!(fetches.concat(), expected);
+    }
+}
