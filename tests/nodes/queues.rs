@@ -62,6 +62,27 @@ fn a_pipeline_commits_in_groups_and_keeps_its_order_on_undeclared_keys() {
 }
 
 #[test]
+fn pipelined_moves_between_slots_commit_in_groups_and_in_order() {
+    let cluster = cluster();
+    for node in 0..3 {
+        let mut pipeline = Vec::new();
+        let mut expected = Vec::new();
+        for job in 1..=40 {
+            pipeline.extend(commands(&format!("lpush|wait|{job}")));
+            expected.push(Reply::Int(job));
+        }
+        for job in 1..=40 {
+            pipeline.extend(commands("rpoplpush|wait|active;llen|active"));
+            expected.extend([bulk(&job.to_string()), Reply::Int(job)]);
+        }
+        pipeline.extend(commands("del|wait|active"));
+        expected.push(Reply::Int(1));
+        assert_eq!(cluster.client(node).pipeline(&pipeline), expected);
+        assert!(cluster.nodes[node].metric("chickadee_transactions_grouped_total", "") > 0.0);
+    }
+}
+
+#[test]
 fn a_watch_sees_the_earlier_writes_of_its_group() {
     let cluster = cluster();
     contend(&cluster, |client, _| {

@@ -1,5 +1,5 @@
-//! The *backlog* of a connection: a script, an `EXEC` or a message in flight, and the requests that
-//! are pipelined behind it.
+//! The *backlog* of a connection: a script, an `EXEC`, a message or a move between slots in
+//! flight, and the requests that are pipelined behind it.
 //!
 //! A script may use any key, so each request waits for its turn. A waiting request may *offer* its
 //! program. The first request can then run the offers as a group, and hand out their replies. The
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
+use crate::command::{CommandSpec, Id};
 use crate::peer::wire::operation::OperationReply;
 use crate::runtime::tasks::lock;
 
@@ -23,6 +24,17 @@ const GROUP_ROUND_TRIPS: usize = 7;
 const ONE_SLOT_ROUND_TRIPS: usize = 20;
 /// The number of requests that run one by one after a group has failed.
 const BACKOFF_REQUESTS: usize = 16;
+
+/// Returns whether a command moves an element to another slot. Workers pipeline such moves on the
+/// same keys, and each would take the round trips of a transaction outside a group.
+#[inline]
+pub(crate) fn moves_between_slots<'a>(
+    row: &CommandSpec,
+    args: impl Iterator<Item = &'a [u8]>,
+) -> bool {
+    matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove)
+        && KeySpan::Unbound.with_keys(args.skip(1).take(2)) == KeySpan::ManySlots
+}
 
 /// The kind of a request, which decides what may be in flight with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::call::backlog::{Offer, RequestKind};
+use crate::cluster::call::backlog::{Offer, RequestKind, moves_between_slots};
 use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::outcome::{acknowledged, run_to_reply};
 use crate::cluster::call::owned_call::OwnedCall;
@@ -45,8 +45,14 @@ impl Drop for BacklogGuard {
     }
 }
 
+#[inline]
+fn is_move(call: &CommandCall<'_>) -> bool {
+    moves_between_slots(call.row, call.args.iter().copied()) && call.port == Port::Client
+}
+
 fn kind_of(call: &CommandCall<'_>) -> RequestKind {
     match call.row.runs {
+        Runs::Slot if is_move(call) => RequestKind::Exclusive,
         Runs::Slot | Runs::FanOut(_) => RequestKind::Command,
         _ if is_message(call.row) && keeps_order(call.args) => RequestKind::Message,
         _ => RequestKind::Exclusive,
@@ -66,7 +72,7 @@ impl Dispatcher {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        if call.order.has_backlog() {
+        if call.order.has_backlog() || is_move(call) && self.context.has_transactions() {
             return self.defer(call, context).convert();
         }
         match self.start_with(call, context, out) {

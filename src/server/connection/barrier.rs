@@ -4,8 +4,8 @@
 //! that use keys which they do not name, and reads of several keys, which may run a second time
 //! after a conflict with a transaction.
 //!
-//! Most requests need not wait here for a script, an `EXEC` or a message, because the cluster layer
-//! queues them in the connection's *backlog*.
+//! Most requests need not wait here for a script, an `EXEC`, a message or a move between slots,
+//! because the cluster layer queues them in the connection's *backlog*.
 //!
 //! It also orders *references*. Applications write a value and then add its id to a queue or an
 //! index, in one pipeline. The two keys may have different primaries, so another client could find
@@ -15,9 +15,10 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::pubsub::{is_message, subscribes};
-use crate::command::table::parse::keys;
+use crate::command::table::parse::{keys, only_key};
 use crate::command::table::spec::Group;
 use crate::command::{CommandSpec, Id, Runs};
+use crate::server::backend::moves_between_slots;
 use crate::server::session::Session;
 use crate::server::stats::Route;
 
@@ -37,7 +38,7 @@ pub(super) struct Barrier {
     /// keys then wait. They wait for a subscription because a write may cause a message that the
     /// subscription must receive.
     has_wide: bool,
-    /// If all those commands are scripts, `EXEC`s or messages: the number of other commands
+    /// If all those commands open a backlog: the number of other commands
     /// since the last of them.
     since_program: Option<usize>,
     /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
@@ -48,14 +49,18 @@ pub(super) struct Barrier {
     has_leased_write: bool,
     /// The hashed ids (see `hashed_id`) of the keys that writes in flight change.
     written_ids: Vec<u64>,
+    /// The hash of the key with the last of those ids, if that key is an index.
+    last_index: Option<u64>,
 }
 
 impl Barrier {
     /// Records that a command has started.
     #[inline]
     pub(super) fn record(&mut self, row: &CommandSpec, args: &[&[u8]], route: Route) {
-        if row.is_wide() || is_barrier(row) || subscribes(row) {
-            let are_programs = is_program(row) && (!self.has_wide || self.since_program.is_some());
+        let is_move = moves_between_slots(row, args.iter().copied());
+        if row.is_wide() || is_barrier(row) || subscribes(row) || is_move {
+            let are_programs =
+                (is_program(row) || is_move) && (!self.has_wide || self.since_program.is_some());
             self.since_program = are_programs.then_some(0);
             self.has_wide = true;
             if are_programs {
@@ -69,7 +74,16 @@ impl Barrier {
             && args.len() > 2
             && matches!(route, Route::Proxied);
         if matches!(route, Route::Proxied) && row.is_write() {
+            self.record_ids(row, args);
+        }
+    }
+
+    #[inline]
+    fn record_ids(&mut self, row: &CommandSpec, args: &[&[u8]]) {
+        let index = if is_index(row) { only_key(row, args).map(xxh3_64) } else { None };
+        if index.is_none() || index != self.last_index {
             self.written_ids.extend(keys(row, args).map(hashed_id));
+            self.last_index = index;
         }
     }
 
@@ -94,7 +108,7 @@ impl Barrier {
     pub(super) fn record_lease(&mut self, row: &CommandSpec, args: &[&[u8]], is_leased: bool) {
         if is_leased && row.is_write() {
             self.has_leased_write = true;
-            self.written_ids.extend(keys(row, args).map(hashed_id));
+            self.record_ids(row, args);
         }
     }
 
@@ -105,19 +119,20 @@ impl Barrier {
     pub(super) fn is_reference<'a>(
         &self,
         row: &CommandSpec,
-        args: impl Iterator<Item = &'a [u8]>,
+        mut args: impl Iterator<Item = &'a [u8]>,
     ) -> bool {
-        let is_index = matches!(
-            row.group,
-            Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Stream
-        );
-        let refers = |(position, arg)| {
-            position >= COMPARED_ARGS_MAX || self.written_ids.contains(&hashed_id(arg))
-        };
-        is_index
-            && row.is_write()
-            && !self.written_ids.is_empty()
-            && args.enumerate().skip(2).any(refers)
+        if !is_index(row) || !row.is_write() {
+            return false;
+        }
+        // Writes to one key are ordered anyway.
+        let is_same_key = args
+            .nth(1)
+            .is_some_and(|key| row.keys.first == 1 && self.last_index == Some(xxh3_64(key)));
+        let ids = &self.written_ids[..self.written_ids.len() - usize::from(is_same_key)];
+        let refers =
+            |(position, arg)| position >= COMPARED_ARGS_MAX || ids.contains(&hashed_id(arg));
+        // The destination of a move is a key, and no reference.
+        !ids.is_empty() && (2..).zip(args).skip(usize::from(row.keys.last == 2)).any(refers)
     }
 
     /// Returns whether a command that [`Self::blocks`] may join an open backlog instead.
@@ -153,6 +168,11 @@ impl Barrier {
             }
         }
     }
+}
+
+/// Returns whether a command works on an *index*: a type whose elements may refer to keys.
+const fn is_index(row: &CommandSpec) -> bool {
+    matches!(row.group, Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Stream)
 }
 
 /// Returns the hash of the last run of letters and digits in `name`. For both `job:17` and `17`,
@@ -196,6 +216,8 @@ mod tests {
             ("mset a 1 doc:{9f2c} 2", "zadd recent 5 9f2c"),
             ("set order:4 v", "xadd orders * id 4"),
             ("del user:8", "srem users 8"),
+            ("sadd tags:17 a", "rpush user:17 17"),
+            ("set job:3 v", "smove new done 3"),
             ("set item v", &many),
         ] {
             assert!(follows(first, Route::Proxied, second), "{first}; {second}");
@@ -220,6 +242,8 @@ mod tests {
             ("set job:17 v", "sismember jobs 17"),
             ("get job:17", "rpush queue 17"),
             ("rpush queue a", "rpush queue b"),
+            ("rpoplpush {q}wait {q}active", "rpoplpush {q}wait {q}active"),
+            ("zadd user:7 7 a", "zadd user:7 7 b"),
         ] {
             assert!(!follows(first, Route::Proxied, second), "{first}; {second}");
         }

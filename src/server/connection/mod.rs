@@ -61,6 +61,7 @@ use crate::runtime::wake::when_woken;
 use crate::server::auth::permission::{
     Rejection, admit, admit_before_join, admit_in_minority, refresh_rights,
 };
+use crate::server::backend::moves_between_slots;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::commands::node as node_commands;
@@ -609,7 +610,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let is_waiting = !self.replies.are_all_immediate();
         let is_held = |row: &'static CommandSpec| {
             !self.session.is_queueing(row)
-                && (self.barrier.blocks(row)
+                && ((self.barrier.blocks(row)
+                    || moves_between_slots(row, request.args(&self.io.input)))
                     && (is_waiting || row.runs == Runs::Nodes)
                     && !(self.order.has_backlog()
                         && self.barrier.may_join_backlog(row, &self.session))
