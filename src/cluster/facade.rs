@@ -657,7 +657,7 @@ impl ClusterHandle {
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, Bytes> {
+    ) -> BoxFuture<'static, OperationReply> {
         self.services.dispatcher.transact_with(transaction, contexts)
     }
 }

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::keyspace::{Keyspace, NO_BYTES};
+use crate::command::string::{SetOptions, bit_field};
 use crate::command::table::Id;
 use crate::command::table::parse::keys;
 use crate::command::table::spec::{CommandSpec, Flags};
@@ -28,8 +29,22 @@ pub(crate) struct Lookups {
 
 /// Returns whether the keys that a command reads count as hits or misses.
 #[inline]
-pub(crate) const fn is_counted(row: &CommandSpec) -> bool {
-    row.flags.has(Flags::COUNTED)
+pub(crate) fn is_counted(row: &CommandSpec, args: &[&[u8]]) -> bool {
+    row.flags.has(Flags::COUNTED) || args.len() > 3 && reads_by_option(row.id, args)
+}
+
+/// Returns whether the options of a write make it a read, or add one.
+#[inline(never)]
+fn reads_by_option(command: Id, args: &[&[u8]]) -> bool {
+    match command {
+        // Most `SET`s with options have only an expiry, and are not worth parsing here.
+        Id::Set => {
+            args.iter().skip(3).any(|option| option.eq_ignore_ascii_case(b"GET"))
+                && SetOptions::parse(args).is_ok_and(|options| options.answers_old())
+        }
+        Id::BitField => bit_field::only_reads(args),
+        _ => false,
+    }
 }
 
 /// Returns whether a counted command only overwrites the key at this position among its keys.
@@ -64,7 +79,7 @@ impl Lookups {
         args: &[&[u8]],
         keyspace: &mut impl Keyspace,
     ) {
-        if is_counted(row) {
+        if is_counted(row, args) {
             for (position, name) in keys(row, args).enumerate() {
                 if !is_destination(row.id, position) {
                     self.add_one(keyspace.peek_part(name, NO_BYTES).is_some());

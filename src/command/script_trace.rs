@@ -54,16 +54,38 @@ impl ScriptTrace {
     /// Adds a command of the script.
     pub(crate) fn record(&mut self, row: &CommandSpec, db: Db, args: &[&[u8]]) {
         let number = row.id.wire();
-        match self.calls.iter_mut().find(|(known, _)| *known == number) {
-            Some((_, calls)) => *calls += 1,
-            None => self.calls.push((number, 1)),
-        }
+        self.count_calls(number, 1);
         let bytes: usize = args.iter().map(|arg| arg.len() + ARGUMENT_OVERHEAD).sum();
         self.is_cut |= bytes > self.room;
         if !self.is_cut {
             self.room -= bytes;
             let args = args.iter().map(|arg| arg.to_vec()).collect();
             self.commands.push(TracedCommand { number, db: db.get(), args });
+        }
+    }
+
+    fn count_calls(&mut self, number: u16, count: u64) {
+        match self.calls.iter_mut().find(|(known, _)| *known == number) {
+            Some((_, calls)) => *calls = calls.saturating_add(count),
+            None => self.calls.push((number, count)),
+        }
+    }
+
+    /// Adds the trace of a later part of the same `MULTI`. If either is lost, so is the result.
+    pub(crate) fn append(&mut self, next: Self) {
+        if self.is_lost() || next.is_lost() {
+            *self = Self::lost();
+            return;
+        }
+        for (number, count) in next.calls {
+            self.count_calls(number, count);
+        }
+        let args = self.commands.iter().chain(&next.commands).flat_map(|command| &command.args);
+        let bytes: usize = args.map(|arg| arg.len() + ARGUMENT_OVERHEAD).sum();
+        self.is_cut |= bytes > TRACED_BYTES_MAX as usize;
+        if !self.is_cut {
+            self.commands.extend(next.commands);
+            self.is_cut = next.is_cut;
         }
     }
 

@@ -97,7 +97,7 @@ impl Backend for FrontEnd {
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, Bytes> {
+    ) -> BoxFuture<'static, OperationReply> {
         self.cache.transact_with(transaction, contexts)
     }
 

@@ -104,11 +104,12 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, Bytes> {
+    ) -> BoxFuture<'static, OperationReply> {
         if contexts.values().any(OperationContext::is_restricted) {
-            return Box::pin(async { format!("-{RIGHTS_UNSUPPORTED}\r\n").into() });
+            return Box::pin(async { Bytes::from(format!("-{RIGHTS_UNSUPPORTED}\r\n")).into() });
         }
-        self.transact(transaction)
+        let reply = self.transact(transaction);
+        Box::pin(async move { reply.await.into() })
     }
 
     /// Returns whether commands with large values are in flight. Only then is

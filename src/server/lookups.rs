@@ -19,12 +19,11 @@ pub(super) struct Read {
 }
 
 impl Read {
-    /// Returns `None` for a command that is not counted. `args` is the number of its arguments,
-    /// including the command name.
+    /// Returns `None` for a command that is not counted. `args` includes the command name.
     #[inline]
-    pub(super) fn of(row: &CommandSpec, args: usize) -> Option<Self> {
-        let args = u32::try_from(args.saturating_sub(1)).unwrap_or(u32::MAX);
-        is_counted(row).then_some(Self { command: row.id, args })
+    pub(super) fn of(row: &CommandSpec, args: &[&[u8]]) -> Option<Self> {
+        let count = u32::try_from(args.len().saturating_sub(1)).unwrap_or(u32::MAX);
+        is_counted(row, args).then_some(Self { command: row.id, args: count })
     }
 
     /// Adds the hits and misses of a reply. Returns its length without their trailer.
@@ -99,9 +98,10 @@ mod tests {
             (Id::Get, 2, "-WRONGTYPE\r\n\x01", (1, 0)),
         ] {
             let mut lookups = Lookups::default();
-            Read::of(command.row(), args).unwrap().count(reply.as_bytes(), &mut lookups);
+            let args = vec![&b"k"[..]; args];
+            Read::of(command.row(), &args).unwrap().count(reply.as_bytes(), &mut lookups);
             assert_eq!((lookups.hits, lookups.misses), expected, "{command:?} {reply:?}");
         }
-        assert!([Id::Set, Id::Scan, Id::EvalRo].iter().all(|id| Read::of(id.row(), 3).is_none()));
+        assert!([Id::Set, Id::Scan, Id::EvalRo].iter().all(|id| Read::of(id.row(), &[]).is_none()));
     }
 }

@@ -26,6 +26,7 @@ use crate::cluster::publisher::audience::ChannelQuery;
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::command::lookups::Lookups;
 use crate::command::pubsub::is_message;
+use crate::command::script_trace::ScriptTrace;
 use crate::command::table::parse::{keys, reads_other_keys};
 use crate::command::{Id, OwnedCommand, Runs, transaction};
 use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
@@ -88,6 +89,8 @@ struct Execution {
     scripts_split: bool,
     replies: Vec<Bytes>,
     lookups: Lookups,
+    /// The commands of the scripts in the pieces so far.
+    trace: Option<Box<ScriptTrace>>,
     /// Whether an earlier piece has run. A failure then affects only the commands of its own piece.
     has_begun: bool,
 }
@@ -98,7 +101,8 @@ impl Dispatcher {
         self: &Arc<Self>,
         transaction: Transaction,
     ) -> BoxFuture<'static, Bytes> {
-        self.transact_with(transaction, BTreeMap::new())
+        let reply = self.transact_with(transaction, BTreeMap::new());
+        Box::pin(async move { reply.await.bytes })
     }
 
     /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
@@ -106,7 +110,7 @@ impl Dispatcher {
         self: &Arc<Self>,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, Bytes> {
+    ) -> BoxFuture<'static, OperationReply> {
         let is_restricted = contexts.values().any(OperationContext::is_restricted);
         self.run_multi(transaction, is_restricted, |whole| self.transact_in_pieces(whole, contexts))
     }
@@ -115,7 +119,7 @@ impl Dispatcher {
         self: &Arc<Self>,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, Bytes> {
+    ) -> BoxFuture<'static, OperationReply> {
         // If nothing in the transaction names a key, a piece has no slot and runs under key locks,
         // which a script on the cluster port must not use. In that case each script runs alone,
         // outside any piece, and determines its slot when it runs.
@@ -135,12 +139,13 @@ impl Dispatcher {
             scripts_split,
             replies,
             lookups: Lookups::default(),
+            trace: None,
             has_begun: false,
         };
         Box::pin(async move {
             match execution.run(commands, &watched).await {
                 Ok(()) => execution.reply(),
-                Err(whole) => whole,
+                Err(whole) => whole.into(),
             }
         })
     }
@@ -167,6 +172,7 @@ impl Piece {
         self.context.writer = self.context.writer.or_else(|| context?.writer);
         self.context.wants_lookup |= context.is_some_and(|context| context.wants_lookup);
         if row.runs == Runs::Script {
+            self.context.trace = self.context.trace.max(context.and_then(|context| context.trace));
             let rights = context.and_then(|context| context.rights_of(0));
             self.context.rights.push(rights.map(Bytes::copy_from_slice));
         }
@@ -284,6 +290,11 @@ impl Execution {
             tokio::join!(biased; publisher.audience(queries), self.reply_in_turn(&mut piece));
         if let Some(mut reply) = reply {
             reply.bytes.truncate(self.lookups.add_trailer(&reply.bytes));
+            match (&mut self.trace, reply.details.trace.take()) {
+                (Some(trace), Some(next)) => trace.append(*next),
+                (None, next) => self.trace = next,
+                (Some(_), None) => {}
+            }
             match elements(&reply.bytes).filter(|_| !is_null(&reply.bytes)) {
                 Some(replies) => {
                     self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
@@ -366,6 +377,7 @@ impl Execution {
     /// Runs a command that is part of no piece.
     async fn run_alone(&mut self, position: usize, OwnedCommand { row, db, args }: OwnedCommand) {
         let context = self.contexts.remove(&position).unwrap_or_default();
+        let context = OperationContext { trace: None, ..context };
         let start = |call: &CommandCall<'_>, out: &mut Vec<u8>| {
             self.dispatcher.start_with(call, &context, out)
         };
@@ -388,11 +400,13 @@ impl Execution {
         error_reply(self.proto, &errors::after_writes(error.trim_end()))
     }
 
-    fn reply(&self) -> Bytes {
+    fn reply(&mut self) -> OperationReply {
         let mut out = Vec::with_capacity(self.replies.iter().map(Bytes::len).sum::<usize>() + 32);
         Encoder::new(&mut out, self.proto).array(self.replies.len());
         self.replies.iter().for_each(|reply| out.extend_from_slice(reply));
         self.lookups.put_trailer(&mut out);
-        out.into()
+        let mut reply = OperationReply::new(OperationOutcome::Answered, out.into());
+        reply.details.trace = self.trace.take();
+        reply
     }
 }

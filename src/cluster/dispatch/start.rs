@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::call::operation::ReplyTo;
@@ -187,8 +186,8 @@ impl Dispatcher {
         self: &Arc<Self>,
         transaction: Transaction,
         is_restricted: bool,
-        in_pieces: impl FnOnce(Transaction) -> BoxFuture<'static, Bytes>,
-    ) -> BoxFuture<'static, Bytes> {
+        in_pieces: impl FnOnce(Transaction) -> BoxFuture<'static, OperationReply>,
+    ) -> BoxFuture<'static, OperationReply> {
         // Keys in one slot do not tie a `MULTI` to it: it may have commands on all keys or nodes.
         let is_spread =
             transaction.port == Port::Cluster && transaction.key_span() == KeySpan::ManySlots;
@@ -196,10 +195,13 @@ impl Dispatcher {
         let error = match plan(span, transaction.port, self.context.level()) {
             Plan::OneSlot(_) | Plan::Locked => return in_pieces(transaction),
             Plan::LevelOne if is_restricted => "NOPERM this cluster level cannot limit a script",
-            Plan::LevelOne => return self.level_one.transact_by_slot(transaction, self.start_fn()),
+            Plan::LevelOne => {
+                let reply = self.level_one.transact_by_slot(transaction, self.start_fn());
+                return Box::pin(async move { reply.await.into() });
+            }
             Plan::CrossSlot => errors::CROSSSLOT,
         };
-        Box::pin(std::future::ready(error_reply(transaction.proto, error)))
+        Box::pin(std::future::ready(error_reply(transaction.proto, error).into()))
     }
 
     /// Returns whether a script has turned out to need several slots, and may have them.

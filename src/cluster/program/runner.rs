@@ -226,7 +226,7 @@ impl Programs {
         options: RunOptions<'_>,
     ) -> RunResult {
         let draft = self.draft_options(options.now, options.random_seed, options.scope);
-        let mut runner = self.runner(whole.row, Draft::new(source, draft), options);
+        let mut runner = self.runner(Draft::new(source, draft), options);
         let (ended, reply) = runner.run_whole(whole);
         runner.end(ended, reply)
     }
@@ -238,7 +238,7 @@ impl Programs {
         draft: Draft<'r>,
         options: RunOptions<'r>,
     ) -> MemberRun<'r> {
-        let mut runner = self.runner(whole.row, draft, options);
+        let mut runner = self.runner(draft, options);
         let (ended, reply) = runner.run_whole(whole);
         let details = runner.take_details();
         let reply = reply.filter(|_| ended.is_ok() && runner.interruption.is_none());
@@ -248,12 +248,7 @@ impl Programs {
         MemberRun { draft, reply, messages, queries, work, bytes }
     }
 
-    fn runner<'r>(
-        &'r self,
-        row: &CommandSpec,
-        draft: Draft<'r>,
-        options: RunOptions<'r>,
-    ) -> Runner<'r> {
+    fn runner<'r>(&'r self, draft: Draft<'r>, options: RunOptions<'r>) -> Runner<'r> {
         let is_brief = matches!(options.pace, Pace::Brief);
         Runner {
             programs: self,
@@ -279,11 +274,7 @@ impl Programs {
             readings: 0,
             first_reading: None,
             records: Vec::new(),
-            script_trace: options
-                .context
-                .trace
-                .filter(|_| row.runs == Runs::Script)
-                .map(ScriptTrace::with_limit),
+            script_trace: options.context.trace.map(ScriptTrace::with_limit),
             interruption: None,
         }
     }
@@ -342,6 +333,24 @@ impl Runner<'_> {
         let lookups = self.lookups;
         let Some(trace) = self.script_trace.take() else { return ReplyDetails::default() };
         ReplyDetails { lookups, trace: Some(Box::new(trace)), ..ReplyDetails::default() }
+    }
+
+    /// Runs a command of a `MULTI`. The trace omits it, because the connection knows it already.
+    pub(super) fn run_queued(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), Stop> {
+        let trace = self.script_trace.take();
+        // The coordinator of the `MULTI` counts the receivers of a message.
+        let result = if is_message(row) {
+            self.run_for_effect(row, args, reply)
+        } else {
+            self.run(row, args, reply)
+        };
+        self.script_trace = trace;
+        result
     }
 
     pub(super) fn select(&mut self, db: Db) {

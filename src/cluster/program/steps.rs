@@ -96,12 +96,8 @@ pub(super) fn run(
         runner.select(step.db);
         runner.charge_work(STEP_WORK)?;
         reply.part(|reply| {
-            if is_message(row) {
-                // The coordinator of the `MULTI` counts the receivers.
-                return runner.run_for_effect(row, step.args, reply);
-            }
             if row.runs != Runs::Script {
-                return runner.run(row, step.args, reply);
+                return runner.run_queued(row, step.args, reply);
             }
             let rights = context.rights_of(scripts);
             scripts += 1;

@@ -115,16 +115,19 @@ impl<B: Backend> RequestContext<'_, B> {
     pub(super) fn queued_context(
         &self,
         row: &CommandSpec,
+        args: &[&[u8]],
         has_script: bool,
         reports_lookups: bool,
     ) -> Option<OperationContext> {
         let is_script = row.runs == Runs::Script;
-        let context = if is_script {
+        let context = if is_script && reports_lookups {
+            Some(self.script_context())
+        } else if is_script {
             self.rights_context()
         } else {
             self.writer_context(row).filter(|_| !has_script)
         };
-        if reports_lookups && (is_script || is_counted(row)) {
+        if reports_lookups && (is_script || is_counted(row, args)) {
             return Some(OperationContext { wants_lookup: true, ..context.unwrap_or_default() });
         }
         context
@@ -142,8 +145,7 @@ impl<B: Backend> RequestContext<'_, B> {
         (!context.is_empty()).then_some(context)
     }
 
-    /// Returns the context of a script outside a `MULTI`. It asks for a trace if the cluster level
-    /// allows that.
+    /// Returns the context of a script. It asks for a trace if the cluster level allows that.
     pub(super) fn script_context(&self) -> OperationContext {
         let mut context = self.rights_context().unwrap_or_default();
         let feature =

@@ -14,7 +14,7 @@ use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
-use crate::server::connection::review::ScriptReview;
+use crate::server::connection::review::{Review, ScriptReview};
 use crate::server::monitor::has_secrets;
 use crate::server::stats::Route;
 use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
@@ -156,7 +156,7 @@ impl<B: Backend> RequestContext<'_, B> {
         {
             tracking.record(row, args);
         }
-        let wants_lookup = is_counted(row);
+        let wants_lookup = is_counted(row, args);
         let started = match self.writer_context(row) {
             Some(context) => {
                 let context = OperationContext { wants_lookup, ..context };
@@ -215,7 +215,7 @@ impl<B: Backend> RequestContext<'_, B> {
             StartResult::Done => {}
             StartResult::Written(awaited) => self.replies.require_acks(awaited, target.offset),
             StartResult::Waiting(reply) => {
-                self.replies.push_script(reply, review, target.wanted);
+                self.replies.push_detailed(reply, Review::Script(Box::new(review)), target.wanted);
                 return Route::Proxied;
             }
             StartResult::Bundled(place) => {

@@ -756,7 +756,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 self.barrier.record(row, &args, route);
                 self.barrier.record_lease(row, &args, self.replies.is_last_write_leased());
                 self.counts.count(row, route);
-                if let Some(read) = Read::of(row, args.len()) {
+                if let Some(read) = Read::of(row, &args) {
                     self.replies.count_read(read, route, from, &mut self.counts.lookups);
                 }
                 wanted |= self.session.resumes_replies(answers, row, &args);

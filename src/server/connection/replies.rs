@@ -18,7 +18,7 @@ use crate::runtime::clock::Alarm;
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
-use crate::server::connection::review::{Review, ScriptReview};
+use crate::server::connection::review::Review;
 use crate::server::lookups::Read;
 use crate::server::stats::Route;
 use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink};
@@ -59,8 +59,8 @@ struct DeferredReply {
 
 enum ReplyState {
     Pending(BoxFuture<'static, Bytes>, Arc<ReplyWaker>),
-    /// The reply of a script, whose details go to its review.
-    Script(BoxFuture<'static, OperationReply>, Arc<ReplyWaker>),
+    /// A reply whose details go to its review.
+    Detailed(BoxFuture<'static, OperationReply>, Arc<ReplyWaker>),
     /// The reply arrives as part of a bundle.
     InBundle(BundlePosition),
     Done(Bytes),
@@ -112,15 +112,15 @@ impl Replies {
         self.defer(ReplyState::Pending(reply, ReplyWaker::new(&self.parent)), wanted);
     }
 
-    /// Appends the reply of a script that is in flight.
-    pub(super) fn push_script(
+    /// Appends the reply of a script or an `EXEC` that is in flight.
+    pub(super) fn push_detailed(
         &mut self,
         reply: BoxFuture<'static, OperationReply>,
-        review: ScriptReview,
+        review: Review,
         wanted: bool,
     ) {
-        self.defer(ReplyState::Script(reply, ReplyWaker::new(&self.parent)), wanted);
-        self.review_last(Review::Script(Box::new(review)));
+        self.defer(ReplyState::Detailed(reply, ReplyWaker::new(&self.parent)), wanted);
+        self.review_last(review);
     }
 
     /// Appends a reply that arrives as part of a bundle.
@@ -146,7 +146,7 @@ impl Replies {
     /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
     /// once it has arrived. `review` says how the connection must examine the reply before sending
     /// it, for example to count hits and misses.
-    pub(super) fn review_last(&mut self, review: Review) {
+    fn review_last(&mut self, review: Review) {
         if let Some(last) = self.waiting.last_mut() {
             last.review = Some(review);
         }
@@ -179,7 +179,7 @@ impl Replies {
     pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
         self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
             ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
-            ReplyState::Pending(..) | ReplyState::Script(..) | ReplyState::InBundle(_) => None,
+            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => None,
         })
     }
 
@@ -283,7 +283,7 @@ impl Replies {
     /// Is ready once all replies that have a future of their own have arrived.
     fn poll_futures(&mut self, context: &Context<'_>) -> Poll<()> {
         let has_future = |it: &DeferredReply| {
-            matches!(it.state, ReplyState::Pending(..) | ReplyState::Script(..))
+            matches!(it.state, ReplyState::Pending(..) | ReplyState::Detailed(..))
         };
         let Some(first) = self.waiting.iter().position(has_future) else { return Poll::Ready(()) };
         *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -292,9 +292,9 @@ impl Replies {
         for waiting in &mut self.waiting[first..] {
             let polled = match &mut waiting.state {
                 ReplyState::Pending(future, alarm) => alarm.poll(future),
-                ReplyState::Script(future, alarm) => alarm.poll(future).map(|reply| {
-                    if let Some(Review::Script(review)) = &mut waiting.review {
-                        review.details = reply.details;
+                ReplyState::Detailed(future, alarm) => alarm.poll(future).map(|reply| {
+                    if let Some(review) = &mut waiting.review {
+                        review.set_details(reply.details);
                     }
                     reply.bytes
                 }),
@@ -313,7 +313,7 @@ impl Replies {
     pub(super) fn arrived(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             ReplyState::Done(reply) => Some(reply),
-            ReplyState::Pending(..) | ReplyState::Script(..) | ReplyState::InBundle(_) => None,
+            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => None,
         })
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::command::lookups::Lookups;
+use crate::command::script_trace::ScriptTrace;
 use crate::resp::elements;
 use crate::server::Server;
 use crate::server::backend::ReplyDetails;
@@ -13,12 +14,20 @@ use crate::server::session::tracking::ScriptKeys;
 /// The kind of a reply that the connection examines before it is sent.
 pub(super) enum Review {
     Read(Read),
-    /// The reply to `EXEC`, with the position of each read whose hits have to be estimated.
-    Transaction(Box<[(usize, Read)]>),
+    Transaction(Box<TransactionReview>),
     Script(Box<ScriptReview>),
 }
 
 impl Review {
+    /// Keeps the details that have arrived with the reply.
+    pub(super) fn set_details(&mut self, details: ReplyDetails) {
+        match self {
+            Self::Read(_) => {}
+            Self::Transaction(review) => review.trace = details.trace,
+            Self::Script(review) => review.details = details,
+        }
+    }
+
     /// Examines a reply that has arrived.
     pub(super) fn apply(
         self,
@@ -32,17 +41,43 @@ impl Review {
                 let length = read.count(reply, lookups);
                 reply.truncate(length);
             }
-            Self::Transaction(reads) if reads.is_empty() => {
-                reply.truncate(lookups.add_trailer(reply));
-            }
-            Self::Transaction(reads) => {
-                let replies = elements(reply).unwrap_or_default();
-                for (position, read) in reads {
-                    read.estimate(replies.get(position).map_or(&[], |reply| reply), lookups);
-                }
+            Self::Transaction(transaction) => {
+                transaction.count_lookups(reply, lookups);
+                transaction.report_scripts(server, session);
             }
             Self::Script(script) => script.apply(server, session),
         }
+    }
+}
+
+/// The data about an `EXEC` that the connection examines.
+pub(super) struct TransactionReview {
+    /// The position of each read whose hits have to be estimated.
+    pub(super) estimated: Vec<(usize, Read)>,
+    /// Whether the client caches what the transaction reads.
+    pub(super) is_cached: bool,
+    /// The commands of all its scripts.
+    pub(super) trace: Option<Box<ScriptTrace>>,
+}
+
+impl TransactionReview {
+    fn count_lookups(&self, reply: &mut Bytes, lookups: &mut Lookups) {
+        if self.estimated.is_empty() {
+            return reply.truncate(lookups.add_trailer(reply));
+        }
+        let replies = elements(reply).unwrap_or_default();
+        for (position, read) in &self.estimated {
+            read.estimate(replies.get(*position).map_or(&[], |reply| reply), lookups);
+        }
+    }
+
+    fn report_scripts(&self, server: &Server, session: &Session) {
+        let Some(trace) = &self.trace else { return };
+        if let Some(tracking) = session.tracking.as_ref().filter(|_| self.is_cached) {
+            tracking.invalidate_untracked_reads(trace);
+        }
+        // The reply's trailer includes the lookups of the scripts.
+        report_trace(server, trace, Lookups::default());
     }
 }
 
@@ -63,11 +98,16 @@ impl ScriptReview {
             tracking.end_script(keys, trace);
         }
         if let Some(trace) = trace {
-            server.stats.count_script(trace, self.details.lookups);
-            if server.monitors.any() {
-                let now = server.clock.wall();
-                trace.visit(|row, db, args| server.monitors.show(row, args, now, db, "lua"));
-            }
+            report_trace(server, trace, self.details.lookups);
         }
+    }
+}
+
+/// Passes the commands of scripts to the statistics, and to the clients that run `MONITOR`.
+fn report_trace(server: &Server, trace: &ScriptTrace, lookups: Lookups) {
+    server.stats.count_script(trace, lookups);
+    if server.monitors.any() {
+        let now = server.clock.wall();
+        trace.visit(|row, db, args| server.monitors.show(row, args, now, db, "lua"));
     }
 }

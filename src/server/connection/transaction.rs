@@ -17,11 +17,13 @@ use crate::resp::{Encoder, errors, is_null};
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::auth::denial_log::Denial;
 use crate::server::auth::permission::Rejection;
+use crate::server::backend::OperationReply;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
-use crate::server::connection::review::Review;
+use crate::server::connection::review::{Review, TransactionReview};
 use crate::server::lookups::Read;
 use crate::server::session::queue::TransactionQueue;
+use crate::server::session::tracking::Tracking;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
 use crate::types::Db;
@@ -132,9 +134,9 @@ impl<B: Backend> RequestContext<'_, B> {
                 // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
                 None => {
-                    let read = Read::of(row, args.len()).filter(|_| !reports_lookups);
+                    let read = Read::of(row, &borrowed).filter(|_| !reports_lookups);
                     estimated.extend(read.map(|read| (commands.len(), read)));
-                    let context = self.queued_context(row, has_script, reports_lookups);
+                    let context = self.queued_context(row, &borrowed, has_script, reports_lookups);
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
@@ -153,8 +155,9 @@ impl<B: Backend> RequestContext<'_, B> {
         if self.session.db != db {
             reply = self.restore_db_on_abort(reply, db);
         }
-        self.replies.push_pending(reply, wanted);
-        self.replies.review_last(Review::Transaction(estimated.into()));
+        let is_cached = self.session.tracking.as_ref().is_some_and(Tracking::is_cached);
+        let review = TransactionReview { estimated, is_cached, trace: None };
+        self.replies.push_detailed(reply, Review::Transaction(Box::new(review)), wanted);
         self.hold_until_tracked();
         (Route::Proxied, after)
     }
@@ -163,14 +166,14 @@ impl<B: Backend> RequestContext<'_, B> {
     /// queued `SELECT` has already taken effect.
     fn restore_db_on_abort(
         &mut self,
-        reply: BoxFuture<'static, Bytes>,
+        reply: BoxFuture<'static, OperationReply>,
         db: Db,
-    ) -> BoxFuture<'static, Bytes> {
+    ) -> BoxFuture<'static, OperationReply> {
         let (take_back, former) = oneshot::channel();
         self.session.former_db = Some(former);
         Box::pin(async move {
             let reply = reply.await;
-            if is_null(&reply) || reply.starts_with(b"-") {
+            if is_null(&reply.bytes) || reply.bytes.starts_with(b"-") {
                 let _connection_may_be_gone = take_back.send(db);
             }
             reply

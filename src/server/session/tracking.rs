@@ -154,8 +154,8 @@ impl Tracking {
     /// Corrects the tracked keys according to the commands that the script actually ran. Without a
     /// complete trace of those commands, it treats all declared keys as written.
     pub(in crate::server) fn end_script(&self, keys: &ScriptKeys, trace: Option<&ScriptTrace>) {
-        if keys.is_cached && trace.is_some_and(ScriptTrace::is_lost) {
-            self.channels.disconnect_tracker(self.client);
+        if let Some(trace) = trace.filter(|_| keys.is_cached) {
+            self.invalidate_untracked_reads(trace);
         }
         let Some(trace) = trace.filter(|trace| trace.is_whole()) else {
             return self.invalidate(&keys.all.iter().map(|name| &**name).collect::<Vec<_>>());
@@ -171,18 +171,31 @@ impl Tracking {
         for name in keys.provisional.iter().filter(|name| !read.contains(&name[..])) {
             self.channels.forgets(self.client, name);
         }
-        // A key that the script read without declaring it was not tracked, and may have changed
-        // since. So it is invalidated at once, to keep the client from caching it.
-        let is_unwatched = |name: &&[u8]| self.channels.keeps(self.client, name);
-        let unwatched: Vec<&[u8]> = read.iter().map(Vec::as_slice).filter(is_unwatched).collect();
-        if !unwatched.is_empty() {
-            self.channels.writes(self.client, &unwatched);
-        }
+
         self.invalidate(&written.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
 
+    /// Invalidates the keys that scripts have read without declaring them. They were not tracked,
+    /// and may have changed since, so the client must not cache them.
+    pub(in crate::server) fn invalidate_untracked_reads(&self, trace: &ScriptTrace) {
+        if trace.is_lost() {
+            self.channels.disconnect_tracker(self.client);
+        }
+        let mut untracked = BTreeSet::new();
+        trace.visit(|row, _, args| {
+            if row.flags.has(Flags::READONLY) {
+                let is_new = |name: &&[u8]| self.channels.keeps(self.client, name);
+                untracked.extend(parse::keys(row, args).filter(is_new).map(<[u8]>::to_vec));
+            }
+        });
+        if !untracked.is_empty() {
+            let names: Vec<_> = untracked.iter().map(Vec::as_slice).collect();
+            self.channels.writes(self.client, &names);
+        }
+    }
+
     /// Returns whether the client caches what its next command reads.
-    const fn is_cached(&self) -> bool {
+    pub(in crate::server) const fn is_cached(&self) -> bool {
         match self.options.mode {
             TrackingMode::Reads => true,
             TrackingMode::OptIn => self.is_exception,

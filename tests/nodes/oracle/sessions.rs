@@ -189,6 +189,30 @@ fn a_monitor_sees_the_commands_of_transactions_and_scripts() {
 }
 
 #[test]
+fn a_script_in_a_transaction_reports_its_commands() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    let multi = "a? multi; a? ttl #k; a? eval redis.call('get','#undeclared') 1 #k; a? exec";
+    for tag in TAGS {
+        let scenario = format!("b? monitor; {multi}; a? ping; b<; b<; b<; b<; b<");
+        for address in pair.addresses {
+            let shown = play(address, &scenario.replace('#', tag));
+            let of_scripts: Vec<_> = shown.iter().filter(|line| line.contains("lua]")).collect();
+            assert!(matches!(of_scripts[..], [line] if line.contains("undeclared")), "{shown:?}");
+        }
+    }
+}
+
+#[test]
+fn a_key_that_a_script_in_a_transaction_reads_is_invalidated() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    compare(
+        &pair,
+        "b: subscribe __redis__:invalidate; a: client tracking on redirect $id
+         a: multi; a: eval redis.call('get','#undeclared') 0; a: exec; c: set #undeclared 1; b<",
+    );
+}
+
+#[test]
 fn statistics_cover_the_clients_of_the_node() {
     let Some(mut pair) = Pair::against(Server::Redis8, 2) else { return };
     pair.script("config resetstat");
@@ -202,6 +226,11 @@ fn statistics_cover_the_clients_of_the_node() {
          a: hgetdel #h fields 1 x; a: mget #h #k #none; a: touch #h #h; a: type #h; a: smembers #a
          a: sunionstore #d #a #none; a: copy #k #d replace; a: getset #d 2; a: getdel #d
          a: get #h; a: hgetall #k
+         a: set #g 1 get; a: set #g 2 nx get; a: set #g get ex 99; a: bitfield #g get u8 0
+         a: bitfield #none get u8 0; a: bitfield #g incrby u8 0 1; a: getrange #g 0 1
+         a: multi; a: set #g 3 get; a: mget #g; a: eval redis.call('mget',KEYS[1]) 1 #g; a: exec
+         a: multi; a: eval redis.call('mget',KEYS[1]) 1 #g; a: dbsize
+         a: eval redis.call('mget',KEYS[1],'other') 1 #g; a: exec
          a: multi; a: hget #h none; a: sinter #a #b; a: del #a; a: sismember #a 1; a: exec
          a: multi; a: eval return(redis.call('exists',KEYS[1])) 1 #b; a: exec
          a: xadd #s 1 f v; a: xgroup setid #s g 0; a? eval return(redis.error_reply('MINE\\32x')) 0",
