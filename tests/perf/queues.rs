@@ -23,11 +23,12 @@ const ROUND_TRIP: Duration = Duration::from_millis(2);
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The units of the pipelines. `#` stands for a number.
-const PIPELINES: [(&str, &str); 4] = [
+const PIPELINES: [(&str, &str); 5] = [
     ("`INCR`", "INCR|k#"),
     ("scripts", "EVAL|return redis.call('INCR', KEYS[1])|1|k#"),
     ("`MULTI`s", "MULTI;INCR|k#;EXPIRE|k#|99;EXEC"),
     ("`PUBLISH`", "PUBLISH|news|#"),
+    ("`RPOPLPUSH`", "RPOPLPUSH|waiting|taken"),
 ];
 
 /// The requests for one job, as Sidekiq enqueues it. `@` stands for the prefix of the keys.
@@ -64,6 +65,7 @@ fn pipeline_millis(side: &Deployment, unit: &str) -> f64 {
     send(&mut clients[1], &commands("SUBSCRIBE|news"));
     let pipeline: Vec<_> =
         (0..100).flat_map(|it| commands(&unit.replace('#', &it.to_string()))).collect();
+    send(&mut clients[0], &commands(&format!("RPUSH|waiting{}", "|job".repeat(200))));
     // A new connection has fewer replies in flight.
     send(&mut clients[0], &pipeline);
     let began = now();
@@ -89,6 +91,20 @@ fn jobs_per_second(side: &Deployment, job: &[&str], prefix: &str) -> f64 {
         }
     });
     f64::from(counts.iter().sum::<u32>()) / (now() - began).as_secs_f64()
+}
+
+/// Measures additions to a Bloom filter, sent to all nodes in turn.
+fn bitmap_micros(side: &Deployment) -> f64 {
+    const ADDITIONS: u32 = 600;
+    let script = "for i = 1, 7 do redis.call('SETBIT', KEYS[1], i * 9000000 + ARGV[1], 1) end";
+    let mut clients = connect(side, 3);
+    send(&mut clients[0], &commands("DEL|filter;SETBIT|filter|64000000|1"));
+    let before = side.cpu_time();
+    for number in 0..ADDITIONS {
+        let add = commands(&format!("EVAL|{script}|1|filter|{number}"));
+        send(&mut clients[number as usize % 3], &add);
+    }
+    side.cpu_time().saturating_sub(before).as_secs_f64() * 1e6 / f64::from(ADDITIONS)
 }
 
 /// Measures workers that repeat `BRPOP` with a timeout of two seconds, as Sidekiq's do.
@@ -151,9 +167,10 @@ fn main() -> ExitCode {
             print("the same, of the rate with a hash tag", &ratios);
         }
         let load = Load::PIPELINED.sized_for(options);
-        for write in ["LPUSH list #", "HSET hash # #", "ZADD sorted # #"] {
+        for write in ["LPUSH list #", "HSET hash # #", "ZADD sorted # #", "APPEND log #"] {
             print(&format!("`{write}`, µs of CPU"), &measure(&|it| load.cost(it, write)));
         }
+        print("a script that sets 7 bits of 8 MB, µs of CPU", &measure(&bitmap_micros));
         print(
             "3,000 idle workers on 50 queues, % of a core",
             &sides.iter().map(idle_percent).collect::<Vec<_>>(),
