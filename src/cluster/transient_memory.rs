@@ -242,6 +242,7 @@ mod tests {
         };
         assert!(matches!(execute(&[b"SET", b"k", &[b'v'; 100]]), ExecutionResult::Waiting(_)));
         assert!(shared.context.transient_memory.is_empty(), "small writes are not counted");
+        let part = vec![b'x'; 60_000];
 
         let others = shared
             .context
@@ -249,7 +250,7 @@ mod tests {
             .try_reserve(TRANSIENT_MEMORY_MIN)
             .expect("no permit exists yet");
         assert!(matches!(
-            execute(&[b"SETRANGE", b"k", b"100000", b"x"]),
+            execute(&[b"SETRANGE", b"k", b"40000", &part]),
             ExecutionResult::MemoryBusy
         ));
         assert!(matches!(execute(&[b"STRLEN", b"k"]), ExecutionResult::Done));
@@ -261,7 +262,7 @@ mod tests {
         drop(others);
 
         assert!(matches!(
-            execute(&[b"SETRANGE", b"k", b"100000", b"x"]),
+            execute(&[b"SETRANGE", b"k", b"40000", &part]),
             ExecutionResult::Waiting(_)
         ));
         let taken = shared.context.transient_memory.reserved.load(Ordering::Relaxed);

@@ -498,7 +498,7 @@ mod tests {
         }
     }
 
-    /// Each small `APPEND` to a large value may produce a full record of it.
+    /// Each `COPY` of a large value produces a full record of it.
     #[test]
     fn the_writes_of_a_transaction_have_a_bound_together() {
         let shared = one_of_two();
@@ -506,9 +506,9 @@ mod tests {
         let value = vec![b'v'; 1 << 16];
         assert_eq!(run(&shared, &[b"SET", b"k", &value]), "+OK");
         let count = shared.context.transient_memory.limit() / value.len() + 10;
-        let append: &[&[u8]] = &[b"append", b"k", b"x"];
-        let replies = exec(&shared, &vec![append; count]);
-        assert!(replies.starts_with(&format!("*{count}\r\n:65537\r\n")), "{replies:.80}");
+        let copy: &[&[u8]] = &[b"copy", b"k", b"{k}c", b"replace"];
+        let replies = exec(&shared, &vec![copy; count]);
+        assert!(replies.starts_with(&format!("*{count}\r\n:1\r\n")), "{replies:.80}");
         assert!(replies.ends_with("too large: this one did not run\r\n"), "{replies:.80}");
     }
 

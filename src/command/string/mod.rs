@@ -140,7 +140,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
         call.ensure_reply_fits()?;
         old
     } else if options.condition.is_some() || options.keep_ttl {
-        call.keyspace.peek(key).map(|entry| entry.expires_at)
+        call.keyspace.peek_part(key, NO_BYTES).map(|entry| entry.expires_at)
     } else {
         None
     };
@@ -182,7 +182,7 @@ fn set_with_expiry(call: &mut Call<'_, '_>, unit: Expiry) -> CommandResult {
 
 pub(super) fn set_nx(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, value] = call.all()?;
-    let absent = call.keyspace.peek(key).is_none();
+    let absent = call.keyspace.peek_part(key, NO_BYTES).is_none();
     if absent {
         call.keyspace.set(key, value, None);
     }
@@ -264,7 +264,8 @@ pub(super) fn mset(call: &mut Call<'_, '_>) -> CommandResult {
 /// Runs `MSETNX`. It is atomic, because all keys of the command are locked while it runs.
 pub(super) fn mset_nx(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], pairs) = call.first()?;
-    let absent = pairs.iter().step_by(2).all(|key| call.keyspace.peek(key).is_none());
+    let absent =
+        pairs.iter().step_by(2).all(|key| call.keyspace.peek_part(key, NO_BYTES).is_none());
     if absent {
         set_pairs(call)?;
     }
@@ -289,11 +290,11 @@ pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
     let pairs = pairs.as_chunks::<2>().0;
     let is_met = options.condition.is_none_or(|condition| {
         let must_exist = condition == Condition::Present;
-        pairs.iter().all(|[key, _]| call.keyspace.peek(key).is_some() == must_exist)
+        pairs.iter().all(|[key, _]| call.keyspace.peek_part(key, NO_BYTES).is_some() == must_exist)
     });
     if is_met {
         for [key, value] in pairs {
-            let old = if options.keep_ttl { call.keyspace.peek(key) } else { None };
+            let old = if options.keep_ttl { call.keyspace.peek_part(key, NO_BYTES) } else { None };
             let kept = old.and_then(|entry| entry.expires_at);
             call.store(key, value, expires_at.or(kept))?;
         }

@@ -8,7 +8,7 @@ use crate::peer::wire::replication::ReplicationOp;
 use crate::store::{EditOutcome, EntryRef, KeyPlace, Shard};
 use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
 
-use super::{DELTA_VALUE_MIN, LARGE_COLLECTION, SlotKeyspace};
+use super::{DELTA_VALUE_MIN, SlotKeyspace};
 
 /// A wrapper that records the edits to a collection.
 pub(in crate::cluster) struct SpliceRecorder<'n> {
@@ -74,8 +74,7 @@ impl SlotKeyspace<'_> {
         }
         let length = entry.value_len();
         let expires_at = entry.expires_at();
-        let sends_whole =
-            self.is_replicated && length < LARGE_COLLECTION && !self.can_send_delta(length, 0);
+        let sends_whole = self.is_replicated && !self.can_send_delta(length, 0);
         if sends_whole {
             self.reserve_transient(length)?;
         }

@@ -44,9 +44,9 @@ use change::ChangeOutcome;
 /// changed bytes, and applies to one version of the value, its *base version*. Smaller values are
 /// sent whole.
 const DELTA_VALUE_MIN: usize = 512;
-/// The size from which a collection's deltas are sent even to nodes that may lack the base version.
+/// The size from which a value's deltas are sent even to nodes that may lack the base version.
 /// Such a node reports that, and receives the full value once.
-const LARGE_COLLECTION: usize = 16 * 1024;
+const LARGE_VALUE: usize = 16 * 1024;
 
 /// The kind of memory that an operation lacked.
 #[derive(Clone, Copy)]
@@ -403,12 +403,7 @@ impl<'a> SlotKeyspace<'a> {
         };
         let had_expiry = entry.expires_at().is_some();
         let length = edit.length(entry.body().len());
-        // As in `edit_collection`, a large collection is not sent whole just for a new version.
-        let renews_large_collection = entry.kind().is_some()
-            && length >= LARGE_COLLECTION
-            && edit.expires_at == entry.expires_at();
-        let is_change = self.is_replicated
-            && (renews_large_collection || self.can_send_delta(length, edit.part.len()));
+        let is_change = self.is_replicated && self.can_send_delta(length, edit.part.len());
         if self.is_replicated && !is_change && !has_begun {
             self.reserve_transient(length)?;
         }
@@ -497,14 +492,15 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Returns whether a delta may be replicated instead of the value: most of the value is
-    /// unchanged, and every receiver is in sync. `value` and `part` are the lengths of the whole
-    /// value and of its changed part. `edit_collection` does not call this for a collection of at
-    /// least `LARGE_COLLECTION` bytes: it sends a small change to such a collection as a delta even
-    /// to receivers that are out of sync.
+    /// unchanged, and it is large or every receiver is in sync. `value` and `part` are the lengths
+    /// of the whole value and of its changed part.
     fn can_send_delta(&self, value: usize, part: usize) -> bool {
         let Some(view) = self.view.filter(|_| value >= DELTA_VALUE_MIN && part <= value / 2) else {
             return false;
         };
+        if value >= LARGE_VALUE {
+            return true;
+        }
         let replicas = view.links(self.slot);
         let followers = &self.shard.header(self.slot).followers;
         replicas

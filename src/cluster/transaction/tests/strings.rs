@@ -54,3 +54,32 @@ async fn a_chain_of_reads_ends_with_the_whole_string() {
         assert_eq!(fetches.concat(), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn edits_during_a_sync_send_a_string_once_to_a_copy_that_lacks_it() {
+    let cluster = Cluster::at_level(3);
+    cluster.run(PARTICIPANT, &["set", "B", &"x".repeat(100_000)]).await;
+    let slot = cluster.slot(PARTICIPANT);
+    let [primary, replica] = [0, TO_REPLICA].map(|it| &cluster.nodes[PARTICIPANT + it].shared);
+    let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
+    replica.context.store.lock(slot).remove(slot, key.stored(), Version::MAX);
+    primary.context.store.lock(slot).header_mut(slot).followers = [NodeId(0)].into_iter().collect();
+    primary.roles.reports().record(NodeId(0), Some(SlotReport::default()), false);
+    let bytes = Arc::new(Mutex::new(0));
+    let seen = Arc::clone(&bytes);
+    cluster.filter(move |_, _, request| {
+        *lock(&seen) += request.encode().len();
+        Fate::Delivered
+    });
+    let script = "for i = 1, 9 do
+                      redis.call('setbit', KEYS[1], i * 8, 1) redis.call('expire', KEYS[1], 999 + i)
+                  end";
+    assert_eq!(cluster.run(PARTICIPANT, &["eval", script, "1", "B"]).await, "$-1\r\n");
+    tokio::time::sleep(LONG).await;
+    let bytes = *lock(&bytes);
+    assert!((100_000..110_000).contains(&bytes), "{bytes}");
+    let [original, copy] = [primary, replica].map(|node| node.context.store.lock(slot));
+    let [original, copy] =
+        [&original, &copy].map(|it| it.find(slot, key.stored()).unwrap().record());
+    assert_eq!(original, copy);
+}
