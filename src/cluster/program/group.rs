@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use crate::cluster::call::args_len;
 use crate::cluster::call::program::Program;
-use crate::command::transaction::Step;
-use crate::command::{Flags, OwnedCommand};
+use crate::command::table::parse::reads_other_keys;
+use crate::command::transaction::{Step, steps};
+use crate::command::{Flags, Id, OwnedCommand};
 use crate::peer::wire::operation::OperationReply;
 use crate::types::{Slot, WallMillis};
 
@@ -15,7 +16,7 @@ use super::Programs;
 use super::draft::{Draft, Missing, SlotWrites, Source};
 use super::history::History;
 use super::runner::{BRIEF_MEMORY, BRIEF_WORK, Pace, RunOptions, Scope};
-use super::steps::walks_values;
+use super::steps::walked_bytes;
 
 /// The most programs in a group.
 pub(in crate::cluster) const GROUP_PROGRAMS_MAX: usize = 256;
@@ -25,6 +26,8 @@ const GROUP_MEMORY: usize = 2 * BRIEF_MEMORY;
 /// The most arguments of a program in a group, and their size in bytes.
 const MEMBER_ARGS_MAX: usize = 256;
 const MEMBER_BYTES_MAX: usize = 64 * 1024;
+/// The work of reading one byte in a command such as `SUNIONSTORE`.
+const WALK_WORK: usize = 2;
 
 /// How the run of a group has ended.
 pub(in crate::cluster) enum GroupResult {
@@ -47,12 +50,23 @@ pub(in crate::cluster) struct GroupCompletion {
 }
 
 /// Returns whether a program may join a group. A blocking command may not, because it has to end
-/// with its client.
+/// with its client. The work of `LCS` and of `SORT` patterns does not follow from the keys' sizes.
 pub(in crate::cluster) fn fits_group(whole: Step<'_, '_>) -> bool {
     whole.args.len() <= MEMBER_ARGS_MAX
         && args_len(whole.args) <= MEMBER_BYTES_MAX
         && !whole.row.flags.has(Flags::BLOCKING)
-        && !walks_values(whole)
+        && !steps(whole.row, whole.db, whole.args)
+            .any(|step| step.row.id == Id::Lcs || reads_other_keys(step.row, step.args))
+}
+
+/// Returns the work of a program's commands that read several stored values whole, if it has any.
+fn walk_work(program: &Program, source: &mut dyn Source) -> Option<usize> {
+    program.with_step(|whole| walked_bytes(whole, source)).map(|bytes| WALK_WORK * bytes)
+}
+
+/// Returns whether a program has to run alone because of the size of its values.
+pub(in crate::cluster) fn is_heavy(program: &Program, source: &mut dyn Source) -> bool {
+    walk_work(program, source) > Some(BRIEF_WORK)
 }
 
 impl Programs {
@@ -64,6 +78,7 @@ impl Programs {
         history: &History,
         seed: u64,
     ) -> GroupResult {
+        let walks: Vec<_> = members.iter().map(|program| walk_work(program, source)).collect();
         let now = self.context.clock.wall();
         let mut draft = Draft::new(source, self.draft_options(now, seed, Scope::Cluster));
         let mut replies = Vec::with_capacity(members.len());
@@ -99,7 +114,8 @@ impl Programs {
             } else {
                 return GroupResult::Unfit(position);
             }
-            work += run.work;
+            // The values that a program reads whole may have grown in the draft.
+            work += run.work + walks[position].map_or(0, |stored| stored + draft.bytes());
             bytes += run.bytes;
             if work > GROUP_WORK || bytes + draft.bytes() > GROUP_MEMORY {
                 break;

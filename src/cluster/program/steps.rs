@@ -10,8 +10,9 @@ use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, errors};
 use crate::script::{self, Call, Commands, Sha, Stop};
-use crate::types::Key;
+use crate::types::{Blocks, Key};
 
+use super::draft::Source;
 use super::runner::Runner;
 use super::scripts::{EvalArgs, is_by_hash, is_read_only};
 
@@ -40,18 +41,29 @@ pub(in crate::cluster) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, Loc
     (keys, mode)
 }
 
-/// Returns whether a program has a command over several keys that is assumed to read their values
-/// whole. That is assumed of all such commands, except scripts and those that block, or that move
-/// or pop elements.
+/// Returns whether a command over several keys is assumed to read their values whole. That is
+/// assumed of all such commands, except scripts and those that block, or that move or pop elements.
+fn is_walk(&Step { row, args, .. }: &Step<'_, '_>) -> bool {
+    let moves_elements = row.flags.has(Flags::BLOCKING)
+        || matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove | Id::LMPop | Id::ZMPop);
+    row.runs == Runs::Slot
+        && !moves_elements
+        && (parse::keys(row, args).nth(1).is_some() || parse::reads_other_keys(row, args))
+}
+
+/// Returns whether a program has a command that reads several values whole.
 pub(in crate::cluster) fn walks_values(whole: Step<'_, '_>) -> bool {
-    steps(whole.row, whole.db, whole.args).any(|Step { row, args, .. }| {
-        let moves_elements = row.flags.has(Flags::BLOCKING)
-            || matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove | Id::LMPop | Id::ZMPop);
-        let has_several = parse::keys(row, args).nth(1).is_some();
-        row.runs == Runs::Slot
-            && !moves_elements
-            && (has_several || parse::reads_other_keys(row, args))
-    })
+    steps(whole.row, whole.db, whole.args).any(|step| is_walk(&step))
+}
+
+/// Returns the total size of the stored values that such commands name, if there are any.
+pub(super) fn walked_bytes(whole: Step<'_, '_>, source: &mut dyn Source) -> Option<usize> {
+    let walks = steps(whole.row, whole.db, whole.args).filter(is_walk);
+    let keys =
+        walks.flat_map(|it| parse::keys(it.row, it.args).map(move |name| Key::new(it.db, name)));
+    keys.filter_map(|key| source.load(&key, false))
+        .map(|base| base.bytes())
+        .reduce(usize::saturating_add)
 }
 
 /// Runs a program and appends its reply.

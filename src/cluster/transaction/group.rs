@@ -15,7 +15,7 @@ use crate::cluster::call::program::{Program, errors_for};
 use crate::cluster::executor::queue::LOCKED;
 use crate::cluster::program::draft::SlotWrites;
 use crate::cluster::program::group::{
-    GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, fits_group,
+    GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, fits_group, is_heavy,
 };
 use crate::cluster::program::history::History;
 use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING};
@@ -321,6 +321,15 @@ impl<'c> GroupCommitter<'c> {
         }
     }
 
+    /// Removes the programs whose values are too large, and the later ones of their clients.
+    fn eject_heavy(&mut self, source: &mut LockedSource) {
+        for Submission { programs, .. } in &mut self.members {
+            if let Some(position) = programs.iter().position(|it| is_heavy(it, source)) {
+                programs.truncate(position);
+            }
+        }
+    }
+
     /// Commits the next group, and returns the replies of its first programs.
     async fn commit_group(&mut self) -> Result<Vec<OperationReply>, Interruption> {
         let transactor = self.transactor;
@@ -402,6 +411,7 @@ impl<'c> GroupCommitter<'c> {
         loop {
             attempt.acquire(&self.wanted).await?;
             runs += 1;
+            self.eject_heavy(&mut LockedSource::of(attempt));
             let mut members = self.programs();
             members.truncate(limit);
             let result =

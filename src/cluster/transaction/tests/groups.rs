@@ -54,3 +54,22 @@ async fn a_slow_or_failing_member_affects_no_other() {
     assert_eq!(failed, [false, false, true, false, false]);
     assert!(cluster.has_values(["5", "4"]).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn commands_that_read_whole_values_share_a_commit_if_the_values_are_small() {
+    for (length, expected) in [(100, 2), (60_000, 10)] {
+        let cluster = ticking(&[0]).await;
+        let value = "x".repeat(length);
+        cluster.run(0, &["set", "A", &value]).await;
+        let commits = Arc::new(Mutex::new(0));
+        let counted = Arc::clone(&commits);
+        cluster.filter(move |_, _, request| {
+            *lock(&counted) += usize::from(is_commit(request));
+            Fate::Delivered
+        });
+        let copies = (0..10).map(|_| cluster.run(0, &["copy", "A", "B", "replace"]));
+        assert_eq!(join_all(copies).await, [":1\r\n"; 10]);
+        assert_eq!(*lock(&commits), expected);
+        assert!(cluster.has_values([&value; 2]).await);
+    }
+}
