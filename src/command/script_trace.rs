@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{CommandSpec, table};
+use crate::command::{CommandSpec, Flags, table};
 use crate::types::Db;
 
 /// The maximum size of the commands in a trace, in bytes.
@@ -97,6 +97,16 @@ impl ScriptTrace {
     /// Returns whether [`Self::visit`] sees all commands.
     pub(crate) const fn is_whole(&self) -> bool {
         !self.is_cut
+    }
+
+    /// Returns whether a read is among the commands that were left out.
+    pub(crate) fn omits_reads(&self) -> bool {
+        let recorded =
+            |number| self.commands.iter().filter(|it| it.number == number).count() as u64;
+        self.is_cut
+            && self.calls().any(|(row, calls)| {
+                row.flags.has(Flags::READONLY) && recorded(row.id.wire()) < calls
+            })
     }
 
     /// Calls `visit` with each recorded command, its database and its arguments.

@@ -313,6 +313,11 @@ impl Channels {
         self.tracked.invalidate_reads(&|other, names| self.send_redirected(other, names));
     }
 
+    /// Tells a tracking client to drop its whole cache.
+    pub(crate) fn invalidate_cache(&self, client: u64) {
+        self.tracked.invalidate_all_at(client, &|other, names| self.send_redirected(other, names));
+    }
+
     /// Disconnects a tracking client whose cached keys are unknown, so that it drops its cache.
     pub(crate) fn disconnect_tracker(&self, client: u64) {
         self.tracked.disconnect(client);

@@ -249,6 +249,13 @@ impl TrackingTable {
         }
     }
 
+    /// Sends one client the invalidation of all keys.
+    pub(super) fn invalidate_all_at(&self, client: u64, redirect: &SendRedirected<'_>) {
+        if let Some(keeper) = lock(&self.state).clients.get(&client) {
+            keeper.to.invalidate(None, redirect);
+        }
+    }
+
     /// Sends every client the invalidation of all keys.
     pub(super) fn invalidate_all(&self, redirect: &SendRedirected<'_>) {
         for (to, _) in self.take_reads() {

@@ -180,6 +180,8 @@ impl Tracking {
     pub(in crate::server) fn invalidate_untracked_reads(&self, trace: &ScriptTrace) {
         if trace.is_lost() {
             self.channels.disconnect_tracker(self.client);
+        } else if trace.omits_reads() {
+            return self.channels.invalidate_cache(self.client);
         }
         let mut untracked = BTreeSet::new();
         trace.visit(|row, _, args| {

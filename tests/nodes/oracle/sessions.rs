@@ -213,6 +213,19 @@ fn a_key_that_a_script_in_a_transaction_reads_is_invalidated() {
 }
 
 #[test]
+fn a_read_late_in_a_long_script_is_invalidated() {
+    let Some(pair) = Pair::against(Server::Redis8, 2) else { return };
+    let script = "redis.call('set','large',('x'):rep(70000))redis.call('get','undeclared')";
+    let scenario = format!(
+        "b? subscribe __redis__:invalidate; a? client tracking on redirect $id
+         a? eval {script} 0; c? set undeclared 1; b<"
+    );
+    let [chickadee, redis] = pair.addresses.map(|address| play(address, &scenario).concat());
+    assert!(redis.contains("undeclared"), "{redis}");
+    assert!(chickadee.ends_with(r"-1\r\n"), "all keys are invalidated: {chickadee}");
+}
+
+#[test]
 fn statistics_cover_the_clients_of_the_node() {
     let Some(mut pair) = Pair::against(Server::Redis8, 2) else { return };
     pair.script("config resetstat");
