@@ -260,3 +260,18 @@ fn loaded_scripts_stay_and_further_loads_are_refused_at_the_limit() {
     assert_eq!(client.run(&["script", "flush"]), ok());
     assert!(!client.run(&["script", "load", &long(16)]).is_error());
 }
+
+#[test]
+fn a_script_cannot_extend_a_string_beyond_the_memory_limit() {
+    let cluster = Cluster::started(1, &["memory.limit=16MiB", "memory.policy=refuse"]);
+    let mut client = cluster.client(0);
+    client.run(&["set", "small", "x"]);
+    client.run(&["setrange", "large", "10000000", "x"]);
+    let script = "return redis.call('setrange', KEYS[1], 10000000, 'y')";
+    for count in ["1", "2"] {
+        let mut extend = |key| client.run(&["eval", script, count, key, "other"]);
+        assert!(text(&extend("small")).contains("OOM"), "{count} keys");
+        assert_eq!(extend("large"), Reply::Int(10_000_001));
+    }
+    assert_eq!(client.run(&["get", "small"]), bulk("x"));
+}

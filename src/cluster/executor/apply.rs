@@ -1,5 +1,7 @@
 //! Applies the writes of a draft at the primary of their slot.
 
+use std::collections::BTreeMap;
+
 use crate::cluster::call::operation::ExecutionResult;
 use crate::cluster::call::operation::Operation;
 use crate::cluster::link::ToDrive;
@@ -17,7 +19,7 @@ use crate::peer::wire::transaction::{
     Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
 };
 use crate::resp::errors;
-use crate::store::{EntryRef, Shard};
+use crate::store::{EntryRef, Shard, Store};
 use crate::types::{
     BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis, WriterTag,
 };
@@ -43,6 +45,23 @@ pub(super) enum GroupEnd<'a> {
 fn room_for(writes: &Writes<'_>) -> usize {
     let keys = writes.keys.iter().map(|written| written.key.0.len() + ENTRY_OVERHEAD);
     writes.effects.0.len() + keys.sum::<usize>()
+}
+
+/// Returns the zero bytes by which writes beyond the ends of strings extend them, at most. The
+/// effects do not contain these bytes.
+fn padding_of(store: &Store, slot: Slot, writes: &Writes<'_>) -> usize {
+    let mut offsets = BTreeMap::<u32, u32>::new();
+    for Effect { key, change, .. } in writes.effects() {
+        if let Change::Overwrite { at, .. } = change {
+            offsets.entry(key).and_modify(|highest| *highest = at.max(*highest)).or_insert(at);
+        }
+    }
+    let padding = offsets.into_iter().filter_map(|(key, at)| {
+        let written = writes.keys.get(key as usize)?;
+        let length = store.lock(slot).find(slot, written.key.0).map_or(0, EntryRef::value_len);
+        (at as usize).checked_sub(length)
+    });
+    padding.sum()
 }
 
 /// Returns whether a transaction's changes (*effects*) to a key can be applied to its current
@@ -149,9 +168,8 @@ impl SlotExecutor {
             return Err(refusal);
         }
         let keys = writes.keys.iter().map(|written| written.key.0);
-        if writes.needs_memory
-            && !self.primary.free_memory_for_keys(slot, keys, room_for(writes), to_drive)
-        {
+        let need = || room_for(writes) + padding_of(&self.context.store, slot, writes);
+        if writes.needs_memory && !self.primary.free_memory_for_keys(slot, keys, need(), to_drive) {
             self.context.metrics.store.refused.increment(1);
             return Err(errors::OOM);
         }
