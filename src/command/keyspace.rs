@@ -62,8 +62,10 @@ pub trait Keyspace {
     /// Returns the state of a key for `WATCH`, without counting an access.
     fn seen(&self, name: &[u8]) -> WatchedState;
 
-    /// Records that a client has begun to watch a missing key.
-    fn watch_missing(&mut self, _name: &[u8]) {}
+    /// Starts the watch of a key, and returns the state that `EXEC` will present.
+    fn begin_watch(&mut self, name: &[u8]) -> WatchedState {
+        self.seen(name)
+    }
 
     /// Returns whether a key is known to have been missing for the whole time between the versions
     /// `before` and `after`.
@@ -71,10 +73,13 @@ pub trait Keyspace {
         false
     }
 
-    /// Returns whether a key is known to have had no write that `WATCH` counts between the versions
-    /// `before` and `after`.
-    fn stayed_unchanged(&self, name: &[u8], before: Version, after: Version) -> bool {
-        self.stayed_missing(name, before, after)
+    /// Returns whether a key is known to have had no write that `WATCH` counts since a watch began.
+    fn is_unchanged_since(&self, name: &[u8], watched: WatchedState) -> bool {
+        let state = self.seen(name);
+        state == watched
+            || !state.is_live
+                && !watched.is_live
+                && self.stayed_missing(name, watched.version, state.version)
     }
 
     /// Returns whether the commands so far have written more bytes than one operation may write. At

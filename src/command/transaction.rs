@@ -20,21 +20,14 @@ use crate::command::table::{self, Id};
 use crate::resp::{Reply, errors};
 use crate::types::{Db, Version};
 
+pub use crate::types::watch::WatchedState;
+
 /// The name that earlier releases used for [`WatchedState`].
 #[doc(hidden)]
 pub use self::WatchedState as Seen;
 
 /// The size of a header in bytes: command number, database and argument count.
 const HEADER_LEN: usize = 7;
-
-/// The state of a key as `WATCH` compares it. A write, removal or expiry changes it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WatchedState {
-    /// The version of the entry or tombstone, or [`Version::ZERO`] if there is neither.
-    pub version: Version,
-    /// Whether there is a live value.
-    pub is_live: bool,
-}
 
 /// One command of an operation.
 #[derive(Clone, Copy, Debug)]
@@ -156,29 +149,21 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 /// unchanged since, and otherwise null.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], earlier) = call.first()?;
-    let now = call.keyspace.seen(key);
-    if !now.is_live {
-        call.keyspace.watch_missing(key);
-    }
-    let is_renewable = |earlier: WatchedState| {
-        // A flush removes the tombstone of a missing key.
-        !earlier.is_live && now == WatchedState::default() || is_unchanged(call, key, earlier)
+    let is_unchanged = match earlier {
+        [] => true,
+        [earlier] => is_unchanged(call, key, earlier),
+        _ => false,
     };
-    match earlier {
-        [] => call.reply.bulk(now.to_bytes()),
-        [earlier] if WatchedState::from_bytes(earlier).is_some_and(is_renewable) => {
-            call.reply.bulk(now.to_bytes());
-        }
-        _ => call.reply.null(),
+    if is_unchanged {
+        call.reply.bulk(call.keyspace.begin_watch(key).to_bytes());
+    } else {
+        call.reply.null();
     }
     Ok(())
 }
 
-fn is_unchanged(call: &Call<'_, '_>, name: &[u8], earlier: WatchedState) -> bool {
-    let now = call.keyspace.seen(name);
-    now == earlier
-        || now.is_live == earlier.is_live
-            && call.keyspace.stayed_unchanged(name, earlier.version, now.version)
+fn is_unchanged(call: &Call<'_, '_>, name: &[u8], watched: &[u8]) -> bool {
+    WatchedState::from_bytes(watched).is_some_and(|it| call.keyspace.is_unchanged_since(name, it))
 }
 
 /// Runs `EXEC` at a slot: executes the commands in order, or none of them if a watched key has
@@ -194,7 +179,7 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> CommandResult {
             continue;
         };
         call.keyspace.select(step.db);
-        if !WatchedState::from_bytes(seen).is_some_and(|seen| is_unchanged(call, name, seen)) {
+        if !is_unchanged(call, name, seen) {
             call.reply.null_array();
             return Ok(());
         }

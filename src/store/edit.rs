@@ -92,6 +92,7 @@ impl Shard {
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> EditOutcome {
         let Some(old) = self.find_at(place) else { return EditOutcome::Absent };
+        self.end_span(place.hash());
         let entry = self.log.entry(old);
         let base = entry.version();
         let expires_at = edit.expires_at;
@@ -262,7 +263,7 @@ impl Shard {
             return Some(value);
         }
         let copy = large_values::copy_to_extent(&self.budget.pool(), &entry.record());
-        self.remove_entry(slot, hash, old);
+        self.take_value(slot, hash, old);
         Some(copy)
     }
 
@@ -277,6 +278,7 @@ impl Shard {
         if let Some(old) = old {
             self.remove_entry(slot, place.hash(), old);
         }
+        self.end_span(place.hash());
         self.insert_outside(&place, kept, Head { kind, target, uses: 0, version, expires_at });
     }
 

@@ -57,6 +57,9 @@ struct Sums {
     bytes: u64,
     /// An upper bound of the stored versions; removals do not lower it.
     newest: Version,
+    /// The highest term and the highest clock of the entries that were removed one by one.
+    removed_term: u16,
+    removed_clock: u64,
 }
 
 impl SlotHeader {
@@ -80,6 +83,21 @@ impl SlotHeader {
     /// Raises the eviction watermark to `clock`, for an entry removed without a tombstone.
     pub fn forget(&mut self, clock: u64) {
         self.forgotten = self.forgotten.max(clock);
+    }
+
+    /// Records the removal of an entry.
+    pub(super) fn note_removed(&mut self, db: Db, version: Version) {
+        let sums = self.sums_mut(db);
+        sums.removed_term = sums.removed_term.max(version.term);
+        sums.removed_clock = sums.removed_clock.max(version.clock);
+    }
+
+    /// Returns an upper bound of the terms and clocks of the entries that `db` has lost without a
+    /// trace. A copy knows nothing of the removals before its sync.
+    pub(super) fn removal_bound(&self, db: Db) -> Version {
+        let Sums { removed_term: term, removed_clock, .. } = self.sums_of(db);
+        let clock = removed_clock.max(self.forgotten).max(self.copy.as_of());
+        self.floor(db).upper_bound(Version { term, clock, origin: 0 })
     }
 
     /// Returns the XOR of one hash for each value and for the ledger, over its key, version,

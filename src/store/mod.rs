@@ -30,7 +30,7 @@
 //! |---|---|
 //! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
-//! | writes | `put`, `edit`, `arrival` |
+//! | writes | `put`, `edit`, `arrival`, `watches` |
 //! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost` |
 //! | eviction among copies | `balance`, `nominations`, `use_counts` |
 //! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
@@ -74,6 +74,7 @@ mod table;
 mod tests;
 mod tombstones;
 mod use_counts;
+mod watches;
 
 use std::ops::{AddAssign, Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

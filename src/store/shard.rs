@@ -33,6 +33,7 @@ use super::receipts::ReceiptLog;
 use super::shrink::Shrinkage;
 use super::table::{KeyReader, SlotTable};
 use super::tombstones::Reaper;
+use super::watches::WatchTable;
 use super::{MemoryKinds, Policy, ShardLayout};
 
 /// The outcome of [`Shard::merge`].
@@ -99,6 +100,7 @@ pub struct Shard {
     pub(super) eviction: Eviction,
     pub(super) sweep: Sweep,
     pub(super) reaper: Reaper,
+    pub(super) watches: WatchTable,
     pub(super) shrinkage: Shrinkage,
     /// A reusable scratch buffer for changing small collections.
     pub(super) draft: OwnBlocks,
@@ -135,6 +137,7 @@ impl Shard {
             eviction: Eviction::new(layout.slots()),
             sweep: Sweep::default(),
             reaper: Reaper::default(),
+            watches: WatchTable::default(),
             shrinkage: Shrinkage::default(),
             draft: OwnBlocks::default(),
         }
@@ -254,6 +257,11 @@ impl Shard {
             reserve(self, need);
         }
         self.store(&plan, &record);
+        if body.is_tombstone() {
+            self.extend_span(place, stored, record.version);
+        } else {
+            self.end_span(hash);
+        }
         record.version
     }
 
@@ -268,6 +276,7 @@ impl Shard {
         let merged =
             old.map_or(MergeOutcome::Applied, |handle| compare(&record, self.log.entry(handle)));
         if merged == MergeOutcome::Applied {
+            self.end_span(hash);
             self.store(&self.plan(slot, hash, old, &record), &record);
         }
         merged
@@ -285,6 +294,9 @@ impl Shard {
 
     /// Removes an entry from its slot's table and sums, and marks its space in the page as unused.
     pub(super) fn remove_entry(&mut self, slot: Slot, hash: u64, handle: Handle) {
+        let entry = self.log.entry(handle);
+        let header = &mut self.slots[self.layout.local(slot)].header;
+        header.note_removed(db_of(entry.key()), entry.version());
         if let Some(value) = self.take_value(slot, hash, handle) {
             self.log.free_value(value);
         }

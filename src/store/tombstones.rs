@@ -80,8 +80,8 @@ impl Shard {
         self.reap(ReapPlan { bytes_left, ..ReapPlan::retiring(NEVER, TRIM_STEP) })
     }
 
-    /// Pins the present or future tombstone of a missing key that a client watches. Without the
-    /// tombstone, a key that was set and deleted again would look unchanged.
+    /// Pins the present or future tombstone of a missing key that is watched by its version.
+    /// Without the tombstone, a key that was set and deleted again would look unchanged.
     pub(crate) fn pin_tombstone(&mut self, place: &KeyPlace) {
         if place.stored().len() > WATCHED_KEY_MAX {
             return;

@@ -67,6 +67,8 @@ pub(crate) enum Feature {
     EarlyTombstones,
     /// Requests of a transaction for chunks of a large string.
     StringChunks,
+    /// Watches of missing keys record their time, and lock grants report the last changes of keys.
+    WatchHistory,
     /// Reads at replicas, under leases.
     ReadLeases,
     /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
@@ -101,6 +103,7 @@ impl Feature {
             | Self::Receipts
             | Self::EarlyTombstones
             | Self::StringChunks
+            | Self::WatchHistory
             | Self::ReadLeases
             | Self::GrowingLeases
             | Self::Forwarding

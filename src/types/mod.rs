@@ -31,6 +31,7 @@ pub mod time;
 pub mod trailer;
 pub mod units;
 pub mod version;
+pub(crate) mod watch;
 
 pub use blocks::{
     BLOCK, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer, LayerMut, OwnBlocks,

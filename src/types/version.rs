@@ -59,6 +59,15 @@ impl Version {
     /// The size of an encoded version in bytes.
     pub const BYTES: usize = 12;
 
+    /// Returns the higher term, clock and origin of two versions, each by itself.
+    pub(crate) fn upper_bound(self, other: Self) -> Self {
+        Self {
+            term: self.term.max(other.term),
+            clock: self.clock.max(other.clock),
+            origin: self.origin.max(other.origin),
+        }
+    }
+
     /// Encodes the version as term, six bytes of clock, and origin, all little-endian.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {

@@ -80,11 +80,9 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "watch",
-        "Compares versions. So a missing key that is created and then expires, or is flushed or \
-         evicted, may count as unchanged. `PFCOUNT` is never a change. `DEL` of a missing key, and \
-         a command on a consumer group, count as a change after a failover, or after about a \
-         thousand other such writes. A key that is created and \
-         deleted may count as unchanged once its [tombstone](protocol.md#tombstones) is gone.",
+        "A change of the primary can [abort](transactions.md#watch) it. `PFCOUNT` caches no \
+         count in the value, so it is no change. A `BITFIELD` that extends a string is one, \
+         even if all its fields overflow.",
     ),
     (
         "script|kill function|kill",

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 
 use crate::cluster::call::plan::Port;
 use crate::cluster::call::{ReplyOptions, error_reply};
@@ -42,34 +43,37 @@ impl Coordinator {
             if port == Port::Cluster && !are_equal(slots) {
                 return Err(error_reply(proto, errors::CROSSSLOT));
             }
+            let options = ReplyOptions { proto, port, reply_limit: 0 };
             let mut watched = Vec::with_capacity(names.len());
-            for key in names {
-                let args = [Bytes::from_static(b"watch"), key.clone()];
-                let reply = coordinator
-                    .run_at(
-                        Id::Watch,
-                        slot_of(&key),
-                        db,
-                        &args,
-                        ReplyOptions { proto, port, reply_limit: 0 },
-                    )
-                    .await;
-                watched.push(WatchedKey {
-                    db,
-                    seen: WatchedState::from_reply(&reply).ok_or(reply)?,
-                    key,
-                });
-                if watched.len().is_multiple_of(READ_AHEAD_MAX) {
+            for names in names.chunks(READ_AHEAD_MAX) {
+                if !watched.is_empty() {
                     // Local keys are answered at once, so yield to the other tasks of this thread.
                     tokio::task::yield_now().await;
                 }
+                let watches = names.iter().map(|key| coordinator.watch_key(db, key, options));
+                watched.extend(try_join_all(watches).await?);
             }
             Ok(watched)
         })
     }
 
+    async fn watch_key(
+        self: &Arc<Self>,
+        db: Db,
+        key: &Bytes,
+        options: ReplyOptions,
+    ) -> Result<WatchedKey, Bytes> {
+        let args = [Bytes::from_static(b"watch"), key.clone()];
+        let reply = self.run_at(Id::Watch, slot_of(key), db, &args, options).await;
+        Ok(WatchedKey {
+            db,
+            key: key.clone(),
+            seen: WatchedState::from_reply(&reply).ok_or(reply)?,
+        })
+    }
+
     /// Updates `seen` for the watched keys whose version has changed without a write that counts
-    /// for `WATCH`: through a flush of a missing key, or as in `primary::silent_writes`.
+    /// for `WATCH`: through a flush of a missing key, or a silent write.
     ///
     /// Returns whether a transaction that failed its `WATCH` check is worth repeating: no key has
     /// changed otherwise, and at least one was updated.

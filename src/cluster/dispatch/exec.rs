@@ -325,14 +325,12 @@ impl Execution {
         Ok(())
     }
 
-    /// Like [`Self::reply_of`], but repeats a piece whose `WATCH` check failed although a watched
-    /// key has only had writes that do not count, but have changed its version.
+    /// Like [`Self::reply_of`]. Below cluster level 3, repeats a piece whose `WATCH` check failed
+    /// although a watched key has only had silent writes.
     async fn reply_with_renewals(&self, piece: &mut Piece) -> OperationReply {
-        // Without a draft, the primary's own check allows for such writes to live keys.
-        let has_draft = !matches!(piece.span, KeySpan::OneSlot(_))
-            || !piece.context.rights.is_empty()
-            || !piece.channels.is_empty();
-        if piece.watched.iter().any(|watched| has_draft || !watched.seen.is_live) {
+        if !piece.watched.is_empty()
+            && !Feature::WatchHistory.is_at(self.dispatcher.context.level())
+        {
             let commands = piece.args[watches(&piece.watched).len()..].to_vec();
             for _ in 0..RENEWALS_MAX {
                 let reply = self.reply_of(piece).await;

@@ -8,9 +8,10 @@ use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::locks::ledger;
 use crate::cluster::locks::table::Access;
-use crate::cluster::observers::field_expiry::is_visible;
 use crate::cluster::primary::keyspace::SlotKeyspace;
+use crate::cluster::primary::watch::{self, state_of};
 use crate::cluster::view::View;
+use crate::command::transaction::{Step, steps};
 use crate::command::{CommandError, Keyspace, OwnedCommand, WatchedState, table};
 use crate::types::level::Feature;
 
@@ -261,6 +262,23 @@ impl SlotExecutor {
         keyspace
     }
 
+    /// Returns whether a program's watched keys are unchanged. Their states alone would not show a
+    /// key that was created and has vanished while the program ran.
+    fn watches_hold(
+        &self,
+        shard: &Shard,
+        slot: Slot,
+        whole: Step<'_, '_>,
+        now: WallMillis,
+    ) -> bool {
+        steps(whole.row, whole.db, whole.args).all(|step| {
+            let Some((name, watched)) = step.compared() else { return true };
+            let place = shard.place(slot, step.db, name);
+            WatchedState::from_bytes(watched)
+                .is_some_and(|it| watch::is_unchanged(shard, &place, it, now, self.context.level()))
+        })
+    }
+
     /// Commits a single-slot draft that was built without key locks. Returns `None` if anything
     /// that the draft read has changed, and the error for the client if the writes are refused. If
     /// this node may not run the operation, or its keys are locked, nothing is written and the
@@ -290,11 +308,13 @@ impl SlotExecutor {
                 return Some(Ok(obstacle));
             }
             let is_unchanged = |(key, seen): &(Key, WatchedState)| {
-                let entry = shard.find(slot, key.stored());
-                entry.map_or(Version::ZERO, EntryRef::version) == seen.version
-                    && entry.is_some_and(|entry| is_visible(entry, now)) == seen.is_live
+                state_of(shard.find(slot, key.stored()), now) == *seen
             };
-            if !reads.iter().all(is_unchanged) {
+            let whole = Step { row, db: run.db, args: &run.args };
+            let has_effects = writes.is_some() || !messages.is_empty();
+            if !reads.iter().all(is_unchanged)
+                || has_effects && !self.watches_hold(&shard, slot, whole, now)
+            {
                 return None;
             }
             let awaited = if let Some(writes) = writes {

@@ -65,6 +65,7 @@ impl SlotExecutor {
             is_busy.then_some(SlotResponse::Busy)
         });
         let wall = self.context.clock.wall();
+        let level = self.context.level();
         let mut bytes = 0;
         let values = keys.iter().map(|wanted| {
             let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
@@ -73,10 +74,15 @@ impl SlotExecutor {
                 (true, false) => Prefetch::Prefix,
             };
             self.usage.observe_load(&mut shard, slot, &wanted.key, wanted.wants_value, wall);
-            let stored = base::read(&mut shard, slot, &wanted.key, prefetch, wall);
-            bytes += stored.value.iter().flat_map(|it| &it.first).map(Bytes::len).sum::<usize>();
-            stored
+            let locked = base::read(&mut shard, slot, &wanted.key, prefetch, wall, level);
+            let blocks = locked.stored.value.iter().flat_map(|it| &it.first);
+            bytes += blocks.map(Bytes::len).sum::<usize>();
+            locked
         });
-        refusal.unwrap_or_else(|| SlotResponse::Values(values.collect()))
+        match refusal {
+            Some(refusal) => refusal,
+            None if Feature::WatchHistory.is_at(level) => SlotResponse::Granted(values.collect()),
+            None => SlotResponse::Values(values.map(|locked| locked.stored).collect()),
+        }
     }
 }

@@ -227,7 +227,7 @@ impl<'p> Participant<'p> {
         let slot = self.slot;
         let base = self.with_shard(|this, shard| {
             this.renew(shard)?;
-            Ok(Arc::new(BaseValue::local(&executor.context.store, shard, slot, key, false, *now)))
+            Ok(Arc::new(BaseValue::local(&executor.context, shard, slot, key, false, *now)))
         })?;
         for number in wanted {
             base.block(*number as usize);

@@ -43,8 +43,7 @@ impl Source for StoreSource<'_, '_> {
             return None;
         }
         executor.usage.observe_load(&mut shard, run.slot, key, wants_value, now);
-        let base =
-            BaseValue::local(&executor.context.store, &mut shard, run.slot, key, wants_value, now);
+        let base = BaseValue::local(&executor.context, &mut shard, run.slot, key, wants_value, now);
         Some(Arc::new(base))
     }
 }

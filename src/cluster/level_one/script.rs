@@ -261,11 +261,12 @@ impl LevelOne {
         looked.has_written = row.is_write() && !reply.starts_with(b"-");
         let watched = looked.by_slot.entry(slot).or_default();
         for (key, seen) in names.into_iter().zip(seen) {
-            let Some(seen) = WatchedState::from_reply(seen) else {
-                continue;
-            };
+            let Some(seen) = WatchedState::from_reply(seen) else { continue };
             match watched.iter().find(|known| known.db == db && known.key == key) {
-                Some(known) if known.seen != seen => return None,
+                // Two watches of a missing key differ if the level has risen meanwhile.
+                Some(known) if known.seen != seen && (known.seen.is_live || seen.is_live) => {
+                    return None;
+                }
                 Some(_) => {}
                 None => watched.push(WatchedKey { db, key, seen }),
             }

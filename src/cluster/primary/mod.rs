@@ -21,7 +21,7 @@ pub(super) mod execute;
 pub(super) mod keyspace;
 mod nomination;
 mod peer_operations;
-mod silent_writes;
+pub(super) mod watch;
 
 use std::sync::Arc;
 
@@ -35,7 +35,6 @@ use crate::cluster::roles::Roles;
 use crate::cluster::usage::Usage;
 
 use peer_operations::PeerOperations;
-use silent_writes::SilentWrites;
 
 /// Executes reads and writes on the slots of which this node is the primary.
 pub(super) struct Primary {
@@ -46,7 +45,6 @@ pub(super) struct Primary {
     usage: Arc<Usage>,
     key_locks: Arc<KeyLocks>,
 
-    silent_writes: SilentWrites,
     /// The count of operations received from other nodes.
     pub(super) peer_operations: PeerOperations,
 }
@@ -67,7 +65,6 @@ impl Primary {
             replication: Arc::clone(replication),
             usage: Arc::clone(usage),
             key_locks: Arc::clone(key_locks),
-            silent_writes: SilentWrites::default(),
             peer_operations: PeerOperations::default(),
         })
     }

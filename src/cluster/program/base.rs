@@ -14,9 +14,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 
-use crate::cluster::observers::field_expiry::is_visible;
+use crate::cluster::context::NodeContext;
+use crate::cluster::primary::watch::{last_change, state_of};
 use crate::command::WatchedState;
-use crate::peer::wire::transaction::{StoredValue, ValueHead};
+use crate::peer::wire::transaction::{LockedValue, StoredValue, ValueHead};
 use crate::runtime::tasks::lock;
 use crate::store::{EntryRef, Shard, Store};
 use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
@@ -62,6 +63,8 @@ pub(in crate::cluster) enum Prefetch {
 /// One version of a key.
 pub(in crate::cluster) struct BaseValue {
     version: Version,
+    /// The version after which the key has had only silent writes.
+    last_change: Version,
     head: Option<ValueHead>,
     /// The blocks that are loaded on demand; `None` if `head` already has all blocks.
     rest: Option<Box<LazyBlocks>>,
@@ -119,13 +122,15 @@ pub(in crate::cluster) fn read(
     key: &Key,
     prefetch: Prefetch,
     now: WallMillis,
-) -> StoredValue {
+    level: u16,
+) -> LockedValue {
     let place = shard.place(slot, key.db(), key.name());
     if prefetch != Prefetch::Nothing {
         shard.get(&place, now);
     }
-    let Some(entry) = shard.look(&place) else { return StoredValue::default() };
-    let value = is_visible(entry, now).then(|| {
+    let entry = shard.look(&place);
+    let state = state_of(entry, now);
+    let value = entry.filter(|_| state.is_live).map(|entry| {
         let blocks = blocks_of(entry);
         let bytes = entry.value_len();
         let (count, mut room) = match prefetch {
@@ -143,7 +148,9 @@ pub(in crate::cluster) fn read(
             first: blocks.iter().take(count).take_while(fits).map(Bytes::copy_from_slice).collect(),
         }
     });
-    StoredValue { version: entry.version(), value }
+    let last_change =
+        Some(last_change(shard, &place, state, level)).filter(|it| *it != state.version);
+    LockedValue { stored: StoredValue { version: state.version, value }, last_change }
 }
 
 impl BaseValue {
@@ -151,7 +158,7 @@ impl BaseValue {
         store: &Arc<Store>,
         slot: Slot,
         key: &Key,
-        stored: StoredValue,
+        LockedValue { stored, last_change }: LockedValue,
     ) -> Self {
         let StoredValue { version, value: head } = stored;
         let is_partial = |head: &&ValueHead| head.first.len() < head.count as usize;
@@ -167,18 +174,18 @@ impl BaseValue {
                 fetches: AtomicU32::new(0),
             })
         });
-        Self { version, head, rest }
+        Self { version, last_change: last_change.unwrap_or(version), head, rest }
     }
 
     /// Returns a placeholder for a key that was not read, because the write replaces whatever is
     /// stored.
     pub(in crate::cluster) const fn unknown() -> Self {
-        Self { version: Version::MAX, head: None, rest: None }
+        Self { version: Version::MAX, last_change: Version::MAX, head: None, rest: None }
     }
 
     /// Reads a key from a shard of this node's store.
     pub(in crate::cluster) fn local(
-        store: &Arc<Store>,
+        context: &NodeContext,
         shard: &mut Shard,
         slot: Slot,
         key: &Key,
@@ -186,12 +193,17 @@ impl BaseValue {
         now: WallMillis,
     ) -> Self {
         let prefetch = if wants_value { Prefetch::Small } else { Prefetch::Nothing };
-        Self::new(store, slot, key, read(shard, slot, key, prefetch, now))
+        Self::new(&context.store, slot, key, read(shard, slot, key, prefetch, now, context.level()))
     }
 
     /// Returns the state that `WATCH` compares.
     pub(in crate::cluster) const fn seen(&self) -> WatchedState {
         WatchedState { version: self.version, is_live: self.head.is_some() }
+    }
+
+    /// Returns whether the key has had no write that counts since a watch began.
+    pub(super) fn is_unchanged_since(&self, watched: WatchedState) -> bool {
+        self.seen().continues(watched, self.last_change)
     }
 
     /// Returns the description of the value; `None` if the key had no live value.

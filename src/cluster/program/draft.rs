@@ -17,6 +17,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
+use crate::cluster::primary::watch::is_silent;
 use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
 use crate::command::keyspace::EntryPart;
@@ -95,6 +96,8 @@ struct Entry {
     is_read: bool,
     /// Whether the program has compared the version for `WATCH`.
     is_watched: bool,
+    /// Whether the key has had a write that is not silent.
+    is_changed: bool,
     /// If the key was written: its slot, and its position among that slot's written keys.
     written: Option<(Slot, u32)>,
     /// The commands that needed a block of the base value that was not loaded.
@@ -284,17 +287,15 @@ impl<'d> Draft<'d> {
         self.misses
     }
 
-    /// Returns the state that `WATCH` compares; `None` if the source could not supply the key.
-    pub(super) fn watched(&mut self, name: &[u8]) -> Option<WatchedState> {
+    /// Returns whether a key has changed since a watch began, in the store or through an earlier
+    /// program of the group. A key that the source could not supply counts as unchanged.
+    pub(super) fn has_changed(&mut self, name: &[u8], watched: WatchedState) -> bool {
         let position = self.position(name, false);
         let entry = &mut self.entries[position];
         entry.is_read = true;
         entry.is_watched = true;
-        if entry.written.is_some() {
-            // An earlier program of the group has written the key.
-            return Some(WatchedState { version: Version::MAX, is_live: true });
-        }
-        entry.base.as_deref().map(BaseValue::seen)
+        entry.is_changed
+            || entry.base.as_deref().is_some_and(|base| !base.is_unchanged_since(watched))
     }
 
     /// Must be called after each command. For each value in which the command needed a block that
@@ -359,6 +360,7 @@ impl<'d> Draft<'d> {
             content: Content::Unread,
             is_read: false,
             is_watched: false,
+            is_changed: false,
             written: None,
             traced: Vec::new(),
             traced_bytes: 0,
@@ -436,10 +438,12 @@ impl<'d> Draft<'d> {
         }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         writes.needs_memory |= self.command.row().needs_memory();
-        // An early tombstone of a watched key would fail the comparison of the next attempt.
-        writes.needs_intent |= !matches!(change, Change::Remove)
-            || entry.is_watched
-            || entry.base.as_ref().is_none_or(|base| base.seen().is_live);
+        let is_void = matches!(change, Change::Remove)
+            && entry.base.as_ref().is_some_and(|base| !base.seen().is_live);
+        // After a failover, an early tombstone of a watched key would abort the next attempt.
+        writes.needs_intent |= !is_void || entry.is_watched;
+        let is_edit = matches!(change, Change::Splice { .. } | Change::Announce);
+        entry.is_changed |= !(is_void || is_edit && is_silent(self.command));
         self.changes += 1;
         // The bytes are held twice: once as an effect, and once in the value.
         self.bytes += 2 * (writes.effects.len() - length);

@@ -367,9 +367,9 @@ impl Runner<'_> {
         if !self.options.history.is_empty() {
             return Ok(false);
         }
-        let found = self.draft.watched(name);
+        let has_changed = seen.is_none_or(|seen| self.draft.has_changed(name, seen));
         self.note_misses()?;
-        Ok(found.is_some() && found != seen)
+        Ok(has_changed)
     }
 
     /// Returns the memory limit and the random seed for the next script.

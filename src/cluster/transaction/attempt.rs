@@ -21,8 +21,7 @@ use crate::cluster::program::base::BaseValue;
 use crate::cluster::program::steps::WantedKeys;
 use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
 use crate::peer::wire::transaction::{
-    FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, StoredValue,
-    TransactionId,
+    FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, TransactionId,
 };
 use crate::resp::errors;
 use crate::ring::slot_of;
@@ -333,11 +332,17 @@ impl<'a, 'c> Attempt<'a, 'c> {
         response: SlotResponse,
     ) -> Result<(), SlotResponse> {
         self.messenger.note(slot, node, &response);
-        if matches!(response, SlotResponse::Values(_) | SlotResponse::Unconfirmed) {
+        let response = match response {
+            SlotResponse::Values(stored) => {
+                SlotResponse::Granted(stored.into_iter().map(Into::into).collect())
+            }
+            other => other,
+        };
+        if matches!(response, SlotResponse::Granted(_) | SlotResponse::Unconfirmed) {
             lock(&self.leases.0).insert(slot, node);
         }
-        let stored: Vec<StoredValue> = match response {
-            SlotResponse::Values(stored) if stored.len() == keys.len() => stored,
+        let stored = match response {
+            SlotResponse::Granted(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
         self.newest_lock = Some((slot, self.transactor.context.clock.now()));

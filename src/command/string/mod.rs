@@ -296,6 +296,10 @@ pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
         for [key, value] in pairs {
             let old = if options.keep_ttl { call.keyspace.peek_part(key, NO_BYTES) } else { None };
             let kept = old.and_then(|entry| entry.expires_at);
+            if expires_at.is_some_and(|at| at < now) {
+                // Unlike `SET`, this counts as a write even for a missing key, as in Redis.
+                call.keyspace.set(key, b"", None);
+            }
             call.store(key, value, expires_at.or(kept))?;
         }
     }

@@ -38,6 +38,7 @@ impl Cache {
     /// | its node dies or stops | another caller loads after about 5 seconds |
     /// | the key is written meanwhile | that value stays, and is returned |
     /// | [`Cache::delete`] or a flush runs meanwhile | the result goes only to its own caller |
+    /// | the slot moves, or has hundreds of loads at once | the same may happen |
     ///
     /// A Redis client's `DEL` of the missing key does not affect a load. A loader must not load its
     /// own key, because it would wait for itself.

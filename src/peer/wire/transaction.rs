@@ -35,7 +35,7 @@ pub struct Round {
 /// A request to the primary of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SlotRequest {
-    /// Locks keys without waiting. Answered by `Values`, `Busy` or `Contended`.
+    /// Locks keys without waiting. Answered by `Values`, `Granted`, `Busy` or `Contended`.
     Lock(LockRequest),
     /// Reads more blocks of a locked value. Answered by `Blocks`.
     Fetch(Box<FetchRequest>),
@@ -183,6 +183,23 @@ pub enum SlotResponse {
     },
     /// Like `Busy`, if another coordinator has locked a key for writing. From cluster level 3.
     Contended,
+    /// Like `Values`, with the history that `WATCH` needs. From cluster level 3.
+    Granted(Vec<LockedValue>),
+}
+
+/// The stored state of a key, with its history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockedValue {
+    /// The state.
+    pub stored: StoredValue,
+    /// The version after which the key has had only silent writes; `None` for the stored version.
+    pub last_change: Option<Version>,
+}
+
+impl From<StoredValue> for LockedValue {
+    fn from(stored: StoredValue) -> Self {
+        Self { stored, last_change: None }
+    }
 }
 
 /// The stored state of a key.

@@ -2,7 +2,8 @@
 //! byte. The server is Redis 7.0, unless a test names Redis 8 or Valkey for what 7.0 lacks or
 //! answers differently. A test is skipped if its server is missing.
 //!
-//! Chickadee is always a real node. The module `modes` runs each case on data in three ways.
+//! Chickadee is always a real node. The module `modes` runs each case on data in three ways, and
+//! `watchers` compares its effect on `WATCH`.
 //!
 //! This file has the harness, and the tests of strings, keys and the protocol. The other tests are
 //! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts` and `slots`
@@ -42,6 +43,7 @@ mod streams;
 mod transactions;
 mod types;
 mod users;
+mod watchers;
 
 /// Commands whose replies have no defined order.
 const UNORDERED: [&str; 8] =
@@ -152,6 +154,7 @@ struct Pair {
     mode: Mode,
     /// The number of transactions in which the mode has wrapped commands.
     transactions: usize,
+    watchers: Option<watchers::Watchers>,
     _alive: (Box<dyn Any>, Oracle),
 }
 
@@ -193,6 +196,7 @@ impl Pair {
             addresses: [address, oracle.address],
             mode: Mode::Direct,
             transactions: 0,
+            watchers: None,
             _alive: (server, oracle),
         }
     }

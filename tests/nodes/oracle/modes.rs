@@ -4,17 +4,22 @@
 //! removal, so each is compared with Redis. Both servers get the same requests in every mode. The
 //! node's count of transactions under key locks shows that a mode has reached its keyspace.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use chickadee::command::{CommandSpec, Runs, table};
 use chickadee::resp::Reply;
 
 use super::embedded::EmbeddedNode;
+use super::watchers::Watchers;
 use super::{Oracle, Pair, Side, assert_same, commands_of, request};
 use crate::support::servers::Server;
 
 /// A command whose keys are in two slots. It makes its transaction run on a draft.
 const SPREAD: &[&[u8]] = &[b"exists", b"{a}unused", b"{b}unused"];
+
+/// The hash tag of [`Mode::OneSlot`].
+const TAG: &[u8] = b"{slot}";
 
 /// The number of random commands that share a pipeline or a transaction.
 pub(super) const BATCH: usize = 5;
@@ -37,6 +42,7 @@ pub(super) fn in_each_mode(server: Server, case: impl Fn(&mut Pair)) {
         let node = Rc::new(EmbeddedNode::start(None));
         let mut pair =
             Pair { mode, ..Pair::of(node.address(), Box::new(Rc::clone(&node)), oracle) };
+        pair.watchers = Some(Watchers::connect(pair.addresses));
         case(&mut pair);
         let on_drafts = match mode {
             Mode::Direct => continue,
@@ -93,6 +99,9 @@ impl Pair {
         let spread = (mode == Mode::Draft).then_some(SPREAD);
         let requests: Vec<_> = commands.iter().copied().chain(spread).map(encode).collect();
         self.transactions += usize::from(!is_direct);
+        if let Some(watchers) = &mut self.watchers {
+            watchers.watch(keys_of(commands, mode));
+        }
         let [chickadee, redis] = [&mut self.chickadee, &mut self.redis].map(|side| {
             if is_direct {
                 split(&side.ask(&requests.concat(), requests.len()))
@@ -100,8 +109,22 @@ impl Pair {
                 transact(side, &requests)
             }
         });
+        if let Some(watchers) = &mut self.watchers {
+            watchers.compare(commands);
+        }
         chickadee.into_iter().zip(redis).take(commands.len()).map(Into::into).collect()
     }
+}
+
+/// Returns the keys of commands, as they are sent in a mode.
+fn keys_of(commands: &[&[&[u8]]], mode: Mode) -> BTreeSet<Vec<u8>> {
+    let tag = if mode == Mode::OneSlot { TAG } else { b"" };
+    let mut keys = BTreeSet::new();
+    for args in commands {
+        let positions = data_row(args).into_iter().flat_map(|row| key_positions(row, args));
+        keys.extend(positions.map(|position| [tag, args[position]].concat()));
+    }
+    keys
 }
 
 /// Runs the requests in a `MULTI`, which must not be aborted, and returns their raw replies.
@@ -141,7 +164,7 @@ fn data_row(args: &[&[u8]]) -> Option<&'static CommandSpec> {
 fn tagged_request(args: &[&[u8]]) -> Vec<u8> {
     let mut tagged: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
     for position in key_positions(data_row(args).unwrap(), args) {
-        tagged[position] = [b"{slot}", args[position]].concat();
+        tagged[position] = [TAG, args[position]].concat();
     }
     request(&tagged.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }

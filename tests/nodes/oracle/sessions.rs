@@ -83,6 +83,10 @@ fn a_watched_key_that_stays_missing_has_not_changed() {
         "b: set #k 1; b: del #k",
         "b: del #k; b: set #k 1; b: del #k; b: del #k",
         "b: set #k 1",
+        "b: set #k 1 exat 1",
+        "b: set #k 1; b: flushdb",
+        "b: set #k 1; b: flushall; c: watch #k",
+        "b: del #k; b: set #l 1; b: flushall",
     ] {
         // The second transaction spans slots.
         for commands in ["a: incr #n", "a: incr #n; a: incr other"] {

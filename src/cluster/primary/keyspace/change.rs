@@ -1,7 +1,7 @@
 //! Edits a collection in place, and records the edits for the replicas.
 
 use crate::cluster::observers::field_expiry::is_visible;
-use crate::cluster::primary::silent_writes::is_silent;
+use crate::cluster::primary::watch::is_silent;
 use crate::collections;
 use crate::command::CommandError;
 use crate::peer::wire::replication::ReplicationOp;
@@ -102,7 +102,7 @@ impl SlotKeyspace<'_> {
         if is_silent(command)
             && let EditOutcome::Done(base, version) = outcome
         {
-            self.primary.silent_writes.record(place.hash(), base, version);
+            self.shard.extend_span(place, base, version);
         }
         match outcome {
             EditOutcome::Absent => return Ok(ChangeOutcome::Absent),

@@ -37,7 +37,7 @@ use crate::types::{
     Version, WallMillis, WriterTag,
 };
 
-use super::Primary;
+use super::{Primary, watch};
 use change::ChangeOutcome;
 
 /// The size of the smallest value whose edits are replicated as deltas. A *delta* has only the
@@ -340,14 +340,18 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Gives the value under a stored key a version of this primary's term, unless it has one. This
-    /// changes no data, and sends no keyspace event. Returns the version that the key then has.
+    /// is a silent write, and sends no keyspace event. Returns the version that the key then has.
     pub(in crate::cluster) fn renew_version(&mut self, stored_key: &[u8]) -> Option<Version> {
         let (db, name) = stored_key.split_first()?;
         self.db = Db::new(*db)?;
         let entry = self.look(name)?;
         if entry.version().term < self.term.counter {
             let unchanged = Edit { at: 0, part: &[], expires_at: entry.expires_at() };
+            let place = self.place(name);
+            let first =
+                watch::last_change(self.shard, &place, self.seen(name), self.cluster_level());
             self.edit(name, &unchanged, false).expect("a transaction's write is never refused");
+            self.shard.begin_span(&place, self.seen(name), first);
         }
         self.look(name).map(EntryRef::version)
     }
@@ -539,7 +543,7 @@ impl Keyspace for SlotKeyspace<'_> {
     fn announce(&mut self, name: &[u8]) {
         // `XDELEX` and `XACKDEL` write as `XACK`, and announce a deletion afterwards.
         if self.command == Id::XDel {
-            self.primary.silent_writes.forget(self.place(name).hash());
+            self.shard.end_span(self.place(name).hash());
         }
         if self.primary.observers.events.are_wanted()
             && let Some(event) = event::of_write(self.command)
@@ -565,17 +569,17 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn seen(&self, name: &[u8]) -> WatchedState {
-        let entry = self.look(name);
-        let version = entry.map_or(Version::ZERO, EntryRef::version);
-        WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, self.now)) }
+        watch::state_of(self.look(name), self.now)
     }
 
-    fn watch_missing(&mut self, name: &[u8]) {
-        self.shard.pin_tombstone(&self.place(name));
+    fn begin_watch(&mut self, name: &[u8]) -> WatchedState {
+        let place = self.place(name);
+        let level = self.cluster_level();
+        watch::begin(self.shard, &place, self.now, level)
     }
 
-    fn stayed_unchanged(&self, name: &[u8], before: Version, after: Version) -> bool {
-        self.primary.silent_writes.explain(self.place(name).hash(), before, after)
+    fn is_unchanged_since(&self, name: &[u8], watched: WatchedState) -> bool {
+        watch::is_unchanged(self.shard, &self.place(name), watched, self.now, self.cluster_level())
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -731,13 +735,8 @@ impl Keyspace for SlotKeyspace<'_> {
         let is_swept = is_kept && !was_live && self.command == Id::HDel;
         let is_alone = || self.view.is_some_and(|view| view.table.members.len() == 1);
         if self.leaves_tombstones() && !(is_swept && is_alone()) {
-            let before = found.map_or(Version::ZERO, EntryRef::version);
             self.shard.trim_tombstones();
             self.write(name, BodyRef::Tombstone, None);
-            if !was_live && self.shortage.is_none() {
-                let after = self.seen(name).version;
-                self.primary.silent_writes.record(self.place(name).hash(), before, after);
-            }
         } else if is_kept {
             self.notify_if_expired(name);
             let place = self.place(name);

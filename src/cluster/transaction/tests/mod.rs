@@ -389,6 +389,7 @@ mod groups;
 mod receipts;
 mod strings;
 mod unchanged;
+mod watches;
 
 scenarios! {
     OF_TRANSACTIONS in async || Cluster::new();

@@ -82,5 +82,7 @@ async fn a_watched_key_keeps_its_version_until_the_commit() {
     cluster.filter(|_, _, request| lost_if(is_commit(request)));
     crate::runtime::clock::within(MOMENT, node.transact(transaction)).await;
     assert!(cluster.has_values(["", ""]).await);
-    assert_eq!(watch().await.unwrap()[0].seen.version, Version::ZERO);
+    let slot = cluster.slot(PARTICIPANT);
+    let store = &cluster.nodes[PARTICIPANT].shared.context.store;
+    assert!(store.lock(slot).find(slot, Key::new(db, &missing).stored()).is_none());
 }

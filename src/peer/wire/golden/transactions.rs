@@ -73,6 +73,10 @@ fn the_messages_of_transactions_keep_their_bytes() {
         SlotResponse::Unconfirmed,
         SlotResponse::Receipt { reply: Some(":1".into()), horizon: Duration::from_millis(2_420) },
         SlotResponse::Contended,
+        SlotResponse::Granted(vec![LockedValue {
+            stored: StoredValue::default(),
+            last_change: Some(VERSION),
+        }]),
     ];
     golden.check_enum("SlotResponse", &responses);
     golden.finish();

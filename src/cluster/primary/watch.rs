@@ -1,0 +1,96 @@
+//! Determines since when a key has not changed for `WATCH`, from its span (`store::watches`).
+//!
+//! From cluster level 3, the watch of a missing key records the time in place of a version. The key
+//! has changed if it may have had a value after that time.
+
+use crate::cluster::observers::field_expiry::is_visible;
+use crate::command::{Id, WatchedState};
+use crate::hlc::DRAG_MAX_MILLIS;
+use crate::store::{EntryRef, KeyPlace, Shard};
+use crate::types::level::Feature;
+use crate::types::{Kind, Version, WallMillis};
+
+/// Returns whether a command's edits of an existing collection do not count for `WATCH`.
+pub(in crate::cluster) const fn is_silent(command: Id) -> bool {
+    matches!(
+        command,
+        Id::XSetId
+            | Id::XReadGroup
+            | Id::XAck
+            | Id::XClaim
+            | Id::XAutoClaim
+            | Id::XGroupCreate
+            | Id::XGroupSetId
+            | Id::XGroupDestroy
+            | Id::XGroupCreateConsumer
+            | Id::XGroupDelConsumer
+    )
+}
+
+/// Returns the state of a key that has this entry.
+pub(in crate::cluster) fn state_of(entry: Option<EntryRef<'_>>, now: WallMillis) -> WatchedState {
+    let version = entry.map_or(Version::ZERO, EntryRef::version);
+    WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, now)) }
+}
+
+/// Returns the version after which a key in this state is known to have had only silent writes.
+pub(in crate::cluster) fn last_change(
+    shard: &Shard,
+    place: &KeyPlace,
+    state: WatchedState,
+    level: u16,
+) -> Version {
+    match shard.span_start(place, state) {
+        Some(first) => first,
+        None if state.is_live || !Feature::WatchHistory.is_at(level) => state.version,
+        None => state.version.upper_bound(shard.removal_bound(place)),
+    }
+}
+
+/// Returns whether a key has had no write that counts since a watch began.
+pub(in crate::cluster) fn is_unchanged(
+    shard: &Shard,
+    place: &KeyPlace,
+    watched: WatchedState,
+    now: WallMillis,
+    level: u16,
+) -> bool {
+    let state = state_of(shard.look(place), now);
+    state.continues(watched, last_change(shard, place, state, level))
+}
+
+/// Starts the watch of a key, and returns the state that `EXEC` will present.
+pub(super) fn begin(
+    shard: &mut Shard,
+    place: &KeyPlace,
+    now: WallMillis,
+    level: u16,
+) -> WatchedState {
+    let entry = shard.look(place);
+    let state = state_of(entry, now);
+    if state.is_live && entry.and_then(EntryRef::kind) != Some(Kind::Stream) {
+        return state;
+    }
+    let first = last_change(shard, place, state, level);
+    shard.begin_span(place, state, first);
+    if state.is_live {
+        return state;
+    }
+    let past = first.upper_bound(state.version).upper_bound(shard.removal_bound(place));
+    // Later writes must have higher clocks than the watch. But a read must not move this node's
+    // clock far ahead, to that of a former primary whose time was wrong.
+    let is_reachable = past.clock <= shard.clock_mut().last(now.saturating_add(DRAG_MAX_MILLIS));
+    if !Feature::WatchHistory.is_at(level) || !is_reachable {
+        shard.pin_tombstone(place);
+        return state;
+    }
+    let header = shard.header(place.slot());
+    let term = header.copy.term().counter;
+    // A replica's own clock may be ahead of the primary's, which stamps the next write.
+    let clock = if header.copy.is_primary() {
+        shard.clock_mut().tick(now, past.clock)
+    } else {
+        header.newest_clock()
+    };
+    WatchedState { version: past.upper_bound(Version { term, clock, origin: u32::MAX }), ..state }
+}
