@@ -179,6 +179,13 @@ const _: () = assert!(PING_TIMEOUT.as_millis() < PROBE_TIMEOUT.as_millis());
 /// How often a node checks whether slots must move, if no event triggers a check.
 pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The list of provisionally written keys may take the memory budget divided by this number, beyond
+/// that budget. So may their values, while they are carried over.
+pub(crate) const PROVISIONAL_DIVISOR: u64 = 16;
+
+/// The size that this list may have under any budget: about 50,000 short keys.
+pub(crate) const PROVISIONAL_BYTES_MIN: u64 = 4 << 20;
+
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
 // --- commands in flight -------------------------------------------------------------------------

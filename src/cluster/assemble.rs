@@ -281,6 +281,7 @@ impl ClusterHandle {
             level_one: Arc::clone(&level_one),
         });
         let maintenance = Arc::new(Maintenance {
+            calls: Arc::clone(&calls),
             context: Arc::clone(&shared.context),
             observers: Arc::clone(&shared.observers),
             roles: Arc::clone(&shared.roles),

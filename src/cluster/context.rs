@@ -20,7 +20,7 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::BoxFuture;
 use crate::store::Store;
 use crate::types::level::Feature;
-use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Slot, Term, WallMillis};
+use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis};
 
 /// The settings of the cluster layer, fixed at startup.
 #[derive(Clone, Debug)]
@@ -65,6 +65,11 @@ pub trait MemberPort: Send + Sync + 'static {
     /// Announces the node's phase.
     fn announce(&self, phase: Phase) -> BoxFuture<'_, ()>;
 
+    /// Reports how much of the cluster answers the node.
+    fn report_quorum(&self, _quorum: Quorum) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Answers a peer's message about membership.
     fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer>;
 }
@@ -72,6 +77,10 @@ pub trait MemberPort: Send + Sync + 'static {
 impl MemberPort for Members {
     fn announce(&self, phase: Phase) -> BoxFuture<'_, ()> {
         Box::pin(self.set_phase(phase))
+    }
+
+    fn report_quorum(&self, quorum: Quorum) -> BoxFuture<'_, ()> {
+        Box::pin(self.set_quorum(quorum))
     }
 
     fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {

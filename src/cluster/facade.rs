@@ -33,9 +33,9 @@ use crate::cluster::status::facts::{
 };
 use crate::cluster::transaction::recovery::StalledIntent;
 use crate::cluster::view::View;
-use crate::config::{Compression, GossipProfile};
+use crate::config::{Compression, GossipProfile, MinorityPolicy};
 use crate::membership::service::MemberTable;
-use crate::overview::Scene;
+use crate::overview::{Minority, Scene};
 use crate::peer::wire::message::Request;
 use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::peer::wire::snapshot::DecodeError;
@@ -414,6 +414,16 @@ impl ClusterState {
     /// Stores this node's figures. Peers receive them in the next rounds.
     pub fn tell(&self, own: Figures) {
         self.status.tell(own);
+    }
+
+    /// Returns the minority that this node is in, if any.
+    pub(crate) fn minority(&self) -> Option<Minority> {
+        self.status.minority()
+    }
+
+    /// Applies `cluster.minority`.
+    pub(crate) fn set_minority_policy(&self, policy: MinorityPolicy) {
+        self.roles.set_minority_policy(policy);
     }
 
     /// Returns this node's current picture of the cluster.

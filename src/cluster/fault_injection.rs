@@ -101,6 +101,20 @@ pub enum Rule {
     ReadLeases,
     /// A primary shows a value to another node only when the holders of read leases have it.
     HeldReads,
+    /// A write is acknowledged without a silent replica only after a quorum has answered.
+    WitnessedAcks,
+    /// A node without a quorum serves nothing and takes no role.
+    MinorityWaits,
+    /// A member counts again only after it has learned that others continued without it.
+    Exclusions,
+    /// Copies that may all be in a minority do not acknowledge a write without the other copies.
+    MinorityOfCopies,
+    /// A copy that has missed writes is not claimed while the member that has them may return.
+    MissedWritesAreAwaited,
+    /// The copies of a minority are replaced by those of the majority.
+    MajorityWins,
+    /// The unconditional writes of a minority are repeated at the majority.
+    CarryOver,
 }
 
 impl Rule {
@@ -133,6 +147,17 @@ impl Rule {
         Self::SyncIsVerified,
         Self::ReadLeases,
         Self::HeldReads,
+    ];
+
+    /// The rules of network splits. Each has a scenario in the simulation.
+    pub const OF_SPLITS: [Self; 7] = [
+        Self::WitnessedAcks,
+        Self::MinorityWaits,
+        Self::Exclusions,
+        Self::MinorityOfCopies,
+        Self::MissedWritesAreAwaited,
+        Self::MajorityWins,
+        Self::CarryOver,
     ];
 
     /// The rules of transactions. Breaking most of them has an effect only if something happens

@@ -51,9 +51,14 @@ impl Links {
         }
     }
 
+    /// Returns whether a member has yet to learn that others have continued without it.
+    pub(super) fn is_excluded(&self, node: NodeId) -> bool {
+        self.by_node.load().get(&node).is_some_and(|link| link.health.exclusion.is_set())
+    }
+
     /// Returns whether a node can be expected to answer.
     pub(super) fn is_answering(&self, view: &View, node: NodeId) -> bool {
-        view.standing(node) == Liveness::Alive
+        view.standing(node) != Liveness::Gone
             && self.by_node.load().get(&node).is_none_or(|link| !link.health.is_unresponsive())
     }
 

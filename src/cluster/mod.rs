@@ -136,6 +136,13 @@ impl ClusterHandle {
             .spawn("repair", repair::run(Arc::clone(&self.services.transfer), tasks.stop_signal()));
         tasks.spawn("tick", fence::run(Arc::clone(&self.shared.roles), tasks.stop_signal()));
         tasks.spawn(
+            "carry-over",
+            maintenance::carry_over::run(
+                Arc::clone(&self.services.maintenance),
+                tasks.stop_signal(),
+            ),
+        );
+        tasks.spawn(
             "upkeep",
             maintenance::run(Arc::clone(&self.services.maintenance), tasks.stop_signal()),
         );

@@ -154,6 +154,22 @@ impl PeerService {
     }
 }
 
+/// Returns whether a request concerns roles or copies, so that an excluded member may not send it.
+const fn needs_standing(request: &Request<'_>) -> bool {
+    matches!(
+        request,
+        Request::Replicate(_)
+            | Request::ReplicateCompressed(_)
+            | Request::SlotReport { .. }
+            | Request::Exclude(_)
+            | Request::Terms { .. }
+            | Request::Handover { .. }
+            | Request::HandoverWithEvents { .. }
+            | Request::ReadLease(_)
+            | Request::Nominate(_)
+    )
+}
+
 fn respond_now(response: &Response<'_>) -> ServerAnswer {
     ServerAnswer::Now(response.encode())
 }
@@ -167,6 +183,11 @@ impl Serve for PeerService {
         let ClusterHandle { shared, services } = &self.cache;
         let ClusterState { context, ownership, observers, .. } = &**shared;
         let executor = &services.executor;
+        if needs_standing(&decoded)
+            && let Some(notice) = shared.roles.refuse_excluded(from.node)
+        {
+            return respond_now(&Response::Excluded(notice));
+        }
         match decoded {
             Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
                 self.run(decoded, request, budget)
@@ -225,15 +246,29 @@ impl Serve for PeerService {
             Request::DeleteKeys(_) => services.coordinator.serve_delete_keys(request, budget),
             Request::Flush { db, slots } => self.flush(db, slots, budget),
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
+            Request::Digests { .. } if shared.roles.is_defeated() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),
             Request::List { slot, from } => respond_now(&answer_list(&context.store, slot, from)),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
-            Request::Terms { slots, claims } => {
-                respond_now(&Response::Terms(ownership.describe_copies(&slots, claims.as_deref())))
-            }
+            Request::Terms { slots, claims } => respond_now(&Response::Terms(
+                ownership.describe_copies(from.node, &slots, claims.as_deref()),
+            )),
             Request::Mapped(slots) => {
                 shared.roles.note_mapped(&slots);
                 respond_now(&Response::Present(true))
+            }
+            Request::Exclude(absent) => {
+                shared.roles.exclude(&absent, from.node);
+                respond_now(&Response::Present(true))
+            }
+            Request::Readmit(notice) => {
+                respond_now(&Response::Present(shared.roles.handle_exclusion(&notice)))
+            }
+            Request::CarryOver(writes) => {
+                let executor = Arc::clone(executor);
+                ServerAnswer::Later(Box::pin(async move {
+                    Response::CarriedOver(executor.carry_over(&writes).await).encode()
+                }))
             }
             Request::Present => respond_now(&Response::Present(true)),
             Request::Publish { .. }
@@ -280,6 +315,9 @@ impl Serve for PeerService {
         if self.cache.shared.context.store.awaits_primaries() {
             return false;
         }
+        if self.cache.shared.links.is_excluded(primary) {
+            return false;
+        }
         let apply = |batch: &[u8]| self.cache.shared.replication.apply_shipment(primary, batch);
         let is_applied = match Request::decode(records) {
             Some(Request::Replicate(Raw(batch))) => apply(batch),
@@ -297,7 +335,9 @@ impl Serve for PeerService {
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
-        self.cache.services.transfer.serve_sync(from, stream);
+        if self.cache.shared.roles.refuse_excluded(from.node).is_none() {
+            self.cache.services.transfer.serve_sync(from, stream);
+        }
     }
 }
 

@@ -510,7 +510,7 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
     for slot in slots.iter() {
         shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
     }
-    let describe = || shared.ownership.describe_copies(&slots, None);
+    let describe = || shared.ownership.describe_copies(NodeId(1), &slots, None);
     let stale = || describe().held.iter().flatten().filter(|copy| copy.is_stale).count();
     assert!(stale() == 0 && describe().held[0].is_some());
     for slot in slots.iter() {

@@ -245,12 +245,12 @@ impl View {
         self.live_fingerprint
     }
 
-    /// Returns whether any of the members that a peer considers live is dead or unknown in this
-    /// view. Such a member may still be the primary of a slot that seems to have none here.
-    pub(super) fn lacks_any_of(&self, is_present: &[NodeId]) -> bool {
-        is_present
-            .iter()
-            .any(|node| self.table.get(*node).is_none_or(|it| it.state == MemberState::Dead))
+    /// Returns those of a peer's live members that are dead or unknown in this view. Such a member
+    /// may still be the primary of a slot that seems to have none here.
+    pub(super) fn missing_among(&self, live: &[NodeId]) -> impl Iterator<Item = NodeId> {
+        live.iter()
+            .copied()
+            .filter(|node| self.table.get(*node).is_none_or(|it| it.state == MemberState::Dead))
     }
 
     /// Returns the phase that a member last announced.

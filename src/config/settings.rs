@@ -197,7 +197,9 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Choice(&["one", "quorum", "all"]),
         default: "quorum",
         doc: "How many copies must have applied a write before it is acknowledged.",
-        more: "`quorum` is more than half of `cluster.replicas`: with two copies, both.",
+        more: "`quorum` is more than half of `cluster.replicas`: with two copies, both. If that \
+               many nodes are no majority of the cluster, a write also waits for the other copies \
+               while they answer.",
         put: |c, v| c.cluster.acks = chosen(&ACKS, v),
         get: |c| word(&ACKS, c.cluster.acks),
         ..BLANK
@@ -220,10 +222,11 @@ pub const SETTINGS: &[Setting] = &[
         default: "serve",
         change: Change::Reload,
         doc: "The policy of a node that sees no more than half of its cluster.",
-        more: "With `serve`, a node that is cut off answers from its own copies, which may be \
-               stale. With `refuse` it is not ready, and answers CLUSTERDOWN to `PING` and to all \
-               commands on data. Use `refuse` only with three nodes or more: if one of two nodes \
-               crashes, the other has no majority.",
+        more: "With `serve`, half of the nodes continue at once, and fewer once the others are \
+               declared dead. Their writes are provisional. With `refuse` such a node is not \
+               ready, and answers CLUSTERDOWN to `PING` and to all commands on data. Use `refuse` \
+               only with three nodes or more: if one of two nodes crashes, the other has no \
+               majority.",
         put: |c, v| c.cluster.minority = chosen(&MINORITY, v),
         get: |c| word(&MINORITY, c.cluster.minority),
         ..BLANK

@@ -466,6 +466,14 @@ family! {
             "Times that all primary roles were dropped because others may have taken them."
             fences;
         }
+        Counter "chickadee_provisional_writes_dropped_total" {
+            "Writes that were acknowledged without a majority, and dropped after the split."
+            provisional_dropped;
+        }
+        Counter "chickadee_provisional_writes_carried_total" {
+            "Writes that were acknowledged without a majority, and repeated after the split."
+            provisional_carried;
+        }
         Gauge "chickadee_snapshot_last_success_timestamp_seconds" {
             "When the snapshot file was last written, in seconds since 1970."
             snapshot_written;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::runtime::clock::within;
-use crate::types::{MemberState, Phase};
+use crate::types::{Identity, MemberState, Phase};
 
 use super::NodeState;
 
@@ -35,7 +35,7 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             has_had_peer = true;
             stop.until(store_first_peer(&inner, &table)).await;
         }
-        disconnect_former(&inner, &table);
+        disconnect_former(&inner, &inner.shared.view().table, &table);
         inner.shared.publish(Arc::clone(&table));
         let next = async {
             tables.changed().await.ok()?;
@@ -87,17 +87,26 @@ fn count_in(table: &MemberTable, phase: Phase) -> usize {
 
 /// Closes the connections with dead members, with earlier generations of members, and with members
 /// whose release does not support the cluster level.
-fn disconnect_former(inner: &NodeState, table: &MemberTable) {
+fn disconnect_former(inner: &NodeState, last: &MemberTable, table: &MemberTable) {
     for member in &table.members {
         // The handshake of a connection checks the cluster level, but a connection may have been
         // opened before the level was raised.
         let is_too_old = member.newest_level.is_some_and(|it| it < table.level.current);
         if member.state == MemberState::Dead || is_too_old {
             inner.transport.disconnect(member.identity.node);
-        } else {
+        } else if may_have_restarted(last, &member.identity) {
             inner.transport.disconnect_older(member.identity.node, member.identity.generation);
         }
     }
+}
+
+/// Returns whether a member has a new generation that may be that of a new process. One that was
+/// wrongly declared dead renews its generation too, and must keep its connections. Only such a
+/// member is active in the first revision of a generation.
+fn may_have_restarted(last: &MemberTable, member: &Identity) -> bool {
+    let is_renewal = member.phase == Phase::Active && member.revision == 0;
+    !is_renewal
+        && last.get(member.node).is_none_or(|it| it.identity.generation != member.generation)
 }
 
 /// Returns the time for which a cluster of this size collects joins; `None` for a small cluster,

@@ -275,6 +275,7 @@ impl Node {
         self.inner.server.reload(&self.inner.descriptors.fit(&config.client), admission);
         self.inner.reloaded_config.store(Arc::new(config.clone()));
         self.inner.minority.set_policy(config.cluster.minority);
+        self.inner.shared.set_minority_policy(config.cluster.minority);
         self.inner.shared.set_sync_rate(config.peer.sync_rate);
         let profile = self.inner.config.gossip.profile;
         self.inner.shared.set_compression(config.peer.compression, profile);

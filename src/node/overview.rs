@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::admin::OverviewSnapshot;
-use crate::overview::{Level, MajorityTracker, Scene, SnapshotState, Verdict};
+use crate::overview::{Level, Scene, SnapshotState, Verdict};
 use crate::runtime::beat;
 use crate::runtime::tasks::{Executor, lock};
 use crate::server::stats::{BUCKETS, p99_micros};
@@ -90,7 +90,7 @@ impl NodeState {
         let inner = Arc::clone(self);
         self.tasks.spawn_on(executor, "overview", async move {
             let mut stop = inner.tasks.stop_signal();
-            let mut majority = MajorityTracker::default();
+
             let mut last = Span::default();
             let mut evictions = EvictionRun::default();
             let mut load = LoadMeter::default();
@@ -108,7 +108,7 @@ impl NodeState {
                 });
                 load.report(&mut figures);
                 inner.shared.tell(figures);
-                inner.observe_cluster(&mut majority);
+                inner.observe_cluster();
                 tokio::select! {
                     biased;
                     () = stop.stopped() => return,
@@ -120,11 +120,10 @@ impl NodeState {
 
     /// Records the current scene (what this node knows about the cluster now). Builds an overview
     /// from it only if the overview has a subscriber.
-    fn observe_cluster(&self, majority: &mut MajorityTracker) {
+    fn observe_cluster(&self) {
         let mut observer = lock(&self.observer);
-        let mut scene = self.scene();
-        self.minority.record(majority.observe(&scene));
-        scene.minority = self.minority.minority();
+        self.minority.record(self.shared.minority());
+        let scene = self.scene();
         if self.overview.receiver_count() == 0 {
             observer.record(scene);
         } else {

@@ -100,6 +100,7 @@ async fn start(
     directory.set(members.clone());
 
     let shared = bootstrap.cluster_state(&metrics, members.table(), scripts, spare_scripts)?;
+    shared.set_minority_policy(bootstrap.config.cluster.minority);
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;

@@ -13,14 +13,14 @@
 //! asked, even about nodes that are gone. The overview is computed only from *scenes*. A scene is
 //! what this node knows about the cluster at one moment.
 //!
-//! `scene` defines the input, and `majority` counts the members that answer. `disk`, `upgrade` and
+//! `scene` defines the input, and `losses` adds up the data that was lost. `disk`, `upgrade` and
 //! `weights` hold rules of the verdict, and `words` formats numbers, names and times.
 
 mod disk;
 mod history;
 mod hot_spot;
 mod journal;
-mod majority;
+mod losses;
 mod scene;
 mod strain;
 mod upgrade;
@@ -33,12 +33,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{FigureId, MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMillis};
+use crate::types::{FigureId, MemberState, NodeId, Phase, SPAN_SECONDS, Span, WallMillis};
 
 pub use history::SPANS;
 pub(crate) use hot_spot::hot_spots;
 pub use journal::{Event, Kind};
-pub(crate) use majority::MajorityTracker;
+
 pub use scene::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
 pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
@@ -224,11 +224,7 @@ pub struct Observer {
     restored: BTreeSet<NodeId>,
     /// When slots began to lack a primary.
     unserved_since: Option<u64>,
-    /// Each member's last reported count of slots that were reset because no copy was left.
-    lost: BTreeMap<NodeId, u64>,
-    /// When slots were last lost, and the total lost in a series of losses that were each less than
-    /// `SHOWN_MILLIS` apart.
-    loss: Option<(WallMillis, u64)>,
+    losses: losses::Losses,
 }
 
 impl Observer {
@@ -276,8 +272,9 @@ impl Observer {
         let unserved = lasts(&mut self.unserved_since, scene.slots.unserved > 0) >= UNSERVED_MILLIS;
         let recovery_eta = self.recovery_eta(scene);
         let failures = self.history.failures();
-        let loss = self.loss;
-        Observations { disagree, is_lost, unserved, loss, recovery_eta, failures }
+        let loss = self.losses.slots();
+        let dropped_writes = self.losses.writes();
+        Observations { disagree, is_lost, unserved, loss, dropped_writes, recovery_eta, failures }
     }
 
     /// Sets each member's `silent_since`, the time at which it stopped answering. For a dead
@@ -311,19 +308,8 @@ impl Observer {
 
     /// Records lost slots, and remembers them for the length of the history.
     fn note_losses(&mut self, scene: &Scene) {
-        let mut news = 0;
-        for member in &scene.members {
-            let Some(figures) = &member.figures else { continue };
-            // A member's first report is the baseline, not a new loss.
-            let before = self.lost.insert(member.node, figures.lost).unwrap_or(figures.lost);
-            news += figures.lost.saturating_sub(before).min(SLOTS.into());
-        }
-        let is_old =
-            |(at, _): &mut (WallMillis, u64)| scene.now.0.saturating_sub(at.0) >= SHOWN_MILLIS;
-        self.loss.take_if(is_old);
+        let news = self.losses.observe(scene, SHOWN_MILLIS);
         if news > 0 {
-            let known = self.loss.map_or(0, |(_, slots)| slots);
-            self.loss = Some((scene.now, known + news));
             self.journal.lose(scene.now, news);
         }
     }

@@ -42,6 +42,8 @@ pub(super) struct Observations {
     /// When slots were last reset because no copy was left, and how many were reset in that series
     /// of losses. A series ends after ten minutes without a loss.
     pub(super) loss: Option<(WallMillis, u64)>,
+    /// The same for provisional writes that were dropped.
+    pub(super) dropped_writes: Option<(WallMillis, u64)>,
     /// The estimated time until all copies are restored.
     pub(super) recovery_eta: Option<Duration>,
     /// Commands that failed in the last ten minutes, client errors excluded.
@@ -66,6 +68,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         refuses_writes,
         |scene: &Scene, _| has_broken_links(scene),
         moves,
+        has_dropped_writes,
         has_unused_snapshots,
         meets_other_release,
         |scene: &Scene, _| is_overloaded(scene),
@@ -276,6 +279,21 @@ fn has_lost_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
         0 => "The cluster works, and your applications fill it again.",
         _ => NOT_NOW,
     };
+    Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn has_dropped_writes(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let (at, writes) = observations.dropped_writes?;
+    let writes = if writes == 1 {
+        "One write was".to_owned()
+    } else {
+        format!("{} writes were", count(writes.try_into().unwrap_or(u32::MAX)))
+    };
+    let nodes = of(scene, |it| it.figure(FigureId::DROPPED_WRITES) > 0);
+    let subjects = if nodes.is_empty() { "A node".to_owned() } else { named(&nodes) };
+    let said = format!("{writes} dropped after a network split, at {}.", time(at));
+    let cost = format!("{subjects} served without a majority, and the majority's data has won.");
+    let advice = "The cluster works. With `cluster.minority = \"refuse\"`, such writes fail.";
     Some(verdict(Level::Care, said, cost, advice))
 }
 

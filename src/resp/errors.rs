@@ -76,6 +76,10 @@ pub(crate) const LOGIN_TIMEOUT: &str = "NOAUTH Authentication required: no login
 pub(crate) const LOADING: &str = "LOADING this node is not part of a cluster yet";
 /// The node sees no majority, and `cluster.minority` is `refuse`. Nothing was executed.
 pub(crate) const MINORITY: &str = "CLUSTERDOWN this node sees only a minority of its cluster";
+/// The node serves without a majority, and could not repeat the write after a split. Nothing was
+/// executed.
+pub(crate) const NEEDS_MAJORITY: &str = "CLUSTERDOWN this write needs a majority: start the dead \
+    nodes, or give them up with `chickadee forget`";
 /// Options that contradict each other, or are unknown.
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.

@@ -120,6 +120,10 @@ impl FigureId {
     pub const OVERLOADED: Self = Self(30);
     /// One more than the tag of the first peer that the node reaches only through a relay.
     pub const RELAYED_PEER: Self = Self(31);
+    /// Those of the node's `lost` slots whose data was found on the other side of a split.
+    pub const RECOVERED_SLOTS: Self = Self(32);
+    /// Provisional writes that the node has dropped since its start.
+    pub const DROPPED_WRITES: Self = Self(33);
 }
 
 impl Figures {

@@ -73,6 +73,8 @@ pub(crate) enum Feature {
     ReadLeases,
     /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
     ClientDirections,
+    /// A majority excludes silent members, and wins over the copies of a minority.
+    Exclusions,
 }
 
 impl Feature {
@@ -109,6 +111,7 @@ impl Feature {
             | Self::Forwarding
             | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
+            Self::Exclusions => 4,
         }
     }
 

@@ -43,7 +43,7 @@ pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
 pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
 pub use level::LevelReport;
 pub use member::{
-    ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase,
+    ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase, Quorum,
 };
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;

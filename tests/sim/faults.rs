@@ -13,6 +13,8 @@ use turmoil::Sim;
 pub(crate) const INITIAL_NODES: usize = 3;
 /// The number of nodes, including the one that may join.
 pub(crate) const NODES: usize = INITIAL_NODES + 1;
+/// The number of nodes in a world with a [`Kind::Split`].
+const SPLIT_NODES: usize = 5;
 /// The capacity of a throttled link per 50 ms: 400 KB/s.
 const THROTTLED_BYTES: usize = 20_000;
 
@@ -44,6 +46,8 @@ pub(crate) enum Kind {
     Stop,
     /// The node is partitioned from the others. Clients still reach it.
     Cut,
+    /// The node and the last of five are partitioned from the other three.
+    Split,
     /// The node is partitioned and reconnected in alternate seconds.
     Flap,
     /// The node is partitioned from the others in one direction.
@@ -115,6 +119,9 @@ pub(crate) struct Script {
     pub(crate) copies: u8,
     /// Whether writes that reach too few copies are refused.
     pub(crate) strict: bool,
+    /// Whether a minority refuses commands.
+    #[serde(default)]
+    pub(crate) refuses: bool,
     /// Whether a majority of the copies is enough to acknowledge a write. With two copies, a
     /// majority is both.
     #[serde(default)]
@@ -171,8 +178,9 @@ impl Script {
             Episode::draw(rng, kind, &mut present)
         });
         let troubles = troubles.to_vec();
-        Self {
+        let script = Self {
             nodes: INITIAL_NODES,
+            refuses: false,
             first_level: false,
             copies,
             strict,
@@ -189,7 +197,47 @@ impl Script {
             only_pairs: false,
             one_coordinator: false,
             troubles,
+        };
+        if strict && !script.second_level && rng.random_bool(0.75) {
+            script.relying_on_majority(rng)
+        } else {
+            script
         }
+    }
+
+    /// Makes the nodes accept writes with too few copies, so that only the rules of the majority
+    /// protect these. Either a minority refuses commands, or no outage lasts until a death.
+    fn relying_on_majority(mut self, rng: &mut StdRng) -> Self {
+        self.strict = false;
+        self.refuses = rng.random_bool(0.6);
+        if self.faults().all(|fault| fault.kind != Kind::Join) && rng.random_bool(0.7) {
+            self.nodes = SPLIT_NODES;
+        }
+        for fault in self
+            .troubles
+            .iter_mut()
+            .flat_map(|episode| &mut episode.faults)
+            .filter(|fault| !fault.kind.stays_connected())
+        {
+            fault.lasts = if self.refuses { fault.lasts * 3 / 2 } else { fault.lasts / 3 };
+            if self.nodes == SPLIT_NODES && rng.random_bool(0.6) {
+                fault.kind = Kind::Split;
+                // A slot with all its copies in the minority is lost once that is off the ring.
+                self.short_grace &= self.copies > 2;
+            }
+        }
+        self
+    }
+
+    /// Returns whether a node reaches a majority whenever it runs, and knows who is outside of it.
+    pub(crate) fn stays_in_majority(&self, node: usize) -> bool {
+        let has_exclusions = !self.first_level && !self.second_level;
+        self.faults().all(|fault| match fault.kind {
+            Kind::Cut | Kind::Split | Kind::Flap | Kind::OneWay { .. } | Kind::Stall => {
+                has_exclusions && fault.node != node
+            }
+            kind => kind.stays_connected(),
+        })
     }
 
     /// Returns the faults of all episodes.
@@ -272,6 +320,14 @@ impl Fault {
         others.map(|(_, name)| name.as_str())
     }
 
+    /// Returns the pairs of hosts that a [`Kind::Split`] separates.
+    fn split_links<'n>(&self, names: &'n HostNames) -> impl Iterator<Item = (&'n str, &'n str)> {
+        let minority = [self.node, SPLIT_NODES - 1].map(|node| names.nodes[node].as_str());
+        self.others(names)
+            .filter(move |other| !minority.contains(other))
+            .flat_map(move |other| minority.map(|own| (own, other)))
+    }
+
     /// Starts the fault's effect on the network and the simulated hosts.
     pub(crate) fn begin(&self, sim: &mut Sim<'_>, names: &HostNames) {
         let own = names.nodes[self.node].as_str();
@@ -296,6 +352,9 @@ impl Fault {
             Kind::Stall => {
                 let clients = names.clients.iter().map(String::as_str);
                 self.others(names).chain(clients).for_each(|other| sim.hold(own, other));
+            }
+            Kind::Split => {
+                self.split_links(names).for_each(|(one, other)| sim.partition(one, other));
             }
             Kind::Noise => add_noise(self.lasts),
             Kind::Narrow => throttle(sim.lookup(own)),
@@ -348,6 +407,7 @@ impl Fault {
                 let clients = names.clients.iter().map(String::as_str);
                 self.others(names).chain(clients).for_each(|other| sim.release(own, other));
             }
+            Kind::Split => self.split_links(names).for_each(|(one, other)| sim.repair(one, other)),
             Kind::Noise => set_hook(None),
             Kind::Narrow | Kind::Join | Kind::Leave | Kind::Skew => {}
         }

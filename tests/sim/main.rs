@@ -1,6 +1,6 @@
 //! Deterministic simulation: clusters of real nodes on a simulated network and clock.
 //!
-//! Each seed gives a *world* of three or four nodes (gossip, QUIC with mutual TLS, RESP over TCP).
+//! Each seed gives a *world* of three to five nodes (gossip, QUIC with mutual TLS, RESP over TCP).
 //! Most worlds have two copies of each slot. Some have one or three, and with three, a write may be
 //! acknowledged once two copies have it. Six clients write to a few slots and record the replies.
 //! The seed also draws episodes of faults (`faults`):
@@ -33,8 +33,8 @@
 //! - while all running nodes are connected, no slot has two primaries.
 //!
 //! With `acks_shortfall = "error"`, every acknowledgement stands for two copies. With `accept`, one
-//! copy is enough while the replica is away, and a partition may lose that copy. Such worlds
-//! therefore have only crashes, restarts, joins and leaves.
+//! copy is enough while a majority has excluded the replica. Such worlds have long partitions only
+//! if a minority refuses commands. `splits` covers a minority that serves, step by step (`stage`).
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -58,6 +58,8 @@ mod pipeline;
 mod reads;
 mod scale;
 mod sleepers;
+mod splits;
+mod stage;
 mod stops;
 mod stories;
 mod subprocess;

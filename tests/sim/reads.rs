@@ -60,7 +60,10 @@ impl ReadHistory {
     ) {
         // It takes many readers until one overtakes a write on its way to the replica.
         let addresses = nodes.repeat(if only_moves_slots(script) { 5 } else { 1 });
-        let readers = addresses.iter().map(|node| self.read(script, *node, &over));
+        let readers = addresses
+            .iter()
+            .zip((0..nodes.len()).cycle())
+            .map(|(address, node)| self.read(script, node, *address, &over));
         tokio::join!(self.write(Client::new(nodes.clone()), &over), join_all(readers));
         let is_covered = script.copies == 2 || script.copies > 2 && !script.quorum;
         let has_leases = is_covered && !script.first_level && !script.second_level;
@@ -77,11 +80,16 @@ impl ReadHistory {
         }
     }
 
-    async fn read(&self, script: &Script, node: SocketAddr, over: &impl Fn() -> bool) {
-        // With a quorum, the replica that stands in for a dead primary may lack a write.
-        let sees_all_writes = script.stays_connected() && !script.quorum;
+    async fn read(
+        &self,
+        script: &Script,
+        node: usize,
+        address: SocketAddr,
+        over: &impl Fn() -> bool,
+    ) {
+        let sees_all_writes = script.stays_in_majority(node);
         let keeps_all_writes = only_moves_slots(script);
-        let mut client = Client::new(vec![node]);
+        let mut client = Client::new(vec![address]);
         let mut seen = [0; COUNTERS];
         while !over() {
             let counter = current_counter();

@@ -38,6 +38,7 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         lopsided: false,
         saving: false,
         slow_disks: false,
+        refuses: false,
         readers: false,
         only_pairs: false,
         one_coordinator: false,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chickadee::clock::SimulatedClock;
 use chickadee::cluster::{ClusterState, SlotFacts};
-use chickadee::config::{Acks, AcksShortfall, Config};
+use chickadee::config::{Acks, AcksShortfall, Config, MinorityPolicy};
 use chickadee::internals::peer::wire::hello::Protocols;
 use chickadee::net::Net;
 use chickadee::node::{Node, Seams};
@@ -429,6 +429,7 @@ impl World {
                 state.set_skew(fault.node, if ahead { SKEW_MILLIS } else { -SKEW_MILLIS });
             }
             Kind::Cut
+            | Kind::Split
             | Kind::Flap
             | Kind::OneWay { .. }
             | Kind::BrokenLink { .. }
@@ -453,6 +454,7 @@ impl World {
             Kind::Crash
             | Kind::Burn
             | Kind::Cut
+            | Kind::Split
             | Kind::Flap
             | Kind::OneWay { .. }
             | Kind::BrokenLink { .. }
@@ -769,6 +771,9 @@ fn config(node: usize, script: &Script) -> Config {
     config.cluster.replicas = script.copies;
     config.cluster.acks_shortfall =
         if script.strict { AcksShortfall::Error } else { AcksShortfall::Accept };
+    if script.refuses {
+        config.cluster.minority = MinorityPolicy::Refuse;
+    }
     if script.short_grace {
         config.cluster.ring_grace = Duration::from_secs(2);
     }

@@ -426,7 +426,10 @@ impl ProxiedCommand {
     }
 
     async fn try_at(&mut self, target: Target) -> AttemptResult {
-        let Some(node) = target.node else { return AttemptResult::NotPrimary(None) };
+        let Some(node) = target.node.filter(|node| !self.coordinator.links.is_excluded(*node))
+        else {
+            return AttemptResult::NotPrimary(None);
+        };
         let fails_over = target.failover && self.row.is_write();
         if node == self.coordinator.context.options.me {
             // Release the permit, or the command would compete with itself for memory.

@@ -4,10 +4,12 @@
 //! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
 //! - `participant`, `grant`: the primary's half of a transaction.
 //! - `inquiry`: tells whether an unanswered write has run.
+//! - `carry_over`: repeats the writes of a side that has lost a split.
 //! - `queue`: the requests that wait for key locks.
 
 mod apply;
 mod bundle;
+mod carry_over;
 mod grant;
 mod inquiry;
 mod local;

@@ -14,7 +14,7 @@ use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::observers::event_log::{Marker, ORDERING_WAIT};
 use crate::peer::wire::message::{Request, Response};
 use crate::resp::errors;
-use crate::types::{Db, Slot, SlotSet, Version};
+use crate::types::{Db, Quorum, Slot, SlotSet, Version};
 
 use super::KeyspaceCommands;
 
@@ -28,6 +28,9 @@ impl KeyspaceCommands {
     /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
     /// slots of which this node is the primary. Then tells all tracking clients.
     pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
+        if self.roles.quorum() == Quorum::Lost || self.roles.is_survivor() {
+            return Err(errors::NEEDS_MAJORITY.to_owned());
+        }
         let result = self.flush_slots(db, port).await;
         let log = &self.observers.events;
         log.mark(Marker::FlushEnded);
@@ -154,7 +157,10 @@ impl KeyspaceCommands {
         let view = self.context.view.load();
         for slot in slots.iter().copied() {
             let header = shard.header(slot);
-            if !header.copy.is_primary() || self.replication.refusal(slot).is_some() {
+            if !header.copy.is_primary()
+                || self.roles.is_survivor()
+                || self.replication.refusal(slot).is_some()
+            {
                 continue;
             }
             let is_empty = header.is_flushed(db) && !header.is_guarded();
@@ -173,6 +179,9 @@ impl KeyspaceCommands {
             let origin = self.context.options.me.tag();
             let version = Version { term: term.counter.max(newest), clock, origin };
             let mut group = self.key_locks.flush_slot(&mut shard, slot, db, version);
+            if self.roles.provisional.is_open() {
+                self.roles.provisional.count_unlisted(slot);
+            }
             self.observers.events.mark(Marker::SlotFlushed);
             self.observers.waits.keys_flushed();
             group.end(shard.header_mut(slot).copy.count_write());

@@ -8,6 +8,7 @@
 
 mod assignment;
 mod dirty_slots;
+mod exclusion;
 pub(super) mod group;
 pub(super) mod peer_health;
 mod progress;
@@ -15,6 +16,7 @@ mod queue;
 pub(super) mod quorum;
 #[cfg(test)]
 mod tests;
+mod undelivered;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -54,6 +56,7 @@ pub(super) struct Link {
     /// The peer's health, which decides whether writes are sent to the peer, and whether they wait
     /// for its acknowledgement.
     pub(super) health: PeerHealth,
+    undelivered: undelivered::UndeliveredWrites,
     queued_bytes: AtomicUsize,
     /// The number of times that queued groups were dropped. A task that waits for a queue compares
     /// it to detect a drop.
@@ -119,6 +122,7 @@ impl Link {
             checkpoint: Mutex::default(),
             dirty_slots: Mutex::default(),
             health: PeerHealth::default(),
+            undelivered: undelivered::UndeliveredWrites::default(),
             queued_bytes: AtomicUsize::new(0),
             drops: AtomicU64::new(0),
             missing_bases: AtomicU64::new(0),
@@ -135,13 +139,22 @@ impl Link {
     /// Marks the peer as unreachable, and stops waiting for its acknowledgements.
     pub(super) fn set_unreachable(&self) {
         self.health.set_unreachable();
-        self.give_up_waiting();
-    }
-
-    fn give_up_waiting(&self) {
         for index in self.queues.indexes() {
             self.queues.lock(index).give_up_waiting();
         }
+        self.undelivered.release();
+    }
+
+    /// Lets the writes that the peer has missed continue, because it answers again.
+    pub(super) fn release_undelivered(&self) {
+        if !self.undelivered.is_empty() {
+            self.undelivered.release();
+        }
+    }
+
+    /// Records that a write will not reach the peer. Called by the slot's primary, under its lock.
+    pub(super) fn note_undelivered(&self, acks: Arc<AckCounter>) {
+        self.undelivered.add(acks, self.undelivered.fences(), &self.health);
     }
 
     /// Returns the drop counter, which grows whenever groups for this peer are dropped.
@@ -165,17 +178,18 @@ impl Link {
         self.dirty_slots().set(slot);
     }
 
-    /// Records the peer's liveness. Writes do not wait for a peer that is not alive, and the queues
-    /// of a peer that is gone are dropped.
+    /// Records the peer's liveness. The queues of a peer that is gone are dropped.
     pub(super) fn set_liveness(&self, liveness: Liveness) {
         self.health.set_liveness(liveness);
-        if liveness != Liveness::Alive {
-            self.give_up_waiting();
-        }
         if liveness == Liveness::Gone {
-            for index in self.queues.indexes() {
-                self.drop_queue(index);
-            }
+            self.drop_queues();
+        }
+    }
+
+    /// Drops all waiting groups, and marks their slots as dirty.
+    pub(super) fn drop_queues(&self) {
+        for index in self.queues.indexes() {
+            self.drop_queue(index);
         }
     }
 
@@ -191,7 +205,7 @@ impl Link {
             waited_for
         });
         let mut full = None;
-        if !self.health.is_gone() {
+        if self.health.takes_writes() {
             // Counted first, because another thread may send the group at once.
             self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
             match self.queues.push(OutgoingGroup { acks, ..outgoing }) {
@@ -203,7 +217,7 @@ impl Link {
         self.set_dirty(slot);
         self.drops.fetch_add(1, Ordering::SeqCst);
         if let Some(acks) = acks {
-            acks.give_up_one();
+            self.note_undelivered(Arc::clone(acks));
         }
         if let Some(index) = full {
             self.drop_queue(index);
@@ -222,7 +236,7 @@ impl Link {
         lease_end: Option<TimerInstant>,
         to_drive: &mut ToDrive,
     ) -> Option<Acks> {
-        if !self.health.is_waited_for() {
+        if !self.health.is_waited_for() || !self.health.takes_writes() {
             return None;
         }
         let (idle, mut queue) = self.queues.push(OutgoingGroup::unawaited(slot, group)).ok()?;
@@ -322,6 +336,7 @@ impl Link {
         // Count the drop before the groups count as ended, so that a task that waits for them sees
         // it.
         self.drops.fetch_add(1, Ordering::SeqCst);
+        let fences = self.undelivered.fences();
         let (bytes, groups) = self.queues.lock(index).clear_waiting();
         if groups.is_empty() {
             return;
@@ -332,7 +347,7 @@ impl Link {
             self.queued_bytes.fetch_sub(items.len(), Ordering::Release);
         }
         for acks in groups.into_iter().filter_map(|group| group.acks) {
-            acks.give_up_one();
+            self.undelivered.add(acks, fences, &self.health);
         }
     }
 
@@ -341,6 +356,7 @@ impl Link {
         for index in self.queues.indexes() {
             self.queues.lock(index).take_counters().for_each(|acks| acks.disown());
         }
+        self.undelivered.disown();
     }
 
     fn mark_dirty(&self, batch: &[u8]) {
@@ -376,6 +392,10 @@ impl Link {
             Some(_) => {}
         }
         self.queued_bytes.fetch_sub(message.items.len(), Ordering::Release);
+        if outcomes.is_some() {
+            self.release_undelivered();
+        }
+        let fences = self.undelivered.fences();
         let ended = self.queues.lock(message.queue).end_batch(matches!(outcomes, Some([])));
         self.drained.notify_waiters();
         let mut items = 0;
@@ -389,7 +409,7 @@ impl Link {
                     lacking.push(UnappliedGroup { items: items - count..items, is_partial, acks });
                 }
                 (Some(outcome), Some(acks)) => acks.record_answer(outcome),
-                (None, Some(acks)) => acks.give_up_one(),
+                (None, Some(acks)) => self.undelivered.add(acks, fences, &self.health),
                 (_, None) => {}
             }
         }

@@ -5,11 +5,13 @@
 //! whether the peer answers:
 //!
 //! ```text
-//!             a call is not answered                  nor is a ping
+//!             a call is not answered                  a quorum agrees
 //!  ANSWERING ───────────────────────► UNRESPONSIVE ─────────────────► UNREACHABLE
 //!      ▲                                   │                               │
 //!      └────────────── any answer ─────────┴───────────────────────────────┘
 //! ```
+
+use crate::cluster::link::exclusion::Exclusion;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
@@ -19,7 +21,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64};
 pub enum Liveness {
     /// Alive, or this node itself.
     Alive,
-    /// Suspect: receives writes, but is not waited for, and is not the first choice for reads.
+    /// Suspected by some member, which may itself be cut off.
     Suspect,
     /// Dead or left.
     Gone,
@@ -38,23 +40,28 @@ pub(in crate::cluster) struct PeerHealth {
     liveness: AtomicU8,
     reach: AtomicU8,
     answers: AtomicU64,
+    pub(in crate::cluster) exclusion: Exclusion,
 }
 
 impl PeerHealth {
-    /// Returns whether the peer is gone, so that nothing is sent to it.
+    /// Returns whether the peer is dead or has left.
     pub(in crate::cluster) fn is_gone(&self) -> bool {
         self.liveness.load(Relaxed) == Liveness::Gone as u8
     }
 
-    /// Returns whether writes wait for the peer's acknowledgements.
-    pub(in crate::cluster) fn is_waited_for(&self) -> bool {
-        self.liveness.load(Relaxed) == Liveness::Alive as u8
-            && self.reach.load(Relaxed) != Reachability::Unreachable as u8
+    /// Returns whether writes are sent to the peer.
+    pub(in crate::cluster) fn takes_writes(&self) -> bool {
+        !self.is_gone() && !self.exclusion.is_set()
     }
 
-    /// Returns whether the peer failed to answer a call, and has not answered since.
+    /// Returns whether writes wait for the peer's acknowledgements.
+    pub(in crate::cluster) fn is_waited_for(&self) -> bool {
+        self.reach.load(Relaxed) != Reachability::Unreachable as u8
+    }
+
+    /// Returns whether the peer is excluded, or failed to answer a call, and has not answered since.
     pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
-        self.reach.load(Relaxed) != Reachability::Answering as u8
+        self.reach.load(Relaxed) != Reachability::Answering as u8 || self.exclusion.is_set()
     }
 
     /// Returns the number of the peer's answers, so that a caller can detect any answer during its
@@ -66,7 +73,9 @@ impl PeerHealth {
     /// Records an answer from the peer.
     pub(in crate::cluster) fn record_answer(&self) {
         self.answers.fetch_add(1, Relaxed);
-        self.reach.store(Reachability::Answering as u8, Relaxed);
+        if !self.exclusion.is_set() {
+            self.reach.store(Reachability::Answering as u8, Relaxed);
+        }
     }
 
     /// Records an unanswered call. Returns whether the peer was answering until now.
@@ -75,14 +84,14 @@ impl PeerHealth {
             == Reachability::Answering as u8
     }
 
-    /// Records that pings failed too. Only the peer's `Link`, which holds its replication queues,
+    /// Records that no write waits. Only the peer's `Link`, which holds its replication queues,
     /// may call this, because the link must also release the writes that wait for the peer.
     pub(in crate::cluster) fn set_unreachable(&self) {
         self.reach.store(Reachability::Unreachable as u8, Relaxed);
     }
 
-    /// Records the peer's liveness. As with `set_unreachable`, only the peer's `Link` may call
-    /// this, because the link must also release the writes that wait for the peer.
+    /// Records the peer's liveness. Only the peer's `Link` may call this, because it drops the
+    /// queues of a peer that is gone.
     pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
         self.liveness.store(liveness as u8, Relaxed);
     }
@@ -93,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_waited_for_while_it_is_alive_and_can_be_reached() {
+    fn a_peer_is_waited_for_until_a_round_finds_it_unreachable() {
         let health = PeerHealth::default();
         assert!(health.is_waited_for() && !health.is_unresponsive());
         assert!(health.set_unresponsive() && !health.set_unresponsive());
@@ -103,9 +112,9 @@ mod tests {
         health.record_answer();
         assert!(health.is_waited_for() && !health.is_unresponsive());
         health.set_liveness(Liveness::Suspect);
-        assert!(!health.is_waited_for() && !health.is_gone());
+        assert!(health.is_waited_for() && !health.is_gone());
         health.set_liveness(Liveness::Gone);
-        assert!(!health.is_waited_for() && health.is_gone());
+        assert!(health.is_waited_for() && health.is_gone());
     }
 
     /// An unreachable peer must also count as unresponsive, because only unresponsive peers are

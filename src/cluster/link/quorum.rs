@@ -43,6 +43,8 @@ struct AckState {
     waiting: u8,
     /// Whether a copy that is out of sync counts too.
     accepts_any_copy: bool,
+    /// Whether the verdict waits for all replicas, even when enough have answered.
+    awaits_all: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
     /// Set only in a counter made by `for_followers`: the counter that counts the replicas'
@@ -300,6 +302,16 @@ impl AckCounter {
         counter
     }
 
+    /// Withholds the verdict until each replica has answered or was given up on.
+    pub(in crate::cluster) fn await_all_replicas(&self) {
+        lock(&self.state).awaits_all = true;
+    }
+
+    /// Returns whether anyone but the caller may still need the verdict.
+    pub(super) fn is_awaited(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 1 || lock(&self.state).parent.is_some()
+    }
+
     /// Withholds the verdict until all copies have answered, or until `end`.
     pub(in crate::cluster) fn hold_until(&self, end: TimerInstant) {
         lock(&self.state).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
@@ -405,7 +417,7 @@ impl AckState {
         if self.waiting == 0 && !self.is_missed {
             self.release();
         }
-        if self.needed == 0 {
+        if self.needed == 0 && (self.waiting == 0 || !self.awaits_all) {
             self.decide(Verdict::Enough);
         } else if self.waiting == 0 {
             self.decide(Verdict::Short);

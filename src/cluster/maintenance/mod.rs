@@ -1,6 +1,7 @@
 //! Periodic maintenance of the store: removes expired entries, old tombstones, and followers that
 //! no longer need a slot's writes, and updates the gauges that are derived from slot headers.
 
+pub(super) mod carry_over;
 mod field_expiry;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use crate::cluster::context::NodeContext;
 use crate::cluster::executor::SlotExecutor;
 use crate::cluster::observers::Observers;
 use crate::cluster::ownership::Ownership;
+use crate::cluster::peer_calls::PeerCalls;
 use crate::cluster::primary::Evictor;
 use crate::cluster::replication::Replication;
 use crate::cluster::roles::Roles;
@@ -49,6 +51,7 @@ pub(super) struct Maintenance {
     pub(super) context: Arc<NodeContext>,
     pub(super) observers: Arc<Observers>,
     pub(super) roles: Arc<Roles>,
+    pub(super) calls: Arc<PeerCalls>,
     pub(super) replication: Arc<Replication>,
     pub(super) evictor: Arc<Evictor>,
     pub(super) ownership: Arc<Ownership>,

@@ -4,11 +4,15 @@
 //! that follow each term, including its own copy. If another term has more copies than this node's
 //! term, or has equally many and is higher, the cluster continued without this node: this node's
 //! copy is stale and must be synced. Slots without a primary are then claimed in the usual way.
+//!
+//! The terms of a node that has lost a split mean nothing. It drops each copy that the winners have.
 
 use std::collections::BTreeMap;
 
+use crate::cluster::roles::standing::Defeat;
 use crate::cluster::view::View;
 use crate::peer::wire::message::{CopyDescription, Terms};
+use crate::peer::wire::split::Severity;
 use crate::store::Store;
 use crate::types::{NodeId, Slot, SlotSet, Term};
 
@@ -35,6 +39,9 @@ impl Ownership {
         if is_isolated || self.roles.fence().count() != count {
             return;
         }
+        if !self.roles.end_defeat(|defeat| forfeited_slots(defeat, slots, terms)) {
+            return;
+        }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
             let others =
@@ -47,6 +54,22 @@ impl Ownership {
             tracing::info!(slots = slots.len(), lost, "fence lifted");
         }
     }
+}
+
+/// Returns all slots except those of `in_sync` of which no winner of the split has a copy.
+fn forfeited_slots(defeat: &Defeat, in_sync: &SlotSet, terms: &BTreeMap<NodeId, Terms>) -> SlotSet {
+    // A majority starts a slot empty only after it has removed the slot's nodes from the ring.
+    let prevails = |copy: CopyDescription| {
+        !copy.is_stale && (!copy.term.is_hollow() || defeat.severity == Severity::Removed)
+    };
+    let mut forfeited = SlotSet::full();
+    for (index, slot) in in_sync.iter().enumerate() {
+        let winners = terms.iter().filter(|(node, _)| !defeat.companions.contains(node));
+        if !winners.filter_map(|(_, answer)| *answer.held.get(index)?).any(prevails) {
+            forfeited.remove(slot);
+        }
+    }
+    forfeited
 }
 
 /// Ends the fence of one slot's copy, given the other copies. Returns whether the copy is stale.

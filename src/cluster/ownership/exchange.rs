@@ -1,6 +1,7 @@
 //! The exchange of slot reports: in a full round a node requests those of all other members. (A
 //! settled cluster runs quiet rounds instead, which ask only two members.)
 
+use crate::cluster::roles::electorate::Attendance;
 use crate::cluster::view::View;
 use crate::peer::Answer;
 use crate::peer::wire::message::{ReportExtras, Response};
@@ -10,17 +11,23 @@ use super::Ownership;
 
 impl Ownership {
     /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
-    /// previous report is kept.
+    /// previous report is kept. Otherwise the peer is entered in `attendance`.
     pub(super) fn store_report(
         &self,
         view: &View,
         node: NodeId,
         answer: &Answer,
         asked_at: WallMillis,
+        attendance: &mut Attendance,
     ) {
         self.roles.note_answer(node, answer);
         let Ok(answer) = answer else { return };
         let (report, extras) = match Response::decode(answer) {
+            Some(Response::Excluded(notice)) => {
+                attendance.is_refused |= self.roles.handle_exclusion(&notice);
+                return;
+            }
+            _ if self.links.is_excluded(node) => return,
             Some(Response::SlotReport(report, extras)) => (Some(report), extras),
             Some(Response::Unchanged(extras)) => (None, extras),
             _ => {
@@ -36,7 +43,10 @@ impl Ownership {
             self.context.clock.wall(),
         );
         self.roles.figures.record(node, extras.figures, self.context.clock.now());
-        self.roles.reports().record(node, report, view.lacks_any_of(&extras.heard));
+        let mut missing = view.missing_among(&extras.heard).peekable();
+        self.roles.reports().record(node, report, missing.peek().is_some());
+        attendance.alive_elsewhere.extend(missing);
+        attendance.present.extend(self.roles.reports().known(node).map(|(start, _)| (node, start)));
     }
 
     /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this

@@ -153,7 +153,12 @@ mod tests {
     fn members_that_are_still_being_dialled_are_pinged_only_if_they_are_few() {
         let view = view(20, |table| table.members[2].state = MemberState::Suspect);
         let pinged = |count| {
-            let member = |node| SilentMember { node: NodeId(node), answers: 0, witnesses: None };
+            let member = |node| SilentMember {
+                node: NodeId(node),
+                answers: 0,
+                witnesses: None,
+                notice: None,
+            };
             let mut silent = (1..=count).map(member).collect();
             skip_strangers(&mut silent, &view, |node| node == NodeId(1));
             silent.iter().map(|member| member.node.0).collect::<Vec<_>>()

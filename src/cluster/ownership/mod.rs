@@ -18,6 +18,7 @@
 //!
 //! - `table`, `witnesses`: the members, and whether they answer.
 //! - `exchange`, `clocks`: the exchange of slot reports, and the clock samples in them.
+//! - `vote`: the proof that a quorum agrees to continue without the silent members.
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
 //! - `pacing`: the rate of rounds, and their timeouts under overload.
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
@@ -49,6 +50,7 @@ mod table;
 mod take;
 mod terms;
 mod use_counts;
+mod vote;
 mod witnesses;
 
 use std::sync::{Arc, Mutex};
@@ -84,6 +86,7 @@ pub(super) struct Ownership {
     /// Slots whose handover was requested and not answered yet.
     pending_handovers: PendingHandovers,
     claims: ClaimCounter,
+    witnessed: Mutex<vote::WitnessedExclusions>,
     /// The placement at the last call of `renew_terms`, or at the start. That function compares it
     /// with the current placement, and starts a new term for each slot of which this node is the
     /// primary and whose replica set has lost a node.
@@ -115,6 +118,7 @@ impl Ownership {
             summaries: Arc::clone(summaries),
             pending_handovers: PendingHandovers::default(),
             claims: ClaimCounter::default(),
+            witnessed: Mutex::default(),
             term_placement: Mutex::new(Arc::clone(&context.view().placement)),
             progress: Mutex::default(),
             pacing: Mutex::default(),

@@ -17,7 +17,7 @@ use crate::peer::Answer;
 use crate::peer::wire::message::RoundNotice;
 use crate::runtime::beat;
 use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
-use crate::types::{NodeId, Phase, Slot, SlotSet};
+use crate::types::{NodeId, Phase, Quorum, Slot, SlotSet};
 
 use super::Reconciler;
 use super::quiet::RoundScope;
@@ -35,6 +35,7 @@ pub(in crate::cluster) async fn run(
     mut stop: Stop,
 ) {
     let mut pause = SETTLE;
+    let mut reported = Quorum::Majority;
     loop {
         let is_requested = tokio::select! {
             biased;
@@ -69,6 +70,10 @@ pub(in crate::cluster) async fn run(
         let asked =
             sample.map_or_else(|| reconciler.context.view().peers().count(), |asked| asked.len());
         reconciler.roles.count_round();
+        let quorum = reconciler.roles.quorum();
+        if std::mem::replace(&mut reported, quorum) != quorum {
+            members.report_quorum(quorum).await;
+        }
         let mut pacing = lock(&reconciler.ownership.pacing);
         pacing.record(reconciler.context.clock.now(), asked, late);
         pause = pacing.pause(is_idle);

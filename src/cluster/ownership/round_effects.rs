@@ -20,7 +20,7 @@ use super::round::effect::{
 /// Begins a round under the current view, and carries out its first effects.
 pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) -> Round {
     let view = ownership.context.view();
-    let fences = ownership.roles.fence().count();
+    let start = ownership.roles.begin_vote();
     let silent_member = |link: &Arc<Link>| {
         let node = link.node;
         let is_pinged = !Rule::FailoverPings.is_broken() && view.peer_address(node).is_some();
@@ -28,13 +28,16 @@ pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) ->
         SilentMember {
             node,
             answers,
+            notice: link.health.exclusion.notice(start.at),
             witnesses: is_pinged.then(|| ownership.witnesses(&view, node)),
         }
     };
     let mut silent: Vec<_> =
         ownership.links.unresponsive(&view).iter().map(silent_member).collect();
-    skip_strangers(&mut silent, &view, |node| ownership.roles.reports().known(node).is_some());
-    let mut round = Round::new(view, fences, silent, notice);
+    skip_strangers(&mut silent, &view, |node| {
+        ownership.roles.reports().known(node).is_some() || ownership.links.is_excluded(node)
+    });
+    let mut round = Round::new(view, start, silent, notice);
     run_effects(ownership, &mut round);
     round
 }
@@ -46,11 +49,14 @@ pub(super) fn run_effects(ownership: &Ownership, round: &mut Round) {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each effect")]
 fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
     let Ownership { context, links, roles, .. } = ownership;
+    let view = Arc::clone(round.view());
     match effect {
         Effect::NoteAnswered(node) => {
             if let Some(link) = links.link(node) {
+                link.health.exclusion.end(round.ballot_mut().start.at);
                 link.health.record_answer();
             }
         }
@@ -58,7 +64,15 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
             let count = |node| (node, links.link(node).map(|link| link.health.answers()));
             round.handle_answer_counts(&nodes.into_iter().map(count).collect::<Vec<_>>());
         }
-        Effect::GiveUpUnreachable => give_up_unreachable(ownership, round),
+        Effect::CheckIsolation => ownership.check_isolation(&view, round.ballot_mut()),
+        Effect::OpenVote => {
+            let witnesses = ownership.open_vote(&view, round.ballot_mut());
+            round.handle_vote_opened(witnesses);
+        }
+        Effect::CloseVote => {
+            let quorum = ownership.close_vote(&view, round.ballot_mut());
+            round.handle_vote_closed(quorum);
+        }
         Effect::BeginExchange(mut nodes) => {
             let spared = spared_members(ownership, round.view());
             nodes.retain(|node| !spared.contains(node));
@@ -68,7 +82,13 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
             round.handle_exchange_begun(now, known.collect());
         }
         Effect::StoreReport { node, answer, asked_at } => {
-            ownership.store_report(round.view(), node, &answer, asked_at);
+            ownership.store_report(
+                &view,
+                node,
+                &answer,
+                asked_at,
+                &mut round.ballot_mut().attendance,
+            );
         }
         Effect::SetClock => ownership.set_clock(round.view()),
         Effect::ReadEpoch => round.handle_epoch(&epoch(ownership)),
@@ -172,11 +192,4 @@ fn take_roles(ownership: &Ownership, round: &mut Round, roles: ClaimedRoles) {
     let links = ownership.links.unresponsive(round.view());
     let unresponsive: Vec<NodeId> = links.iter().map(|link| link.node).collect();
     round.handle_roles_taken(attempt.to_drive, &unresponsive);
-}
-
-fn give_up_unreachable(ownership: &Ownership, round: &Round) {
-    for link in round.unreachable().iter().filter_map(|node| ownership.links.link(*node)) {
-        link.set_unreachable();
-    }
-    ownership.pending_handovers.give_up(round.unreachable());
 }

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use crate::cluster::link::Link;
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::replication::followers::{forget_followers, keep_former_replicas};
+use crate::cluster::roles::electorate::votes;
 use crate::cluster::roles::fence::FenceReason;
 use crate::cluster::view::{self, View};
 use crate::membership::service::MemberTable;
 use crate::store::Store;
+use crate::types::level::Feature;
 use crate::types::{NodeId, Slot};
 
 use super::Ownership;
@@ -20,8 +22,12 @@ impl Ownership {
     /// view.
     pub(in crate::cluster) fn publish(&self, table: Arc<MemberTable>) {
         let _one_at_a_time = self.roles.lock_view();
-        let links = self.update_links(&table);
         let last = self.context.view.load_full();
+        // This comes first, so that no provisional write is queued for a member that returns.
+        if self.roles.is_survivor() && has_revived_member(&last.table, &table) {
+            self.roles.fence_off(FenceReason::Alone);
+        }
+        let links = self.update_links(&table);
         let view = Arc::new(View::build(table, &links, Some(&last)));
         let has_moved = view.placement.id() != last.placement.id();
         if has_moved {
@@ -71,6 +77,10 @@ impl Ownership {
                 self.roles.note_unresponsive(&link);
             }
             if standing == Liveness::Gone {
+                // A member that has stopped, or has never served, takes over no slot.
+                if !votes(table, member) {
+                    link.set_unreachable();
+                }
                 for slot in Slot::all() {
                     self.roles.hints().clear_if(slot, node);
                 }
@@ -80,6 +90,7 @@ impl Ownership {
         for (node, link) in known.iter() {
             if !links.contains_key(node) {
                 link.set_liveness(Liveness::Gone);
+                link.set_unreachable();
             }
         }
         // A member that had no link until now was sent no writes, so it stops being a follower
@@ -93,10 +104,15 @@ impl Ownership {
     }
 }
 
-/// Returns a reason to fence if other members may have declared this node dead: they suspected it,
-/// or it saw no live member for a while and now sees one again.
+fn has_revived_member(last: &MemberTable, next: &MemberTable) -> bool {
+    let mut gone = last.members.iter().filter(|member| member.is_gone());
+    gone.any(|member| next.get(member.identity.node).is_some_and(|it| !it.is_gone()))
+}
+
+/// Returns a reason to fence at a cluster level without exclusions, where a node must guess whether
+/// others have continued without it: they suspected it, or it was alone and is no longer.
 fn fence_reason(last: &View, view: &View) -> Option<FenceReason> {
-    if !last.table.formed {
+    if !last.table.formed || Feature::Exclusions.is_at(last.table.level.current) {
         return None;
     }
     if view.table.refutations > last.table.refutations {

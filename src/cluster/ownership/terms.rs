@@ -4,7 +4,7 @@
 //! A node requests terms after a fence, and when it claims slots without a primary.
 
 use crate::peer::wire::message::{CopyDescription, Terms};
-use crate::types::{SlotSet, Term};
+use crate::types::{NodeId, SlotSet, Term};
 
 use super::Ownership;
 
@@ -22,11 +22,17 @@ impl Ownership {
     /// under a hollow term are exempt.
     pub(in crate::cluster) fn describe_copies(
         &self,
+        requester: NodeId,
         slots: &SlotSet,
         claims: Option<&[u32]>,
     ) -> Terms {
         let awaited = self.pending_handovers.slots();
         let now = self.claims.next();
+        // Neither a defeated copy, nor one that lacks the requester's writes, may overrule another.
+        let is_defeated = self.roles.is_defeated();
+        let is_behind = claims.is_none()
+            && self.roles.fenced().is_none()
+            && self.roles.bypassed_by().contains(&requester);
         let mut held = Vec::with_capacity(slots.len());
         let mut taken = SlotSet::new();
         for slot in slots.iter() {
@@ -45,7 +51,8 @@ impl Ownership {
                 writes: header.copy.writes(),
                 is_stale,
             };
-            held.push((is_stale || header.copy.is_in_sync()).then_some(copy));
+            let is_hidden = is_defeated || is_behind && header.copy.is_doubtful();
+            held.push((!is_hidden && (is_stale || header.copy.is_in_sync())).then_some(copy));
         }
         Terms { held, taken }
     }

@@ -263,6 +263,14 @@ impl Primary {
         })
     }
 
+    /// Returns whether another replica may have acknowledged writes that this one gets only by a
+    /// claim.
+    #[cold]
+    fn may_lack_acknowledged_writes(&self) -> bool {
+        let copies = self.context.view.load().table.facts.replicas;
+        (2..copies).contains(&self.context.options.acks.needed(copies))
+    }
+
     /// Returns a refusal if this node is not the primary, unless the operation is a read with the
     /// `failover` flag and this copy is in sync and not doubtful. A primary also refuses if the
     /// coordinator names a term (not 0) other than its own. In that case, this node may have
@@ -277,7 +285,8 @@ impl Primary {
         let may_read = run.failover
             && !row.is_write()
             && header.copy.is_in_sync()
-            && (!header.copy.is_doubtful() || Rule::Fence.is_broken());
+            && (!header.copy.is_doubtful() || Rule::Fence.is_broken())
+            && !self.may_lack_acknowledged_writes();
         let is_primary =
             header.copy.is_primary() || Rule::PrimaryRole.is_broken() && header.copy.is_in_sync();
         if !is_primary && !may_read {

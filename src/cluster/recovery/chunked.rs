@@ -87,7 +87,7 @@ impl CopyTransfer {
                 self.replicator
                     .replicate_to(&link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
             } else {
-                acks.give_up_one();
+                link.note_undelivered(acks);
             }
         }
     }

@@ -139,7 +139,10 @@ impl CopyTransfer {
         node: NodeId,
         slots: &SlotSet,
     ) -> Result<usize, CallError> {
-        let Some(link) = self.links.link(node) else { return Ok(0) };
+        let Some(link) = self.links.link(node).filter(|link| !link.health.exclusion.is_set())
+        else {
+            return Ok(0);
+        };
         let own = self.roles.own_report();
         let due: Vec<Slot> = slots
             .iter()

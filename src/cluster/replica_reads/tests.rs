@@ -210,7 +210,11 @@ async fn a_handover_waits_for_the_end_of_the_lease() {
 async fn a_claim_stops_the_reads_until_a_repair() {
     let scenario = Scenario::leased().await;
     let slots = SlotSet::from_iter([scenario.slot]);
-    scenario.nodes[REPLICA].shared.ownership.describe_copies(&slots, Some(&[NodeId(0).tag()]));
+    scenario.nodes[REPLICA].shared.ownership.describe_copies(
+        NodeId(1),
+        &slots,
+        Some(&[NodeId(0).tag()]),
+    );
     assert!(!scenario.is_read_at_replica(REPLICA).await);
     assert!(!scenario.comes_to_replica(REPLICA).await);
     scenario.nodes[PRIMARY].services.transfer.repair_with(NodeId(1), &slots).await.unwrap();

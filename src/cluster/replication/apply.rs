@@ -126,6 +126,9 @@ impl Replication {
         self.shed_replicas(items);
         let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
+        if self.roles.is_defeated() {
+            return all(ApplyOutcome::OutOfSync);
+        }
         if item.term < header.copy.lowest_accepted() {
             let term = header.copy.lowest_accepted();
             let primary = header.copy.is_primary();

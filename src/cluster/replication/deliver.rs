@@ -118,10 +118,17 @@ impl Replicator {
         let missed = link.dirty_slots().changes();
         let compressed = self.replication.compressed_batch(link.node, &message.items);
         let request = compressed.as_ref().unwrap_or(&message.request);
-        loop {
+        // The terms of one side of a split must not depose the primaries of the other.
+        let is_across_split = || link.health.exclusion.is_set() || self.roles.is_defeated();
+        while !is_across_split() {
             let answer = self.calls.peers.call(link.node, request.clone(), budget).await;
             self.roles.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
+                Ok(Some(Response::Excluded(notice))) => {
+                    self.roles.handle_exclusion(&notice);
+                    break;
+                }
+                Ok(_) if is_across_split() => break,
                 Ok(Some(Response::Replicated(outcomes))) => {
                     self.replication.note_outcomes(link, missed, &message.items, &outcomes);
                     let (items, lacking) = link.end(message, Some(&outcomes));

@@ -20,8 +20,11 @@ use super::Replication;
 
 impl Replication {
     /// Returns the error that refuses a write before execution, if too few copies are available and
-    /// `cluster.acks_shortfall` forbids writing with fewer.
+    /// `cluster.acks_shortfall` forbids writing with fewer, or if a survivor could not list it.
     pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
+        if self.roles.is_survivor() && self.roles.provisional.is_full(&self.context.store) {
+            return Some(errors::NEEDS_MAJORITY);
+        }
         if self.context.options.acks_shortfall == AcksShortfall::Accept {
             return None;
         }
@@ -77,6 +80,13 @@ impl Replication {
             let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
             let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
             let acks = AckCounter::new(needed, count(waiting));
+            // If a split can leave all acknowledging copies in a minority, the majority needs the write too.
+            if usize::from(needed + 1) * 2 <= view.placement.members().len()
+                && view.links(slot).count() > usize::from(needed)
+                && !Rule::MinorityOfCopies.is_broken()
+            {
+                acks.await_all_replicas();
+            }
             if let Some(end) = lease_end {
                 acks.hold_until(end);
             }

@@ -2,8 +2,8 @@
 //!
 //! A node is fenced in three cases:
 //!
-//! - it refuted another member's suspicion that it had failed;
-//! - it saw no other member for a while, and now sees some again;
+//! - it learns that other members have continued without it;
+//! - it loses its quorum, or has served without one and sees other members return;
 //! - its periodic timer is late, which means that it has stalled.
 //!
 //! A fenced node drops its roles before it executes anything else, and abandons all attempts to
@@ -35,9 +35,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// The reason for a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceReason {
-    /// Other members suspected this node, so they may have failed over.
+    /// Other members got no answer from this node, and may have failed over.
     Suspected,
-    /// This node saw no other member for a while.
+    /// Too few members answer this node, or did until now.
     Alone,
     /// This node's tick was late: the process or the machine stalled.
     Late,

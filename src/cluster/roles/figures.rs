@@ -61,8 +61,13 @@ impl MemberFigures {
             lost: roles.slots_lost() as u64,
             ..own
         };
-        if let placement @ 1.. = roles.custody_declined_under() {
-            figures.set(FigureId::CUSTODY_DECLINED, placement);
+        let optional = [
+            (FigureId::CUSTODY_DECLINED, roles.custody_declined_under()),
+            (FigureId::RECOVERED_SLOTS, roles.slots_recovered() as u64),
+            (FigureId::DROPPED_WRITES, roles.provisional.dropped()),
+        ];
+        for (id, value) in optional.into_iter().filter(|(_, value)| *value > 0) {
+            figures.set(id, value);
         }
         figures
     }

@@ -5,6 +5,7 @@
 //! - `reports`, `hints`, `role`, `route`: who is the primary, and where a command goes.
 //! - `reachability`, `failover`: members that do not answer, and the wait for their successor.
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
+//! - `electorate`, `standing`, `provisional`: whether a majority answers, and the work without one.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `warm_restart`, `watermarks`, `custody`: the state of this node's copies.
 //! - `figures`: the statistics that the members report.
@@ -13,15 +14,18 @@
 mod access;
 pub(super) mod active_syncs;
 mod custody;
+pub(super) mod electorate;
 mod failover;
 pub(super) mod fence;
 pub(super) mod figures;
 mod hints;
+pub(super) mod provisional;
 mod reachability;
 mod redirects;
 pub(super) mod reports;
 mod role;
 pub(super) mod route;
+pub(super) mod standing;
 mod timer_lag;
 pub(super) mod warm_restart;
 pub(super) mod watermarks;
@@ -58,6 +62,8 @@ pub(super) struct Roles {
     /// The slot reports of this node and of its peers.
     reports: SlotReports,
     fence: Fence,
+    standing: standing::Standing,
+    pub(super) provisional: provisional::ProvisionalWrites,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
     /// Wakes the reconciler, the task that runs the rounds, so that it starts a round.
@@ -96,6 +102,8 @@ impl Roles {
             mapped: ArcSwap::default(),
             reports: SlotReports::new(context.options.generation),
             fence: Fence::new(context.clock.now()),
+            standing: standing::Standing::default(),
+            provisional: provisional::ProvisionalWrites::default(),
             custody_declined: CustodyDeclined::default(),
             round_request: Notify::new(),
             rounds: watch::Sender::new(0),

@@ -2,15 +2,10 @@
 //!
 //! A member is *unresponsive* when a call to it gets no answer, or when membership suspects it. Any
 //! answer ends that state. Routing skips an unresponsive member, and this node pings it at once,
-//! directly and through others. If the pings fail too, the member is *unreachable*: no write waits
-//! for its acknowledgement, and the next in-sync members take over its primary roles.
-//!
-//! In two cases a node declares no member unreachable, because it may itself be isolated:
-//!
-//! - The other members do not answer this node either.
-//! - Only two nodes are left, and dead members are still on the ring. The node then waits until
-//!   membership declares the unresponsive node dead.
+//! directly and through others. If the pings fail too, the member is *unreachable*. Once a quorum
+//! has excluded it, no write waits for it, and the next in-sync members take over its roles.
 
+use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::Link;
 use crate::cluster::view::View;
 use crate::peer::{Answer, CallError};
@@ -42,6 +37,10 @@ impl Roles {
 
     /// Marks a peer as unresponsive, and requests a round to ping it.
     pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
+        if Rule::WitnessedAcks.is_broken() && link.health.is_waited_for() {
+            link.set_unreachable();
+            self.request_round();
+        }
         if link.health.set_unresponsive() {
             tracing::debug!(node = %self.context.name(link.node), "member does not answer");
             self.request_round();

@@ -61,7 +61,9 @@ impl Roles {
             return primary;
         }
         let next = view.replica_set(slot).map(|placed| placed.node).find(|node| answers(*node));
-        next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
+        let fallback =
+            Target { node: node.filter(|node| !self.links.is_excluded(*node)), ..primary };
+        next.map_or(fallback, |node| Target { node: Some(node), term: 0, failover: true })
     }
 
     /// Returns the member that will take over a slot from `node`: the first active and responsive

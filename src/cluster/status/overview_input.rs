@@ -3,18 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::roles::figures::ReportedFigures;
 use crate::cluster::roles::reports::PeerReport;
 use crate::cluster::view::View;
 use crate::membership::service::MemberInfo;
-use crate::overview::{Member, Scene, Share, SlotsShort, SnapshotState};
+use crate::overview::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
 use crate::peer::wire::message::SlotReport;
 use crate::runtime::tasks::lock;
-use crate::types::{Db, Figures, NodeId, SLOTS, Slot, SlotSet, Span};
+use crate::types::{Db, Figures, NodeId, Quorum, SLOTS, Slot, SlotSet, Span};
 
 use super::StatusReporter;
+
+/// How long a node lacks its majority before it reports that, unless the silent voters are dead.
+const MINORITY_REPORTED_AFTER: Duration = Duration::from_secs(2);
 
 /// The number of in-sync copies of each slot, on responsive nodes.
 struct CopyCounts(Box<[u8]>);
@@ -110,6 +114,20 @@ impl StatusReporter {
     /// Stores this node's figures. Peers receive them in the next rounds.
     pub(in crate::cluster) fn tell(&self, own: Figures) {
         self.roles.figures.record_own(self.context.options.me, own, self.context.clock.now());
+    }
+
+    /// Returns the minority that this node is in, if any.
+    pub(in crate::cluster) fn minority(&self) -> Option<Minority> {
+        let (tally, age) = self.roles.tally();
+        let view = self.context.view();
+        let is_lasting = age >= MINORITY_REPORTED_AFTER
+            || tally.silent.iter().all(|node| view.standing(*node) == Liveness::Gone);
+        (tally.quorum != Quorum::Majority && is_lasting).then(|| {
+            let mut silent: Vec<_> =
+                tally.silent.iter().map(|node| self.context.name(*node)).collect();
+            silent.sort_unstable();
+            Minority { seen: tally.voters - silent.len(), silent, is_refusing: false }
+        })
     }
 
     /// Returns this node's current picture of the cluster.

@@ -15,6 +15,7 @@ pub(super) mod lcs;
 
 use std::ops::Range;
 
+use crate::command::Id;
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
@@ -23,6 +24,7 @@ use crate::command::number::parse_integer;
 use crate::command::string::conditional::{Comparison, Operator};
 use crate::command::string::float::Number;
 use crate::types::WallMillis;
+use crate::types::level::Feature;
 
 /// A consistent combination of `SET` options. Parsing the options does not validate the expiry's
 /// argument.
@@ -144,6 +146,12 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
     } else {
         None
     };
+    // The primary must be able to tell this write from an unconditional one, also in a draft.
+    if options.condition == Some(Condition::Absent)
+        && Feature::Exclusions.is_at(call.keyspace.cluster_level())
+    {
+        call.keyspace.begins(Id::SetNx);
+    }
     let refused = match options.condition {
         Some(Condition::Absent) => old.is_some(),
         Some(Condition::Present) => old.is_none(),

@@ -65,7 +65,7 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, TaskGroup};
 use crate::types::{
     ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta, OptionalPorts,
-    Phase, WallMillis,
+    Phase, Quorum, WallMillis,
 };
 
 pub(crate) use facts::{FactsChange, FactsError};
@@ -268,6 +268,7 @@ pub(crate) enum FormError {
 enum Command {
     Serve(Caller, MemberRequest, oneshot::Sender<MemberAnswer>),
     SetPhase(Phase),
+    SetQuorum(Quorum),
     SetFacts(FactsChange, oneshot::Sender<Result<ClusterFacts, FactsError>>),
     Upgrade(oneshot::Sender<Result<u16, UpgradeError>>),
     Keys(oneshot::Sender<VersionedKeys>),
@@ -354,6 +355,11 @@ impl Members {
     /// Announces a new phase of this node.
     pub(crate) async fn set_phase(&self, phase: Phase) {
         self.send(Command::SetPhase(phase)).await;
+    }
+
+    /// Reports how much of the cluster answers this node.
+    pub(crate) async fn set_quorum(&self, quorum: Quorum) {
+        self.send(Command::SetQuorum(quorum)).await;
     }
 
     /// Changes the cluster facts, and returns the new ones.

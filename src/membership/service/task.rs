@@ -367,6 +367,7 @@ impl MembershipTask {
                 }
             }
             Command::SetPhase(phase) => self.core.set_phase(now, phase),
+            Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),
             Command::SetFacts(change, answer) => {
                 let _caller_may_have_gone = answer.send(self.set_facts(now, change));
             }

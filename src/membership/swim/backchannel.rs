@@ -44,6 +44,8 @@ pub(super) struct Backchannel {
     /// The incarnation of this node's last packet. foca does not expose it otherwise.
     incarnation: u16,
     dirty: bool,
+    /// Whether deaths are gossiped as suspicions.
+    doubts_deaths: bool,
     probe: Option<Probe>,
     probes: u64,
     finished: Option<ProbeAnswer>,
@@ -122,6 +124,14 @@ impl Backchannel {
         self.finished.take()
     }
 
+    pub(super) const fn doubts_deaths(&self) -> bool {
+        self.doubts_deaths
+    }
+
+    pub(super) const fn set_doubts_deaths(&mut self, doubts_deaths: bool) {
+        self.doubts_deaths = doubts_deaths;
+    }
+
     /// Returns the probe in flight.
     pub(super) const fn probe(&self) -> Option<&Probe> {
         self.probe.as_ref()
@@ -194,6 +204,7 @@ impl SharedBackchannel {
             own_name,
             incarnation: 0,
             dirty: false,
+            doubts_deaths: false,
             probe: None,
             probes: 0,
             finished: None,

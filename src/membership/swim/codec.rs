@@ -124,10 +124,12 @@ impl Codec<Identity> for PacketCodec {
         let mut bytes = Scratch::new();
         put_identity(&mut bytes, member.id());
         put_varint(&mut bytes, u64::from(member.incarnation()));
+        let is_doubted =
+            member.id().phase != Phase::Leaving && self.back.with(|back| back.doubts_deaths());
         bytes.push(match member.state() {
             State::Alive => 0,
-            State::Suspect => 1,
-            State::Down => 2,
+            State::Down if !is_doubted => 2,
+            State::Suspect | State::Down => 1,
         });
         put_all(buf, &bytes)
     }

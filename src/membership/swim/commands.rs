@@ -287,6 +287,11 @@ impl Membership {
     /// Changes how long dead members stay on the ring. Also applies to those that are already dead.
     pub fn set_ring_grace(&mut self, now: Instant, ring_grace: Duration) {
         self.ring_grace = ring_grace;
+        self.schedule_removals(now);
+    }
+
+    /// Arms the removal of each dead member on the ring, for `earliest` or later.
+    pub(super) fn schedule_removals(&mut self, earliest: Instant) {
         let dead: Vec<(Instant, NodeId, Generation)> = self
             .table
             .iter()
@@ -297,7 +302,7 @@ impl Membership {
             })
             .collect();
         for (at, node, generation) in dead {
-            self.timers.arm(at.max(now), TimerAction::Remove(node, generation));
+            self.timers.arm(at.max(earliest), TimerAction::Remove(node, generation));
         }
     }
 

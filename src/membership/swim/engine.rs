@@ -25,7 +25,7 @@ use crate::membership::swim::seal::{KeyRing, Sealer};
 use crate::membership::swim::suspicion::STALL_THRESHOLD;
 use crate::membership::swim::timers::{TimerAction, Timers};
 use crate::metrics::{GossipMetrics, level};
-use crate::types::{Generation, Identity, Instant, MemberState, NodeId};
+use crate::types::{Generation, Identity, Instant, MemberState, NodeId, Quorum};
 
 /// The interval of housekeeping, which forgets old members and announces this node while it is
 /// alone.
@@ -190,6 +190,9 @@ pub struct Membership {
     pub(super) events: VecDeque<Event>,
     pub(super) life: Life,
     pub(super) ring_grace: Duration,
+    pub(super) quorum: Quorum,
+    /// The time at which this node last regained a majority.
+    pub(super) majority_regained: Option<Instant>,
     pub(super) started: Instant,
     pub(super) first_generation: Generation,
     pub(super) last_renewal: Option<Instant>,
@@ -250,6 +253,8 @@ impl Membership {
             events: VecDeque::new(),
             life: Life::Member,
             ring_grace: options.ring_grace,
+            quorum: Quorum::Majority,
+            majority_regained: None,
             started: now,
             first_generation,
             last_renewal: None,
@@ -325,6 +330,7 @@ impl Membership {
         if late > LATE {
             self.health.worse();
         }
+        self.review_credibility(now);
         while let Some(due) = self.timers.take_due(now) {
             match due {
                 TimerAction::Foca(timer) => self.fire(now, late, timer),
@@ -539,7 +545,7 @@ impl Membership {
     ) {
         let Some(member) = self.table.get(node) else { return };
         let same = member.identity.generation == generation && member.state == MemberState::Dead;
-        if !same || member.removed {
+        if !same || member.removed || self.quorum == Quorum::Lost {
             return;
         }
         let since = if late > STALL_THRESHOLD { now } else { member.since };

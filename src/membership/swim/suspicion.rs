@@ -9,7 +9,7 @@ use crate::membership::swim::backchannel::{Backchannel, ProbeAnswer};
 use crate::membership::swim::engine::{Event, Membership};
 use crate::membership::swim::profile::config_for;
 use crate::membership::swim::timers::TimerAction;
-use crate::types::{Identity, Instant, MemberState};
+use crate::types::{Identity, Instant, MemberState, Quorum};
 
 /// The minimum interval at which a suspect that still sends packets is told of the suspicion.
 const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,6 +19,30 @@ const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl Membership {
+    /// Records how much of the cluster answers this node. No member is removed from the ring while
+    /// the quorum is lost.
+    pub(crate) fn set_quorum(&mut self, now: Instant, quorum: Quorum) {
+        let before = std::mem::replace(&mut self.quorum, quorum);
+        if quorum == Quorum::Majority && before != quorum {
+            self.majority_regained = Some(now);
+        }
+        self.review_credibility(now);
+        if before == Quorum::Lost {
+            // After a split, the members that are still dead here may be about to return.
+            let delay = if quorum == Quorum::Majority { self.ring_grace } else { Duration::ZERO };
+            self.schedule_removals(now + delay);
+        }
+    }
+
+    /// Decides whether this node gossips deaths as mere suspicions, which a healthy member refutes.
+    /// It does so without a majority, and until the suspicions of that time have run out.
+    pub(super) fn review_credibility(&self, now: Instant) {
+        let is_recent = |at: Instant| now < at + self.suspicion_timeout() * 2;
+        let is_doubtful =
+            self.quorum != Quorum::Majority || self.majority_regained.is_some_and(is_recent);
+        self.back.with(|back| back.set_doubts_deaths(is_doubtful));
+    }
+
     /// Passes an expired timer to foca. The timer of a suspicion is dropped if the suspicion has
     /// ended, and is set again if it fires more than `STALL_THRESHOLD` late.
     pub(super) fn fire(&mut self, now: Instant, late: Duration, timer: Timer<Identity>) {

@@ -47,6 +47,8 @@
 //! | `ReadLease`, `Reads` | replica → primary | `ReadLease`, `Present` |
 //! | `Present` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
+//! | `Exclude`, `Readmit` | any → any | `Present` |
+//! | `CarryOver` | a node that served provisionally → primary | `CarriedOver` |
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -67,6 +69,7 @@ use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry};
+use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, Severity};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
 use super::usage::{UsageQuery, UsageReport};
@@ -334,6 +337,13 @@ pub enum Request<'a> {
     Forward(ForwardRequest),
     /// Refuses the commit that was proposed with this ticket. From cluster level 3.
     Withdraw(u64),
+    /// Announces that the sender continues without these members. From cluster level 4.
+    Exclude(BTreeMap<NodeId, Severity>),
+    /// Pings a member that the sender has excluded. Its answer ends the exclusion. From cluster
+    /// level 4.
+    Readmit(ExclusionNotice),
+    /// Repeats provisional writes after a split. From cluster level 4.
+    CarryOver(Vec<CarriedWrite>),
 }
 
 /// The request for the receipts of a bundle.
@@ -720,6 +730,10 @@ pub enum Response<'a> {
     Clients(ClientAnswer),
     /// The state of forwarded programs.
     Forwarded(ForwardAnswer),
+    /// The request was refused, because the responder has excluded its sender.
+    Excluded(ExclusionNotice),
+    /// The outcome of each write of a `CarryOver`.
+    CarriedOver(Vec<CarryOutcome>),
 }
 
 impl Request<'_> {

@@ -40,6 +40,7 @@ pub mod reads;
 pub mod registry;
 pub mod replication;
 pub mod snapshot;
+pub mod split;
 pub mod summary;
 pub mod transaction;
 pub mod usage;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster::fault_injection::Rule;
 use crate::cluster::ownership::Ownership;
 use crate::cluster::roles::reports::PeerReport;
 use crate::cluster::view::View;
@@ -37,6 +38,12 @@ impl Ownership {
             stored: &stored,
             lagging: &self.replication.lagging(view),
         });
+        // A copy that has missed writes waits for the member that has them, while that is on the ring.
+        let mut awaited = self.roles.bypassed_by();
+        awaited.retain(|node| unreachable.contains(node) || !view.peers().any(|it| it == *node));
+        for node in awaited.into_iter().filter(|_| !Rule::MissedWritesAreAwaited.is_broken()) {
+            plan.takes.subtract(&own.doubtful.intersection(view.placement.slots_of(node)));
+        }
         let is_undecided =
             self.roles.warm_restart().is_loading() || self.roles.warm_restart().is_pending();
         if is_undecided {

@@ -146,7 +146,7 @@ fn a_dead_member_keeps_its_slots_while_another_member_hears_it() {
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the fixture");
-    word.sees_more_members = view.lacks_any_of(&[NodeId(0)]);
+    word.sees_more_members = view.missing_among(&[NodeId(0)]).next().is_some();
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -158,7 +158,7 @@ fn a_slot_is_free_only_where_every_member_is_known() {
     assert!(!scene.plan().takes.is_empty());
     let view = scene.view();
     let word = scene.words.get_mut(&NodeId(2)).expect("a node of the fixture");
-    word.sees_more_members = view.lacks_any_of(&[NodeId(9)]);
+    word.sees_more_members = view.missing_among(&[NodeId(9)]).next().is_some();
     assert!(scene.plan().takes.is_empty());
 }
 
@@ -171,7 +171,7 @@ fn a_suspect_member_is_heard_and_a_dead_one_is_not() {
         });
     let view = scene.view();
     assert_eq!(view.live_members(), [NodeId(0), NodeId(3)]);
-    let lacks = |node| view.lacks_any_of(&[NodeId(0), NodeId(node), NodeId(3)]);
+    let lacks = |node| view.missing_among(&[NodeId(0), NodeId(node), NodeId(3)]).next().is_some();
     assert!(!lacks(0) && !lacks(2), "a suspect or left member is not lacking");
     assert!(lacks(1) && lacks(9), "one is dead, and one is not known");
 }

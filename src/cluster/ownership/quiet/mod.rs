@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
+use crate::cluster::roles::electorate::Attendance;
 use crate::cluster::roles::reports::PeerReport;
 use crate::cluster::view::View;
 use crate::limits::REPORT_TIMEOUT;
@@ -124,6 +125,7 @@ impl Ownership {
         Feature::QuietRounds.is_at(view.table.level.current)
             && self.clocks.agree()
             && self.links.unresponsive(view).is_empty()
+            && !self.has_weak_exclusions()
             && self.replication.lagging(view).is_empty()
     }
 }
@@ -150,7 +152,7 @@ impl Reconciler {
         let mut late = 0;
         while let Some((node, answer)) = calls.next().await {
             late += usize::from(answer.is_err());
-            self.ownership.store_report(&view, node, &answer, asked_at);
+            self.ownership.store_report(&view, node, &answer, asked_at, &mut Attendance::default());
         }
         let is_confirmed =
             late == 0 && reports.peer_changes() == changes && self.ownership.clocks.agree();

@@ -10,6 +10,7 @@ use crate::cluster::roles::reports::PeerReport;
 use crate::membership::service::MemberTable;
 use crate::peer::Answer;
 use crate::peer::wire::message::{CopyDescription, Terms};
+use crate::peer::wire::split::ExclusionNotice;
 use crate::types::{NodeId, Slot, SlotSet, WallMillis};
 
 /// A read or a change of this node's own state. It never waits.
@@ -18,14 +19,17 @@ use crate::types::{NodeId, Slot, SlotSet, WallMillis};
 /// variant's documentation.
 #[derive(Debug)]
 pub(in crate::cluster) enum Effect {
-    /// Record that a member answered a ping.
+    /// Record that a member answered a ping, which ends its exclusion.
     NoteAnswered(NodeId),
     /// Read how many calls each of these members has answered so far, for `handle_answer_counts`. A
     /// higher count than before shows that the member has answered in between.
     CountAnswers(Vec<NodeId>),
-    /// Stop waiting for the unreachable members to acknowledge writes, and abandon the handovers
-    /// that this node has requested from them.
-    GiveUpUnreachable,
+    /// Fence this node if too many members have failed their pings.
+    CheckIsolation,
+    /// Count the reports and choose the members to exclude, for `handle_vote_opened`.
+    OpenVote,
+    /// Count the witnesses and stop waiting for the absent members, for `handle_vote_closed`.
+    CloseVote,
     /// Begin an exchange of slot reports with these members, for `handle_exchange_begun`.
     BeginExchange(Vec<NodeId>),
     /// Store a member's answer to the request for its slot report.
@@ -75,6 +79,8 @@ pub(in crate::cluster) struct SilentMember {
     /// The members through which it is pinged; `None` if it is not pinged at all, because its peer
     /// address is unknown.
     pub(in crate::cluster) witnesses: Option<Vec<NodeId>>,
+    /// The notice that the ping carries if the member is excluded.
+    pub(in crate::cluster) notice: Option<ExclusionNotice>,
 }
 
 /// A plan, with the slot reports from which it was made.

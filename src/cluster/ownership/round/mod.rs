@@ -2,8 +2,8 @@
 //! runs a node's rounds one after another; it is the round's *driver*.
 //!
 //! 1. The node pings unresponsive members, directly and through others.
-//! 2. It collects the slot reports of all members, from which `plan` decides the syncs and role
-//!    changes.
+//! 2. It collects the slot reports of all members, and holds a `vote` on those that are silent. From
+//!    the reports, `plan` decides the syncs and role changes.
 //! 3. It claims slots without a primary, and the other members describe their copies. After a fence
 //!    it requests the same descriptions, to find out which of its own copies are still valid.
 //! 4. It merges the other copies into its own, and becomes the primary.
@@ -35,12 +35,14 @@ use bytes::Bytes;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::ToDrive;
+use crate::cluster::ownership::vote::Ballot;
 use crate::cluster::roles::reports::{PeerReport, any_sees_more_members};
+use crate::cluster::roles::standing::VoteStart;
 use crate::cluster::view::View;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
 use crate::peer::Answer;
 use crate::peer::wire::message::{Request, Response, RoundNotice, Terms};
-use crate::types::{Generation, NodeId, Phase, Slot, SlotSet, Trailer, WallMillis};
+use crate::types::{Generation, NodeId, Phase, Quorum, Slot, SlotSet, Trailer, WallMillis};
 
 use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
@@ -96,6 +98,8 @@ pub(in crate::cluster) enum Subject {
     PresenceOf(NodeId),
     /// The node's slot report.
     Report,
+    /// The exclusion of silent members.
+    Vote,
     /// The descriptions of the node's copies, with their terms and digests. The request is named
     /// `Terms`, and this module calls its answer *the terms* of the slots.
     Terms,
@@ -108,6 +112,8 @@ enum Step {
     Pings(BTreeMap<NodeId, PingState>),
     /// Waiting for the slot reports requested at this time.
     Reports(WallMillis),
+    /// Waiting for the witnesses of exclusions.
+    Vote,
     /// Waiting for the terms of the given slots, which were in sync on this node when it was
     /// fenced. The number identifies that fence.
     Fence(u64, SlotSet),
@@ -120,7 +126,9 @@ enum Step {
 #[derive(Debug)]
 pub(in crate::cluster) struct Round {
     view: Arc<View>,
-    fences: u64,
+    ballot: Ballot,
+    /// Whether the vote has found a quorum.
+    has_quorum: bool,
     /// The notice that the requests for slot reports carry: this node's changed statistics, or an
     /// alarm that makes the receiver ask all members for their reports.
     notice: Option<RoundNotice>,
@@ -133,22 +141,22 @@ pub(in crate::cluster) struct Round {
     /// For each unresponsive member, the number of this node's calls that it had answered before it
     /// was pinged.
     answers: BTreeMap<NodeId, u64>,
-    /// Members that answered neither direct nor indirect pings.
-    unreachable: BTreeSet<NodeId>,
+
     is_idle: bool,
 }
 
 impl Round {
-    /// Begins a round under `view`. `fences` is the number of this node's fences so far.
+    /// Begins a round under `view`.
     pub(super) fn new(
         view: Arc<View>,
-        fences: u64,
+        start: VoteStart,
         silent: Vec<SilentMember>,
         notice: Option<RoundNotice>,
     ) -> Self {
         let mut round = Self {
             view,
-            fences,
+            ballot: Ballot::new(start),
+            has_quorum: false,
             notice,
             step: Step::Over,
             effects: VecDeque::new(),
@@ -156,7 +164,7 @@ impl Round {
             outstanding: 0,
             terms: BTreeMap::new(),
             answers: BTreeMap::new(),
-            unreachable: BTreeSet::new(),
+
             is_idle: false,
         };
         round.ping(silent);
@@ -192,7 +200,12 @@ impl Round {
 
     /// Returns the members that answered neither direct nor indirect pings.
     pub(super) const fn unreachable(&self) -> &BTreeSet<NodeId> {
-        &self.unreachable
+        &self.ballot.unreachable
+    }
+
+    /// Returns the state of the vote, for the effects that update it.
+    pub(super) const fn ballot_mut(&mut self) -> &mut Ballot {
+        &mut self.ballot
     }
 
     /// Handles a node's answer, or the lack of one. An answer to an earlier step is ignored.
@@ -222,6 +235,16 @@ impl Round {
                 self.outstanding -= 1;
                 self.end_step();
             }
+            (Step::Vote, Subject::Vote) => {
+                if !matches!(
+                    answer.as_deref().map(Response::decode),
+                    Ok(Some(Response::Present(true)))
+                ) {
+                    self.ballot.attendance.present.remove(&node);
+                }
+                self.outstanding -= 1;
+                self.end_step();
+            }
             (Step::Fence(..) | Step::Claim(_), Subject::Terms) => {
                 self.handle_terms(node, &answer);
                 self.end_step();
@@ -236,7 +259,7 @@ impl Round {
             self.is_idle = false;
             return self.end();
         }
-        if matches!(self.step, Step::Reports(_)) {
+        if matches!(self.step, Step::Vote) {
             self.effects.push_back(Effect::ReviewReports);
         } else if let Step::Claim(claim) = std::mem::replace(&mut self.step, Step::Over) {
             self.effects.push_back(Effect::TakeRoles(Box::new(claim.into_roles())));
@@ -254,7 +277,8 @@ impl Round {
         }
         let terms = std::mem::take(&mut self.terms);
         match &mut self.step {
-            Step::Reports(_) => self.effects.extend([Effect::SetClock, Effect::ReadEpoch]),
+            Step::Reports(_) => self.effects.extend([Effect::SetClock, Effect::OpenVote]),
+            Step::Vote => self.effects.push_back(Effect::CloseVote),
             Step::Fence(count, slots) => {
                 let slots = std::mem::take(slots);
                 self.effects.push_back(Effect::LiftFence { count: *count, slots, terms });
@@ -274,12 +298,12 @@ impl Round {
     /// Returns whether the answers of this round may no longer be true: since it began, this node
     /// has been fenced or the member table has been replaced.
     fn is_outdated(&self, epoch: &Epoch) -> bool {
-        epoch.fences != self.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
+        epoch.fences != self.ballot.start.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
     }
 
     /// Returns the other members that are neither gone nor unreachable.
     fn reachable(&self) -> Vec<NodeId> {
-        self.view.peers().filter(|node| !self.unreachable.contains(node)).collect()
+        self.view.peers().filter(|node| !self.ballot.unreachable.contains(node)).collect()
     }
 }
 
@@ -287,16 +311,14 @@ impl Round {
 impl Round {
     fn ping(&mut self, silent: Vec<SilentMember>) {
         let mut pinged = BTreeMap::new();
-        for SilentMember { node, answers, witnesses } in silent {
+        for SilentMember { node, answers, witnesses, notice } in silent {
             self.answers.insert(node, answers);
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, PingState::UNREACHABLE);
             } else if let Some(witnesses) = witnesses {
-                // Without witnesses, a failed direct ping suffices only if no member of the ring is
-                // dead. Otherwise this node may be the isolated one, and must not fail over.
-                let is_conclusive = witnesses.is_empty() && !self.view.has_dead_ring_member();
-                pinged.insert(node, PingState::new(witnesses.len(), is_conclusive));
-                self.ask(node, Subject::Presence, &Request::Present, PROBE_TIMEOUT);
+                pinged.insert(node, PingState::new(witnesses.len(), witnesses.is_empty()));
+                let ping = notice.map_or(Request::Present, Request::Readmit);
+                self.ask(node, Subject::Presence, &ping, PROBE_TIMEOUT);
                 for witness in witnesses {
                     let probe = Request::Probe { node };
                     self.ask(witness, Subject::PresenceOf(node), &probe, PROBE_TIMEOUT);
@@ -312,7 +334,7 @@ impl Round {
     fn end_pings(&mut self) {
         let Step::Pings(pinged) = &self.step else { return };
         if pinged.values().all(PingState::is_final) {
-            let failed = pinged.iter().filter(|(_, pinged)| pinged.is_unreachable());
+            let failed = pinged.iter().filter(|(_, pinged)| pinged.is_silent());
             self.effects.push_back(Effect::CountAnswers(failed.map(|(node, _)| *node).collect()));
         }
     }
@@ -322,8 +344,14 @@ impl Round {
     pub(super) fn handle_answer_counts(&mut self, counts: &[(NodeId, Option<u64>)]) {
         let silent =
             counts.iter().filter(|(node, count)| *count == self.answers.get(node).copied());
-        self.unreachable = silent.map(|(node, _)| *node).collect();
-        self.effects.extend([Effect::GiveUpUnreachable, Effect::BeginExchange(self.reachable())]);
+        let Step::Pings(pinged) = &self.step else { return };
+        for (node, _) in silent {
+            self.ballot.attendance.silent.insert(*node);
+            if pinged.get(node).is_some_and(PingState::is_unreachable) {
+                self.ballot.unreachable.insert(*node);
+            }
+        }
+        self.effects.extend([Effect::CheckIsolation, Effect::BeginExchange(self.reachable())]);
     }
 }
 
@@ -347,11 +375,34 @@ impl Round {
         self.end_step();
     }
 
+    /// Asks `witnesses` to record the exclusions of the ballot.
+    pub(super) fn handle_vote_opened(&mut self, witnesses: Vec<NodeId>) {
+        self.step = Step::Vote;
+        self.outstanding = witnesses.len();
+        let request = Request::Exclude(self.ballot.exclusions.clone().unwrap_or_default());
+        for node in witnesses {
+            self.ask(node, Subject::Vote, &request, REPORT_TIMEOUT);
+        }
+        self.end_step();
+    }
+
+    /// Continues after the vote. If that has decided nothing, the round may still sync and hand over
+    /// slots, but claims none.
+    pub(super) fn handle_vote_closed(&mut self, quorum: Option<Quorum>) {
+        if quorum == Some(Quorum::Lost) || self.ballot.attendance.is_refused {
+            // The return of a dead member starts a round by itself.
+            self.is_idle = quorum.is_some() && self.ballot.attendance.silent.is_empty();
+            return self.end();
+        }
+        self.has_quorum = quorum.is_some();
+        self.effects.push_back(Effect::ReadEpoch);
+    }
+
     /// Continues with the plan or, if this node is fenced, with lifting the fence.
     pub(super) fn handle_reports(&mut self, peers: BTreeMap<NodeId, PeerReport>, is_fenced: bool) {
         if !is_fenced {
             self.effects.push_back(Effect::MakePlan(peers));
-        } else if any_sees_more_members(&peers) {
+        } else if !self.has_quorum || any_sees_more_members(&peers) {
             // A member that only other nodes see as alive may be the primary of this node's former
             // slots, so this node stays fenced.
             self.end();
@@ -382,6 +433,10 @@ impl Round {
         }
         if start.turns_active {
             self.actions.push_back(Action::Activate);
+        }
+        if !self.has_quorum {
+            self.is_idle = false;
+            return self.end();
         }
         let claim = Claim::new(start.attempt, plan.takes, plan.promotes);
         let slots = claim.slots();
@@ -470,6 +525,6 @@ impl Round {
     /// another round soon.
     pub(super) fn handle_roles_taken(&mut self, to_drive: ToDrive, unresponsive: &[NodeId]) {
         self.actions.push_back(Action::Send(to_drive));
-        self.is_idle &= unresponsive.iter().all(|node| self.unreachable.contains(node));
+        self.is_idle &= unresponsive.iter().all(|node| self.ballot.unreachable.contains(node));
     }
 }

@@ -53,7 +53,12 @@ impl PingState {
     /// Returns whether the member answered no ping, and the cause is not that this node is
     /// isolated.
     pub(super) fn is_unreachable(&self) -> bool {
-        self.own == Some(false) && !self.answered_witness && self.is_conclusive
+        self.is_silent() && self.is_conclusive
+    }
+
+    /// Returns whether the member answered no ping.
+    pub(super) fn is_silent(&self) -> bool {
+        self.own == Some(false) && !self.answered_witness
     }
 }
 

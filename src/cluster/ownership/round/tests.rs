@@ -200,7 +200,7 @@ fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
         Request::SlotReport { known, heard, .. } => shared.ownership.answer_report(known, heard),
         Request::Terms { slots, claims } => {
-            Response::Terms(shared.ownership.describe_copies(&slots, claims.as_deref()))
+            Response::Terms(shared.ownership.describe_copies(NodeId(1), &slots, claims.as_deref()))
         }
         other => panic!("nobody asks {other:?}"),
     }

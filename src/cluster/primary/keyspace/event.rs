@@ -56,7 +56,7 @@ pub(super) const fn empties_by_removal(command: Id) -> bool {
 /// Returns whether a command reports the expiry of a string that it stores. A command that only
 /// transfers an expiry, such as `RENAME`, does not.
 pub(super) const fn reports_expiry(command: Id) -> bool {
-    matches!(command, Id::Set | Id::SetEx | Id::PSetEx | Id::MSetEx)
+    matches!(command, Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::MSetEx)
 }
 
 /// Returns the event of a value that a command removes.

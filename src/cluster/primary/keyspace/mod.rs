@@ -7,6 +7,7 @@
 
 pub(in crate::cluster) mod change;
 mod event;
+mod provisional;
 mod receipt;
 
 use std::borrow::Cow;
@@ -84,6 +85,8 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     view: Option<&'a View>,
     /// Whether anything was written or removed.
     wrote: bool,
+    /// Whether a key was listed as written provisionally.
+    is_listed: bool,
     /// A shortage that occurred before the first write. All further writes are then skipped, and
     /// the operation runs again.
     pub(in crate::cluster) shortage: Option<MemoryShortage>,
@@ -152,6 +155,7 @@ impl<'a> SlotKeyspace<'a> {
             is_replicated: false,
             view: None,
             wrote: false,
+            is_listed: false,
             shortage: None,
             may_repeat: false,
             permit: None,
@@ -210,6 +214,7 @@ impl<'a> SlotKeyspace<'a> {
     pub(in crate::cluster) fn end(mut self) -> Option<Group> {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
+            self.count_if_provisional();
         }
         self.items.make_standalone(self.permit);
         self.wrote.then_some(self.items)
@@ -609,6 +614,7 @@ impl Keyspace for SlotKeyspace<'_> {
             && event::reports_expiry(self.command)
             && self.live(name).and_then(EntryRef::expires_at) != expires_at;
         self.write(name, BodyRef::String(value), expires_at);
+        self.list_if_provisional(name);
         self.notify_written(name);
         if is_new_expiry {
             self.notify(Event::Expire, name);
@@ -743,6 +749,7 @@ impl Keyspace for SlotKeyspace<'_> {
             self.shard.remove(self.slot, place.stored(), Version::MAX);
             self.wrote = true;
         }
+        self.list_if_provisional(name);
         if was_live {
             if event::empties_by_removal(self.command) {
                 self.announce(name);

@@ -1,0 +1,101 @@
+//! Repeats provisional writes at the primary, on the keys that have not changed since the split.
+
+use crate::cluster::call::outcome::verdict;
+use crate::cluster::executor::SlotExecutor;
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::locks::table::Access;
+use crate::command::{Id, Keyspace};
+use crate::peer::wire::split::{CarriedWrite, CarryOutcome};
+use crate::ring::slot_of;
+use crate::store::Shard;
+use crate::types::{BodyRef, Key, Slot};
+
+impl SlotExecutor {
+    /// Executes carried writes, and returns their outcomes once the replicas have them.
+    pub(in crate::cluster) async fn carry_over(
+        &self,
+        writes: &[CarriedWrite],
+    ) -> Vec<CarryOutcome> {
+        let mut to_drive = ToDrive::new();
+        let started: Vec<_> =
+            writes.iter().map(|write| self.repeat(write, &mut to_drive)).collect();
+        self.replicator.drive(to_drive);
+        let mut outcomes = Vec::with_capacity(started.len());
+        for (mut outcome, awaited) in started {
+            if let Some(awaited) = awaited
+                && verdict(&self.context, awaited).await.is_err()
+            {
+                outcome = CarryOutcome::Retry;
+            }
+            outcomes.push(outcome);
+        }
+        outcomes
+    }
+
+    fn repeat(
+        &self,
+        write: &CarriedWrite,
+        to_drive: &mut ToDrive,
+    ) -> (CarryOutcome, Option<PendingWrite>) {
+        let slot = slot_of(&write.name);
+        let key = Key::new(write.db, &write.name);
+        let bytes = write.name.len() + write.value.as_ref().map_or(0, bytes::Bytes::len);
+        let fits = write.value.is_none()
+            || self.primary.free_memory_for_keys(slot, [key.stored()].into_iter(), bytes, to_drive);
+        let mut shard = self.context.store.lock(slot);
+        let header = shard.header(slot);
+        if !header.copy.is_primary()
+            || self.replication.refusal(slot).is_some()
+            || header.is_guarded()
+                && self.key_locks.is_blocked(
+                    &mut shard,
+                    slot,
+                    [(key.name(), Access::Write)].into_iter(),
+                    true,
+                )
+        {
+            return (CarryOutcome::Retry, None);
+        }
+        if let Some(outcome) = outcome_without_write(&shard, slot, &key, write) {
+            return (outcome, None);
+        }
+        let view = self.context.view.load();
+        let mut keyspace =
+            self.keyspace_for_group(&view, &mut shard, slot, self.context.wall(), bytes);
+        keyspace.select(write.db);
+        if let Some(value) = write.value.as_ref().filter(|_| fits) {
+            keyspace.begins(Id::Set);
+            keyspace.set(key.name(), value, write.expires_at);
+        } else {
+            keyspace.begins(Id::Del);
+            if keyspace.remove(key.name()).is_err() {
+                return (CarryOutcome::Retry, None);
+            }
+        }
+        let group = keyspace.end();
+        let awaited =
+            group.and_then(|it| self.replication.queue_write(&view, &shard, slot, &it, to_drive));
+        (if fits { CarryOutcome::Applied } else { CarryOutcome::Dropped }, awaited)
+    }
+}
+
+/// Returns the outcome if the key is missing as it should be, or may have changed since the split.
+fn outcome_without_write(
+    shard: &Shard,
+    slot: Slot,
+    key: &Key,
+    write: &CarriedWrite,
+) -> Option<CarryOutcome> {
+    let header = shard.header(slot);
+    let (body, changed_at) = match shard.find(slot, key.stored()) {
+        Some(entry) => (entry.body(), entry.version().clock),
+        None => (BodyRef::Tombstone, header.forgotten.max(header.floor(write.db).clock)),
+    };
+    let is_changed = changed_at > write.split_clock;
+    if body == write.value.as_deref().map_or(BodyRef::Tombstone, BodyRef::String) {
+        (is_changed || body.is_tombstone()).then_some(CarryOutcome::Applied)
+    } else {
+        is_changed.then_some(CarryOutcome::Dropped)
+    }
+}

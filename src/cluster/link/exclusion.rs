@@ -1,0 +1,69 @@
+//! The record that other members have continued without a peer.
+//!
+//! Until the peer has confirmed a notice of it, nothing that it says about roles and copies counts,
+//! and it gets no vote from this node. Any two majorities share a member, so the peer cannot regain
+//! a majority without that notice.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::peer::wire::split::{ExclusionNotice, Severity};
+use crate::runtime::tasks::lock;
+use crate::types::{Instant, NodeId};
+
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Exclusion {
+    record: Mutex<Option<ExclusionRecord>>,
+    /// Whether there is a record, for readers that take no lock.
+    is_set: AtomicBool,
+}
+
+#[derive(Debug)]
+struct ExclusionRecord {
+    updated_at: Instant,
+    notice: ExclusionNotice,
+}
+
+impl ExclusionRecord {
+    fn notice(&self, now: Instant) -> ExclusionNotice {
+        let age = self.notice.age.saturating_add(now.saturating_since(self.updated_at));
+        ExclusionNotice { age, ..self.notice.clone() }
+    }
+}
+
+impl Exclusion {
+    pub(in crate::cluster) fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::SeqCst)
+    }
+
+    /// Records that `by` continues without the peer from now on.
+    pub(in crate::cluster) fn declare(&self, severity: Severity, by: NodeId, now: Instant) {
+        let age = std::time::Duration::ZERO;
+        self.merge(ExclusionNotice { age, severity, by: BTreeSet::from([by]) }, now);
+    }
+
+    /// Adds to the notice that the peer must confirm.
+    pub(in crate::cluster) fn merge(&self, mut notice: ExclusionNotice, now: Instant) {
+        let mut record = lock(&self.record);
+        if let Some(earlier) = record.as_ref().map(|record| record.notice(now)) {
+            notice.age = notice.age.min(earlier.age);
+            notice.severity = notice.severity.max(earlier.severity);
+            notice.by.extend(earlier.by);
+        }
+        *record = Some(ExclusionRecord { updated_at: now, notice });
+        self.is_set.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the notice that the peer must confirm, if it is excluded.
+    pub(in crate::cluster) fn notice(&self, now: Instant) -> Option<ExclusionNotice> {
+        self.is_set().then(|| lock(&self.record).as_ref().map(|record| record.notice(now)))?
+    }
+
+    /// Ends the exclusion, unless it has changed since the confirmed notice was made.
+    pub(in crate::cluster) fn end(&self, notice_made_at: Instant) {
+        let mut record = lock(&self.record);
+        record.take_if(|record| record.updated_at < notice_made_at);
+        self.is_set.store(record.is_some(), Ordering::SeqCst);
+    }
+}

@@ -1,0 +1,109 @@
+//! Sends provisional writes to the primaries of their slots after a split, until each is answered.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::cluster::fault_injection::Rule;
+use crate::cluster::maintenance::Maintenance;
+use crate::cluster::roles::provisional::{CarryPurpose, PendingCarry};
+use crate::limits::LANE_PAYLOAD_MAX;
+use crate::peer::wire::message::{Request, Response};
+use crate::peer::wire::split::{CarriedWrite, CarryOutcome};
+use crate::runtime::tasks::Stop;
+use crate::types::NodeId;
+
+/// The encoded size of a write beside its key and value, at most.
+const WRITE_OVERHEAD: usize = 32;
+
+/// Makes one attempt after each round, until the task group stops.
+pub(in crate::cluster) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
+    let mut rounds = maintenance.roles.completed_rounds();
+    let mut pending = Vec::new();
+    stop.until(async {
+        while rounds.changed().await.is_ok() {
+            pending.extend(maintenance.roles.provisional.take_outbox());
+            if maintenance.roles.fenced().is_none() && !Rule::CarryOver.is_broken() {
+                pending = maintenance.carry_over(std::mem::take(&mut pending)).await;
+            }
+        }
+    })
+    .await;
+}
+
+impl Maintenance {
+    /// Sends writes to their primaries. Returns those that must be sent again.
+    async fn carry_over(&self, writes: Vec<PendingCarry>) -> Vec<PendingCarry> {
+        let view = self.context.view();
+        // The older values have arrived only when all copies are merged.
+        let is_merged = self.ownership.is_quiet();
+        let mut retries = Vec::new();
+        let mut by_primary: BTreeMap<NodeId, Vec<PendingCarry>> = BTreeMap::new();
+        for write in writes {
+            let is_due = is_merged || write.purpose != CarryPurpose::Protect;
+            match is_due
+                .then(|| self.roles.believed_primary(&view, write.slot))
+                .flatten()
+                .filter(|node| !self.evictor.links.is_excluded(*node))
+            {
+                Some(primary) => by_primary.entry(primary).or_default().push(write),
+                None => retries.push(write),
+            }
+        }
+        let mut dropped = 0;
+        for (primary, mut writes) in by_primary {
+            while let Some(outcomes) = self.send_carried(primary, next_batch(&writes)).await {
+                for (outcome, write) in
+                    outcomes.into_iter().zip(std::iter::from_fn(|| writes.pop()))
+                {
+                    match (outcome, write.purpose) {
+                        (CarryOutcome::Retry, _) => retries.push(write),
+                        (_, CarryPurpose::Protect) => {}
+                        (CarryOutcome::Applied, CarryPurpose::Repeat) => {
+                            self.context.metrics.cluster.provisional_carried.increment(1);
+                        }
+                        (CarryOutcome::Dropped, _) | (_, CarryPurpose::Invalidate) => dropped += 1,
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+            retries.append(&mut writes);
+        }
+        self.roles.provisional.count_dropped(&self.context, dropped);
+        retries
+    }
+
+    /// Returns the outcome of each write; `None` if there are none, or the node does not answer.
+    async fn send_carried(
+        &self,
+        node: NodeId,
+        writes: Vec<CarriedWrite>,
+    ) -> Option<Vec<CarryOutcome>> {
+        let count = writes.len();
+        if count == 0 {
+            return None;
+        }
+        if node == self.context.options.me {
+            return Some(self.executor.carry_over(&writes).await);
+        }
+        let request = Request::CarryOver(writes).encode();
+        let timeout = self.context.op_timeout_for(request.len());
+        let answer = self.calls.peers.call(node, request, timeout).await;
+        self.roles.note_answer(node, &answer);
+        match Response::decode(&answer.ok()?)? {
+            Response::CarriedOver(outcomes) if outcomes.len() == count => Some(outcomes),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the writes for one message, beginning with the last.
+fn next_batch(writes: &[PendingCarry]) -> Vec<CarriedWrite> {
+    let mut bytes = 0;
+    let fits = |write: &&CarriedWrite| {
+        let is_first = bytes == 0;
+        bytes +=
+            write.name.len() + write.value.as_ref().map_or(0, bytes::Bytes::len) + WRITE_OVERHEAD;
+        is_first || bytes <= LANE_PAYLOAD_MAX
+    };
+    writes.iter().rev().map(|pending| &pending.write).take_while(fits).cloned().collect()
+}

@@ -1,0 +1,46 @@
+//! Enters an operation's writes into the journal of a node that serves without a majority.
+
+use crate::cluster::primary::keyspace::SlotKeyspace;
+use crate::command::Id;
+
+impl SlotKeyspace<'_> {
+    /// Lists a key that the current command has set or removed, unless the result depends on the
+    /// key's earlier state. `SET` with `NX` runs as `SETNX`.
+    #[inline]
+    pub(super) fn list_if_provisional(&mut self, name: &[u8]) {
+        if self.primary.roles.provisional.is_open() {
+            self.list_provisional(name);
+        }
+    }
+
+    #[cold]
+    fn list_provisional(&mut self, name: &[u8]) {
+        let roles = &self.primary.roles;
+        let is_unconditional = matches!(
+            self.command,
+            Id::Set
+                | Id::SetEx
+                | Id::PSetEx
+                | Id::MSet
+                | Id::GetSet
+                | Id::Del
+                | Id::Unlink
+                | Id::GetDel
+        );
+        // A survivor refuses further operations when the list is full, so it can finish this one.
+        let fits = roles.is_survivor() || !roles.provisional.is_full(&self.primary.context.store);
+        if is_unconditional && fits && self.shortage.is_none() {
+            roles.provisional.list(self.slot, self.db, name);
+            self.is_listed = true;
+        }
+    }
+
+    /// Counts an operation that has listed no key. A change of a ledger alone runs as `EXEC`.
+    #[inline]
+    pub(super) fn count_if_provisional(&self) {
+        let journal = &self.primary.roles.provisional;
+        if journal.is_open() && !self.is_listed && self.command != Id::Exec {
+            journal.count_unlisted(self.slot);
+        }
+    }
+}

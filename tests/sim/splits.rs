@@ -1,0 +1,311 @@
+//! Scenarios of network splits, and of the disasters that look the same to a survivor.
+
+use std::thread;
+use std::time::Duration;
+
+use chickadee::Config;
+use chickadee::cluster::fault_injection::{Rule, break_rule};
+use chickadee::config::MinorityPolicy;
+use chickadee::types::{ByteSize, SLOTS};
+
+use super::stage::Stage;
+use super::{entropy, in_parallel, log, seeds};
+
+/// The number of keys with each prefix, which is enough for every replica set of five nodes.
+const KEYS: usize = 60;
+/// The scenarios run with one in this many seeds.
+const EVERY: usize = 40;
+
+const fn defaults(_: &mut Config) {}
+
+const fn short_grace(config: &mut Config) {
+    config.cluster.ring_grace = Duration::from_secs(2);
+    config.cluster.tombstone_grace = Duration::from_secs(1);
+}
+
+impl Stage {
+    /// Runs a command once for each key number, which replaces `#`.
+    fn each(&mut self, node: usize, command: &str) -> Vec<String> {
+        self.run(node, (0..KEYS).map(|key| command.replace('#', &key.to_string())).collect())
+    }
+
+    #[track_caller]
+    fn expect(&mut self, node: usize, command: &str, start: &str) {
+        let replies = self.each(node, command);
+        assert!(
+            replies.iter().all(|reply| reply.starts_with(start)),
+            "{command} at n{node} is not {start}: {replies:?}"
+        );
+    }
+
+    /// Checks that `read` returns `value` for each key whose write was acknowledged.
+    #[track_caller]
+    fn expect_kept(&mut self, writes: &[String], read: &str, value: &str) {
+        assert!(writes.iter().any(|reply| reply == "OK"), "no write was acknowledged: {writes:?}");
+        for (written, found) in writes.iter().zip(self.each(0, read)) {
+            assert!(written != "OK" || found == value, "{read} is {found}, not {value}");
+        }
+    }
+
+    #[track_caller]
+    fn expect_verdict(&self, part: &str) {
+        let verdicts = self.verdicts();
+        assert!(verdicts.iter().all(|it| it.contains(part)), "{verdicts:?}");
+    }
+
+    fn await_takeover(&mut self, side: &[usize]) {
+        self.run_until("a side has all slots", |stage| {
+            side.iter().all(|node| stage.node(*node).view().placement.members().len() == side.len())
+                && side.iter().map(|node| stage.node(*node).primary_slots().len()).sum::<usize>()
+                    == usize::from(SLOTS)
+        });
+    }
+}
+
+fn short_outage(seed: u64) {
+    let mut stage = Stage::start(seed, 3, defaults);
+    stage.cut_off(&[2]);
+    stage.expect(2, "SET lock# minority NX", "-");
+    stage.expect(0, "SET lock# majority NX", "OK");
+    stage.heal();
+    stage.settle();
+    stage.expect(2, "GET lock#", "majority");
+    assert_eq!([0, 1].map(|node| stage.node(node).tallies().fences), [0, 0]);
+}
+
+fn refusing_minority(seed: u64) {
+    let mut stage = Stage::start(seed, 5, |config| {
+        short_grace(config);
+        config.cluster.minority = MinorityPolicy::Refuse;
+    });
+    stage.expect(0, "SET key# old", "OK");
+    stage.cut_off(&[3, 4]);
+    stage.await_takeover(&[0, 1, 2]);
+    stage.expect(0, "SET key# new", "OK");
+    stage.run_for(Duration::from_secs(15));
+    assert!(stage.node(4).primary_slots().is_empty());
+    assert_eq!(stage.node(4).view().placement.members().len(), 5);
+    stage.heal();
+    stage.settle();
+    stage.expect(4, "GET key#", "new");
+    assert!(
+        stage.verdicts()[0].contains("were lost"),
+        "some slots had both copies in the minority"
+    );
+}
+
+fn two_of_three_copies_in_the_minority(seed: u64) {
+    let mut stage = Stage::start(seed, 5, |config| config.cluster.replicas = 3);
+    stage.expect(0, "SET key# old", "OK");
+    stage.cut_off(&[3, 4]);
+    stage.expect(4, "SET key# new", "-");
+    stage.expect(0, "GET key#", "old");
+}
+
+fn outages_in_a_row(seed: u64) {
+    let mut stage = Stage::start(seed, 3, defaults);
+    stage.expect(0, "SET key# old", "OK");
+    stage.cut_off(&[2]);
+    stage.expect(0, "SET key# new", "OK");
+    stage.heal();
+    stage.cut_off(&[1]);
+    stage.run_for(Duration::from_secs(2));
+    assert!(stage.each(0, "GET key#").iter().all(|reply| reply != "old"));
+    stage.heal();
+    stage.settle();
+    stage.expect(2, "GET key#", "new");
+}
+
+fn serving_minority(seed: u64) {
+    let mut stage = Stage::start(seed, 3, short_grace);
+    for key in ["session", "price", "page", "stock", "lock", "idle"] {
+        stage.expect(0, &format!("SET {key}# old"), "OK");
+    }
+    stage.cut_off(&[2]);
+    stage.expect(0, "SET price# majority", "OK");
+    stage.await_takeover(&[2]);
+    stage.expect(2, "FLUSHALL", "-CLUSTERDOWN");
+    for command in [
+        "EXPIRE session# 900",
+        "SET session# minority XX",
+        "SET price# minority",
+        "DEL page#",
+        "SET stock# minority",
+        "EVAL redis.call('set',KEYS[1],1,'nx') 1 lock#",
+        "APPEND idle# !",
+    ] {
+        assert!(stage.each(2, command).iter().all(|reply| !reply.starts_with('-')), "{command}");
+    }
+    stage.expect(0, "DEL session#", "1");
+    stage.run_for(Duration::from_secs(15));
+    stage.heal();
+    stage.settle();
+    for (key, value) in [
+        ("session", "nil"),
+        ("price", "majority"),
+        ("page", "nil"),
+        ("stock", "minority"),
+        ("lock", "old"),
+    ] {
+        stage.expect(2, &format!("GET {key}#"), value);
+    }
+    stage.expect(2, "STRLEN idle#", "3");
+    stage.expect_verdict("writes were dropped");
+    assert_eq!([0, 1].map(|node| stage.node(node).tallies().fences), [0, 0]);
+}
+
+fn serving_minority_of_two(seed: u64) {
+    let mut stage = Stage::start(seed, 5, defaults);
+    stage.expect(0, "SET idle# old", "OK");
+    stage.cut_off(&[3, 4]);
+    stage.run_for(Duration::from_secs(22));
+    let of_minority = stage.each(4, "SET own# minority");
+    stage.each(4, "SET shared# minority");
+    let of_majority = stage.each(0, "SET shared# majority");
+    stage.heal();
+    stage.settle();
+    stage.expect(4, "GET idle#", "old");
+    stage.expect_kept(&of_minority, "GET own#", "minority");
+    stage.expect_kept(&of_majority, "GET shared#", "majority");
+}
+
+fn minority_that_restarts_or_grows(seed: u64) {
+    for restarts in [true, false] {
+        let mut stage = Stage::start(seed, 3, short_grace);
+        stage.expect(1, "SET idle# old", "OK");
+        let side: &[usize] = if restarts { &[0] } else { &[0, 3] };
+        stage.cut_off(&[0]);
+        stage.await_takeover(&[0]);
+        if restarts {
+            stage.crash(0);
+            stage.restart(0);
+        } else {
+            stage.add_node();
+            stage.heal();
+            stage.cut_off(side);
+        }
+        stage.run_for(Duration::from_secs(12));
+        stage.await_takeover(side);
+        stage.expect(1, "SET key# majority", "OK");
+        stage.expect(0, "SET key# minority", "OK");
+        stage.heal();
+        stage.settle();
+        stage.expect(0, "GET key#", "majority");
+        stage.expect(0, "GET idle#", "old");
+    }
+}
+
+fn outage_of_the_whole_network(seed: u64) {
+    let mut stage = Stage::start(seed, 5, short_grace);
+    stage.expect(0, "MSET idle# old key# old", "OK");
+    (0..5).for_each(|node| stage.cut_off(&[node]));
+    (0..5).for_each(|node| stage.await_takeover(&[node]));
+    stage.expect(4, "SET key# new", "OK");
+    stage.heal();
+    stage.settle();
+    stage.expect(0, "GET idle#", "old");
+    stage.expect(0, "GET key#", "new");
+    stage.expect_verdict("All well");
+}
+
+fn disaster(seed: u64) {
+    let mut stage = Stage::start(seed, 3, |config| {
+        short_grace(config);
+        config.memory.limit = ByteSize(64 << 20);
+    });
+    (0..2).for_each(|node| stage.crash(node));
+    stage.await_takeover(&[2]);
+    stage.expect(2, "INCR counter#", "1");
+    let long_key = "k".repeat(40_000);
+    let replies = [0, 1].map(|batch| stage.each(2, &format!("SET {long_key}{batch}# value")));
+    assert!(
+        replies[1].iter().any(|reply| reply.starts_with("-CLUSTERDOWN")),
+        "the list is bounded"
+    );
+    (0..2).for_each(|node| stage.restart(node));
+    stage.settle();
+    stage.expect(0, "INCR counter#", "2");
+    stage.expect_kept(&replies[1], &format!("GET {long_key}1#"), "value");
+}
+
+fn holds(scenario: fn(u64), seed: u64, broken: Option<Rule>) -> bool {
+    let run = move || {
+        entropy::seed(seed);
+        break_rule(broken);
+        scenario(seed);
+    };
+    thread::Builder::new()
+        .name(format!("seed {seed}"))
+        .spawn(run)
+        .expect("a thread starts")
+        .join()
+        .is_ok()
+}
+
+fn check(scenario: fn(u64)) {
+    log::start();
+    let failed: Vec<u64> =
+        seeds().into_iter().step_by(EVERY).filter(|seed| !holds(scenario, *seed, None)).collect();
+    assert!(failed.is_empty(), "seeds {failed:?} failed");
+}
+
+#[test]
+fn a_cut_off_node_grants_no_lock_and_fences_nobody() {
+    check(short_outage);
+}
+
+#[test]
+fn a_refusing_minority_takes_no_role_and_removes_no_member() {
+    check(refusing_minority);
+}
+
+#[test]
+fn a_quorum_of_copies_in_a_minority_acknowledges_nothing() {
+    check(two_of_three_copies_in_the_minority);
+}
+
+#[test]
+fn a_copy_that_has_missed_writes_is_not_served() {
+    check(outages_in_a_row);
+}
+
+#[test]
+fn the_majority_wins_and_gets_the_unconditional_writes() {
+    check(serving_minority);
+}
+
+#[test]
+fn slots_that_only_the_minority_has_survive_its_defeat() {
+    check(serving_minority_of_two);
+}
+
+#[test]
+fn a_minority_loses_after_a_restart_or_a_join_too() {
+    check(minority_that_restarts_or_grows);
+}
+
+#[test]
+fn a_split_without_a_majority_loses_no_slot() {
+    check(outage_of_the_whole_network);
+}
+
+#[test]
+fn the_work_of_a_survivor_stays_when_the_others_restart() {
+    check(disaster);
+}
+
+#[test]
+#[ignore = "slow: the release gate runs it"]
+fn a_broken_rule_is_found() {
+    let missed = in_parallel(&Rule::OF_SPLITS, |rule| {
+        let scenario = match rule {
+            Rule::WitnessedAcks => short_outage,
+            Rule::MinorityWaits => refusing_minority,
+            Rule::MinorityOfCopies => two_of_three_copies_in_the_minority,
+            Rule::MissedWritesAreAwaited | Rule::Exclusions => outages_in_a_row,
+            _ => serving_minority,
+        };
+        (0..4).all(|seed| holds(scenario, seed, Some(*rule))).then_some(*rule)
+    });
+    assert!(missed.iter().all(Option::is_none), "not noticed: {missed:?}");
+}

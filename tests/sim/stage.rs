@@ -1,0 +1,174 @@
+//! A simulated cluster that a test directs step by step.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chickadee::Config;
+use chickadee::clock::SimulatedClock;
+use chickadee::cluster::ClusterState;
+use chickadee::internals::peer::wire::hello::Protocols;
+use chickadee::net::Net;
+use chickadee::node::{Node, Seams};
+use chickadee::persist::MemoryStorage;
+use chickadee::resp::Reply;
+use chickadee::rng::Randomness;
+use futures_util::future::join_all;
+use turmoil::Sim;
+
+use super::client::Client;
+use super::world::{CLIENT_PORT, EPOCH, TICK, default_config, name, unsettled_roles};
+
+/// The longest wait for a condition.
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// A node's cluster layer, and its verdict of the last second.
+type RunningNode = (Arc<ClusterState>, String);
+
+pub(crate) struct Stage {
+    sim: Sim<'static>,
+    running: Rc<RefCell<BTreeMap<usize, RunningNode>>>,
+    seed: u64,
+    configure: fn(&mut Config),
+    nodes: usize,
+    clients: usize,
+}
+
+impl Stage {
+    /// Starts a cluster, and waits until it has settled.
+    pub(crate) fn start(seed: u64, nodes: usize, configure: fn(&mut Config)) -> Self {
+        let sim = turmoil::Builder::new()
+            .rng_seed(seed)
+            .tick_duration(TICK)
+            .min_message_latency(Duration::from_micros(100))
+            .max_message_latency(TICK * 2)
+            .simulation_duration(Duration::from_hours(1))
+            .udp_capacity(4096)
+            .tcp_capacity(4096)
+            .build();
+        let mut stage = Self { sim, running: Rc::default(), seed, configure, nodes: 0, clients: 0 };
+        (0..nodes).for_each(|_| stage.add_node());
+        stage.settle();
+        stage
+    }
+
+    pub(crate) fn add_node(&mut self) {
+        let Self { seed, configure, nodes: index, .. } = *self;
+        self.nodes += 1;
+        let running = Rc::clone(&self.running);
+        let storage = MemoryStorage::default();
+        self.sim.host(name(index), move || {
+            let running = Rc::clone(&running);
+            let storage = Arc::new(storage.clone());
+            async move {
+                let elapsed =
+                    u64::try_from(turmoil::sim_elapsed().unwrap_or_default().as_millis())?;
+                let clock = Arc::new(SimulatedClock::new(EPOCH.saturating_add(elapsed)));
+                let rng =
+                    Randomness::from_seed((seed * 31 + index as u64) ^ elapsed.rotate_left(32));
+                let mut config = default_config(index);
+                configure(&mut config);
+                let node = Node::start_in(
+                    config,
+                    Seams { net: Net::Simulated, clock, rng, storage, protocols: Protocols::OWN },
+                )
+                .await?;
+                loop {
+                    let verdict =
+                        serde_json::to_value(node.status())?["verdict"]["said"].to_string();
+                    running.borrow_mut().insert(index, (Arc::clone(node.cluster()), verdict));
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+        });
+    }
+
+    pub(crate) fn node(&self, node: usize) -> Arc<ClusterState> {
+        Arc::clone(&self.running.borrow()[&node].0)
+    }
+
+    pub(crate) fn verdicts(&self) -> Vec<String> {
+        self.running.borrow().values().map(|(_, verdict)| verdict.clone()).collect()
+    }
+
+    /// Cuts the links between `side` and all other nodes.
+    pub(crate) fn cut_off(&self, side: &[usize]) {
+        for other in (0..self.nodes).filter(|node| !side.contains(node)) {
+            for node in side {
+                self.sim.partition(name(*node), name(other));
+            }
+        }
+    }
+
+    pub(crate) fn heal(&self) {
+        for node in 0..self.nodes {
+            (0..node).for_each(|other| self.sim.repair(name(node), name(other)));
+        }
+    }
+
+    pub(crate) fn crash(&mut self, node: usize) {
+        self.running.borrow_mut().remove(&node);
+        self.sim.crash(name(node));
+    }
+
+    pub(crate) fn restart(&mut self, node: usize) {
+        self.sim.bounce(name(node));
+    }
+
+    pub(crate) fn run_for(&mut self, span: Duration) {
+        let end = self.sim.elapsed() + span;
+        while self.sim.elapsed() < end {
+            self.sim.step().expect("no node fails");
+        }
+    }
+
+    pub(crate) fn run_until(&mut self, condition: &str, holds: impl Fn(&Self) -> bool) {
+        let deadline = self.sim.elapsed() + TIMEOUT;
+        while !holds(self) {
+            assert!(
+                self.sim.elapsed() < deadline,
+                "timed out until {condition}: {:?}",
+                self.verdicts()
+            );
+            self.run_for(Duration::from_millis(100));
+        }
+    }
+
+    /// Runs until the roles have settled, and then for the repairs and reports that follow.
+    pub(crate) fn settle(&mut self) {
+        self.run_until("the roles settle", |stage| {
+            let running =
+                stage.running.borrow().keys().map(|node| (*node, stage.node(*node))).collect();
+            unsettled_roles(&(0..stage.nodes).collect(), &running).is_none()
+        });
+        self.run_for(Duration::from_secs(8));
+    }
+
+    /// Runs commands at a node concurrently, and returns their replies as text.
+    pub(crate) fn run(&mut self, node: usize, commands: Vec<String>) -> Vec<String> {
+        let replies = Rc::new(RefCell::new(None));
+        let result = Rc::clone(&replies);
+        let address = SocketAddr::new(self.sim.lookup(name(node)), CLIENT_PORT);
+        self.clients += 1;
+        self.sim.client(format!("c{}", self.clients), async move {
+            let run = async |command: &String| match Client::new(vec![address])
+                .run(&command.split(' ').collect::<Vec<_>>())
+                .await
+                .expect("the node replies")
+            {
+                Reply::Bulk(value) => String::from_utf8_lossy(&value).into_owned(),
+                Reply::Integer(number) => number.to_string(),
+                Reply::Simple(_) => "OK".to_owned(),
+                Reply::Null => "nil".to_owned(),
+                other => format!("-{}", other.as_error().expect("a simple reply")),
+            };
+            result.replace(Some(join_all(commands.iter().map(run)).await));
+            Ok(())
+        });
+        self.run_until("all replies arrive", |_| replies.borrow().is_some());
+        replies.take().expect("the replies have arrived")
+    }
+}
