@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 
 use crate::limits::{ADMIN_RESPONSE_BURST, ADMIN_RESPONSES_MAX};
-use crate::runtime::clock::{Clock, SystemClock};
+use crate::runtime::clock::Clock;
 use crate::runtime::tasks::lock;
 use crate::types::Instant;
 
@@ -33,7 +33,7 @@ impl ResponseCache {
     pub(super) fn get(
         &self,
         query: &str,
-        clock: &SystemClock,
+        clock: &impl Clock,
         make: impl FnOnce() -> Vec<u8>,
     ) -> Option<Bytes> {
         let mut state = lock(&self.0);
@@ -58,11 +58,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::runtime::clock::SimulatedClock;
+    use crate::types::WallMillis;
 
     #[tokio::test(start_paused = true)]
     async fn responses_are_fresh_except_under_overload() {
         let large = ResponseCache::default();
-        let clock = SystemClock::new();
+        let clock = SimulatedClock::new(WallMillis(0));
         let answer = |question, content: u8| {
             large.get(question, &clock, || vec![content]).map(|answer| answer[0])
         };
@@ -77,7 +79,7 @@ mod tests {
     #[tokio::test]
     async fn answers_that_nobody_reads_are_bounded() {
         let large = ResponseCache::default();
-        let clock = SystemClock::new();
+        let clock = SimulatedClock::new(WallMillis(0));
         let answer = |question| large.get(question, &clock, || vec![0; ADMIN_RESPONSES_MAX / 4]);
         let mut unread: Vec<_> = (0..100).filter_map(|_| answer("a")).collect();
         assert_eq!(unread.len(), 100, "the last one is given again");

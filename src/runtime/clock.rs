@@ -1,9 +1,8 @@
 //! The only module that reads a clock.
 //!
-//! All other code receives `now` or a [`Clock`]. The monotonic time and the timers come from the
-//! runtime, so that a simulated node runs in the virtual time of its simulated host. The wall clock
-//! is the operating system's, or a simulated one with an offset. A node wraps either kind of wall
-//! clock in a [`SteadyClock`].
+//! All other code receives `now` or a [`Clock`]. A real node reads the operating system's clocks. A
+//! simulated node runs in the virtual time of its host's runtime, and its wall clock has an offset.
+//! A node wraps either kind of clock in a [`SteadyClock`]. Timers always come from the runtime.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ pub trait Clock: Send + Sync + 'static {
     }
     /// Converts `at` to the runtime's instant, for use with its timers.
     fn timer(&self, at: Instant) -> tokio::time::Instant;
-    /// Returns the time that the runtime's timers have counted since the origin. It differs from
+    /// Returns the time since the origin by which a [`SteadyClock`] advances. It differs from
     /// [`Clock::now`] only by the suspensions that a simulation adds.
     fn timer_elapsed(&self) -> Duration {
         self.timer(self.now()).duration_since(self.timer(Instant::ORIGIN))
@@ -46,7 +45,8 @@ pub trait Clock: Send + Sync + 'static {
 /// A shared clock.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// Returns the current time on the clock that the runtime's timers use.
+/// Returns the current time on the clock that the runtime's timers use. It may stop while the
+/// machine is suspended, so it must not decide whether a lease or a role is still valid.
 #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
 pub(crate) fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
@@ -57,17 +57,90 @@ pub async fn sleep_until(clock: &dyn Clock, at: Instant) {
     tokio::time::sleep_until(clock.timer(at)).await;
 }
 
-/// The runtime's monotonic clock and the operating system's wall clock.
+/// The interval at which a [`SystemClock`] measures the lag of the runtime's timers. So the first
+/// reading after any longer suspension measures it.
+const LAG_CHECK_NANOS: u64 = 10_000_000;
+
+fn nanos(span: Duration) -> u64 {
+    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(target_os = "linux")]
+#[inline]
+fn read_nanos(clock: rustix::time::ClockId) -> u64 {
+    let time = rustix::time::clock_gettime(clock);
+    time.tv_sec.wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec).cast_unsigned()
+}
+
+/// Returns the nanoseconds since a fixed moment, including suspensions of the machine.
+#[cfg(target_os = "linux")]
+#[inline]
+fn uptime_nanos() -> u64 {
+    read_nanos(rustix::time::ClockId::Boottime)
+}
+
+/// Returns the nanoseconds since a fixed moment. Whether suspensions count depends on the system.
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
+fn uptime_nanos() -> u64 {
+    static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
+    nanos(ORIGIN.get_or_init(std::time::Instant::now).elapsed())
+}
+
+/// The operating system's monotonic and wall clocks.
+///
+/// On Linux, the monotonic time includes suspensions of the machine, so that roles, leases and
+/// requests age as they do for the peers. The runtime's timers stop during a suspension. A timer
+/// that was set before it still waits for its remaining time, so it is late but never early.
 #[derive(Debug)]
 pub struct SystemClock {
-    origin: tokio::time::Instant,
+    uptime_origin: u64,
+    timer_origin: tokio::time::Instant,
+    /// A lower bound of the nanoseconds that the runtime's timers have not counted.
+    timer_lag: AtomicU64,
+    /// The time from which a reading measures `timer_lag` again, in nanoseconds.
+    next_lag_check: AtomicU64,
+    /// The coarse wall-clock time at which `rough_nanos` was read.
+    #[cfg(target_os = "linux")]
+    rough_stamp: AtomicU64,
+    #[cfg(target_os = "linux")]
+    rough_nanos: AtomicU64,
 }
 
 impl SystemClock {
     /// Creates a clock whose monotonic time counts from the current moment.
-    #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     pub fn new() -> Self {
-        Self { origin: tokio::time::Instant::now() }
+        Self {
+            // In this order, a delay between the two readings counts as lag.
+            uptime_origin: uptime_nanos(),
+            timer_origin: timer_now(),
+            timer_lag: AtomicU64::new(0),
+            next_lag_check: AtomicU64::new(0),
+            #[cfg(target_os = "linux")]
+            rough_stamp: AtomicU64::new(0),
+            #[cfg(target_os = "linux")]
+            rough_nanos: AtomicU64::new(0),
+        }
+    }
+
+    #[inline]
+    fn elapsed_nanos(&self) -> u64 {
+        uptime_nanos().wrapping_sub(self.uptime_origin)
+    }
+
+    /// Measures the lag. `elapsed` was read earlier, so a delay can only lower the result.
+    #[cold]
+    fn measure_timer_lag(&self, elapsed: u64) {
+        let counted = nanos(timer_now().duration_since(self.timer_origin));
+        self.timer_lag.fetch_max(elapsed.saturating_sub(counted), Ordering::Relaxed);
+        self.next_lag_check.store(elapsed.saturating_add(LAG_CHECK_NANOS), Ordering::Release);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[cold]
+    fn refresh_rough_time(&self, stamp: u64) {
+        self.rough_nanos.fetch_max(self.elapsed_nanos(), Ordering::Relaxed);
+        self.rough_stamp.store(stamp, Ordering::Release);
     }
 }
 
@@ -78,9 +151,12 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     fn now(&self) -> Instant {
-        Instant::from_origin(tokio::time::Instant::now().duration_since(self.origin))
+        let elapsed = self.elapsed_nanos();
+        if elapsed >= self.next_lag_check.load(Ordering::Acquire) {
+            self.measure_timer_lag(elapsed);
+        }
+        Instant::from_origin(Duration::from_nanos(elapsed))
     }
 
     fn wall(&self) -> WallMillis {
@@ -93,19 +169,24 @@ impl Clock for SystemClock {
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 
+    /// Linux has no coarse form of `CLOCK_BOOTTIME`. So this reuses a precise reading until the
+    /// coarse wall clock changes, which it does with each tick and each suspension.
     #[cfg(target_os = "linux")]
     fn roughly(&self) -> Duration {
-        let since = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
-        let nanos = u32::try_from(since.tv_nsec).unwrap_or_default();
-        Duration::new(u64::try_from(since.tv_sec).unwrap_or_default(), nanos)
+        let stamp = read_nanos(rustix::time::ClockId::RealtimeCoarse);
+        if stamp != self.rough_stamp.load(Ordering::Acquire) {
+            self.refresh_rough_time(stamp);
+        }
+        Duration::from_nanos(self.rough_nanos.load(Ordering::Relaxed))
     }
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {
-        self.origin + at.since_origin()
+        let lag = Duration::from_nanos(self.timer_lag.load(Ordering::Relaxed));
+        self.timer_origin + at.since_origin().saturating_sub(lag)
     }
 
     fn timer_elapsed(&self) -> Duration {
-        self.now().since_origin()
+        Duration::from_nanos(self.elapsed_nanos())
     }
 
     #[cfg(target_os = "linux")]
@@ -165,8 +246,7 @@ impl Clock for SimulatedClock {
     fn now(&self) -> Instant {
         if tokio::runtime::Handle::try_current().is_ok() {
             let passed = tokio::time::Instant::now().duration_since(self.origin);
-            let nanos = u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX);
-            self.last_reading_nanos.store(nanos, Ordering::Relaxed);
+            self.last_reading_nanos.store(nanos(passed), Ordering::Relaxed);
         }
         let passed = Duration::from_nanos(self.last_reading_nanos.load(Ordering::Relaxed));
         Instant::from_origin(passed + self.skipped())
@@ -185,10 +265,10 @@ impl Clock for SimulatedClock {
 }
 
 /// A clock whose wall-clock time does not jump when the system clock is set. It starts at the
-/// system's time and advances with the runtime's clock. Only [`Self::shift`] adjusts it.
+/// system's time and advances with the monotonic clock. Only [`Self::shift`] adjusts it.
 pub struct SteadyClock {
     system: SharedClock,
-    /// The wall-clock time at the origin of the runtime's clock, in microseconds since the Unix
+    /// The wall-clock time at the origin of the monotonic clock, in microseconds since the Unix
     /// epoch.
     origin_micros: AtomicI64,
 }
@@ -279,6 +359,40 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    /// Advances the uptime but not the runtime's timers, as a suspension of the machine does.
+    fn suspend(clock: &mut SystemClock, span: Duration) {
+        clock.uptime_origin = clock.uptime_origin.wrapping_sub(nanos(span));
+        #[cfg(target_os = "linux")]
+        clock.rough_stamp.fetch_sub(nanos(span), Ordering::Relaxed);
+    }
+
+    #[test]
+    fn the_first_reading_after_a_suspension_includes_it() {
+        let precisely = |clock: &SystemClock| clock.now().since_origin();
+        for read in [precisely, SystemClock::roughly, SystemClock::timer_elapsed] {
+            let mut clock = SystemClock::new();
+            let before = read(&clock);
+            suspend(&mut clock, HOUR);
+            assert!(read(&clock) >= before + HOUR);
+        }
+    }
+
+    #[tokio::test]
+    async fn timers_follow_the_clock_after_each_suspension() {
+        let mut clock = SystemClock::new();
+        for _ in 0..3 {
+            let overtaken = clock.now() + HOUR / 2;
+            suspend(&mut clock, HOUR);
+            let deadline = clock.now() + Duration::from_millis(5);
+            assert!(clock.timer(overtaken) <= timer_now());
+            assert!(clock.timer(deadline) < timer_now() + HOUR / 2);
+            sleep_until(&clock, deadline).await;
+            assert!(clock.now() >= deadline);
+        }
+    }
 
     /// If the clock read real time outside the runtime, the nodes of a slow simulation would appear
     /// to have stalled.

@@ -99,12 +99,13 @@ mod tests {
 
     use super::*;
     use crate::command::table::lookup;
-    use crate::runtime::clock::SystemClock;
+    use crate::runtime::clock::SimulatedClock;
+    use crate::types::WallMillis;
 
     #[tokio::test(start_paused = true)]
     async fn commands_wait_until_the_pause_is_over() {
         let pause = Pause::default();
-        let clock = SystemClock::new();
+        let clock = SimulatedClock::new(WallMillis(0));
         let [get, set] = ["get", "set"].map(|name| lookup(name.as_bytes()).unwrap());
         let after = |millis| Instant::from_origin(Duration::from_millis(millis));
         pause.begin(after(300), true);

@@ -444,8 +444,7 @@ impl AckState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::clock::{Clock, SystemClock};
-    use crate::types::{Instant, Term};
+    use crate::types::Term;
 
     fn verdict(needed: u8, waiting: u8, steps: &[Option<ApplyOutcome>]) -> Option<Verdict> {
         let counter = AckCounter::new(needed, waiting);
@@ -475,9 +474,9 @@ mod tests {
                 counter.record_answer(ApplyOutcome::InSync);
             }
         };
-        let clock = SystemClock::new();
+        let began = timer_now();
         tokio::join!(acknowledgements(&all), answers);
-        assert_eq!(clock.now(), Instant::from_origin(Duration::from_millis(400)));
+        assert_eq!(timer_now(), began + Duration::from_millis(400));
         assert!(all.iter().all(|awaited| awaited.verdict() == Some(Verdict::Enough)));
         let silent = [PendingWrite::new(AckCounter::new(1, 1), Duration::from_secs(2))];
         acknowledgements(&silent).await;
