@@ -207,7 +207,7 @@ async fn the_first_command_after_a_stall_waits_for_the_fence() -> Result<(), Box
         clock: Arc::<SimulatedClock>::clone(&clock),
         rng: Randomness::from_system(),
         storage: Arc::new(DirectoryStorage::open(folder.path())?),
-        protocols: Protocols { oldest: 1, newest: 3 },
+        protocols: Protocols::OWN,
     };
     let node = Node::start_in(Config::on_loopback("lone".parse()?, folder.path()), seams).await?;
     node.ready().await?;

@@ -18,6 +18,7 @@ use chickadee::config::{Acks, AcksShortfall, ReadPolicy};
 use chickadee::internals::limits::REPLICATION_QUEUE_MAX;
 use chickadee::internals::membership::service::{MemberInfo, MemberTable};
 use chickadee::internals::peer::memory::MemoryNetwork;
+use chickadee::internals::peer::wire::hello::Protocols;
 use chickadee::internals::peer::wire::member::{MemberAnswer, MemberRequest};
 use chickadee::internals::peer::wire::message::{
     KeyNameFilter, KeysRequest, Request, Response, RoundNotice, SlotOperation,
@@ -200,7 +201,11 @@ fn table() -> MemberTable {
         me: ME,
         members: vec![member(ME), member(INSIDER.node)],
         facts,
-        level: chickadee::types::LevelReport { current: 3, supported: 3, ..Default::default() },
+        level: chickadee::types::LevelReport {
+            current: Protocols::OWN.newest,
+            supported: Protocols::OWN.newest,
+            ..Default::default()
+        },
         refutations: 0,
         formed: true,
         waiting_for: String::new(),

@@ -673,9 +673,10 @@ async fn a_change_elsewhere_meanwhile_is_noticed_and_the_later_ring_wins_everywh
     }
 }
 
+const NEWEST: u16 = Protocols::OWN.newest;
 const FIRST_RELEASE: Protocols = Protocols { oldest: 1, newest: 1 };
 
-/// Starts three nodes at level 1. The third supports `third`, the others support level 3.
+/// Starts three nodes at level 1. The third supports `third`, the others support all levels.
 async fn at_first_level(world: &World, third: Protocols) -> [Node; 3] {
     let setup = |id, levels| Setup { level: 1, levels, ..Setup::new(id, &SEEDS) };
     let setups = [setup(1, Protocols::OWN), setup(2, Protocols::OWN), setup(3, third)];
@@ -693,9 +694,10 @@ async fn the_level_rises_at_all_nodes_after_the_grace_period() {
     let world = World::new();
     let nodes = at_first_level(&world, Protocols::OWN).await;
     world.until(5, "a time is set", || nodes[0].members.table().level.raise_at.is_some()).await;
-    let took = world.until(130, "one raises it", || nodes.iter().any(|it| level(it) == 3)).await;
+    let took =
+        world.until(130, "one raises it", || nodes.iter().any(|it| level(it) == NEWEST)).await;
     assert!(took + Duration::from_secs(5) > UPGRADE_GRACE, "{took:?}");
-    world.until(1, "all follow", || nodes.iter().all(|node| level(node) == 3)).await;
+    world.until(1, "all follow", || nodes.iter().all(|node| level(node) == NEWEST)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -709,8 +711,8 @@ async fn a_dead_member_of_an_older_release_holds_the_level_until_it_is_forgotten
     assert_eq!(nodes[0].members.upgrade().await, Err(refused));
     assert_eq!([level(&nodes[0]), level(&nodes[1])], [1, 1]);
     assert!(nodes[0].members.forget(nodes[2].id).await);
-    assert_eq!(nodes[0].members.upgrade().await, Ok(3));
-    world.until(1, "the other follows", || level(&nodes[1]) == 3).await;
+    assert_eq!(nodes[0].members.upgrade().await, Ok(NEWEST));
+    world.until(1, "the other follows", || level(&nodes[1]) == NEWEST).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -719,14 +721,14 @@ async fn a_dead_member_that_supported_the_level_does_not_hold_it() {
     let nodes = at_first_level(&world, Protocols::OWN).await;
     world.until(5, "all are known", || nodes[0].members.table().level.raise_at.is_some()).await;
     world.crash(&nodes[2]);
-    world.until(130, "it rises", || level(&nodes[0]) == 3 && level(&nodes[1]) == 3).await;
+    world.until(130, "it rises", || level(&nodes[0]) == NEWEST && level(&nodes[1]) == NEWEST).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn nodes_of_an_older_release_are_refused_and_form_no_cluster() {
     let world = World::new();
     let nodes = world.three().await;
-    assert_eq!(level(&nodes[0]), 3, "a new cluster has the newest level");
+    assert_eq!(level(&nodes[0]), NEWEST, "a new cluster has the newest level");
     let seeds = ["127.0.0.1:7404", "127.0.0.1:7405", SEEDS[0]];
     let setup = |id| Setup { levels: FIRST_RELEASE, ..Setup::new(id, &seeds) };
     let older = [4, 5].map(|id| world.start(setup(id)));
@@ -734,7 +736,8 @@ async fn nodes_of_an_older_release_are_refused_and_form_no_cluster() {
     for node in &older {
         let table = node.members.table();
         assert!(!table.formed);
-        assert!(table.waiting_for.contains("the cluster is at level 3"), "{}", table.waiting_for);
+        let reason = format!("the cluster is at level {NEWEST}");
+        assert!(table.waiting_for.contains(&reason), "{}", table.waiting_for);
     }
     let table = nodes[0].members.table();
     assert_eq!(table.members.len(), 3);
@@ -754,7 +757,7 @@ async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_
     // The next node starts at the third address of the others' seed list. It has no seeds of its
     // own, and no files.
     let seed = world.start(Setup::new(3, &[]));
-    world.until(1, "it forms at the newest level", || level(&seed) == 3).await;
+    world.until(1, "it forms at the newest level", || level(&seed) == NEWEST).await;
     let [first, second] = pair;
     let nodes = [first, second, seed];
     world.until(60, "they merge", || converged(&nodes)).await;
