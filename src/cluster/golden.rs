@@ -14,18 +14,23 @@ use crate::cluster::recovery::repair::answer_list;
 use crate::cluster::serve::PeerService;
 use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::cluster::tests::{FixedMembers, cache_beside, node, table_of};
+use crate::command::lookups::Lookups;
 use crate::command::table::parse;
 use crate::command::{Id, WatchedState, blocking, transaction};
 use crate::golden::Golden;
 use crate::peer::memory::MemoryNetwork;
+use crate::peer::wire::bundle;
+use crate::peer::wire::envelope::put_part;
 use crate::peer::wire::message::{Request, Response, SlotOperation};
-use crate::peer::wire::operation::NO_CONTEXT;
+use crate::peer::wire::operation::{NO_CONTEXT, OperationContext};
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::store::SlotCopy;
-use crate::types::{Db, Event, Generation, Kind, NodeId, Phase, Slot, Term, Version, Zone};
+use crate::types::{
+    Db, Event, FigureId, Generation, Kind, NodeId, Phase, Slot, SlotSet, Term, Version, Zone,
+};
 
 const PRIMARY: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(1);
@@ -322,10 +327,10 @@ fn the_arguments_of_a_transaction_keep_their_bytes() {
     golden.finish();
 }
 
-/// Returns the only node of a cluster at level 2.
-fn primary_at_level_two() -> Arc<ClusterState> {
+/// Returns the only node of a cluster at `level`.
+fn primary_at(level: u16) -> Arc<ClusterState> {
     let mut table = table_of(PRIMARY, &[(0, Phase::Active)]);
-    table.level.current = 2;
+    table.level.current = level;
     let table = Arc::new(table);
     let shared = node(Arc::clone(&table));
     shared.publish(table);
@@ -361,7 +366,7 @@ async fn operations_with_metadata_and_their_answers_keep_their_bytes() {
         ("exists-aged", 1006, &[b"exists", b"k"]),
     ];
     let mut golden = Golden::open("operations");
-    let shared = primary_at_level_two();
+    let shared = primary_at(2);
     for (name, command, args) in samples {
         let request = golden.check(name, &Request::Run(operation_on_slot(command, args)).encode());
         golden.check(&format!("{name}.answer"), &answer(&shared, &request).await);
@@ -373,11 +378,75 @@ async fn operations_with_metadata_and_their_answers_keep_their_bytes() {
 async fn dumps_in_the_format_of_redis_keep_their_bytes() {
     let mut golden = Golden::open("redis_dumps");
     for sample in small_samples() {
-        let written = primary_at_level_two();
+        let written = primary_at(2);
         for command in &sample.writes {
             run(&written, command, &mut ToDrive::new());
         }
         check_dump(&mut golden, &sample, written);
     }
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_eviction_watermark_in_a_snapshot_keeps_its_bytes() {
+    const CLOCK: u64 = 0x0102_0304;
+    let mut golden = Golden::open("watermark");
+    let written = primary_at(3);
+    written.context.store.lock(slot()).header_mut(slot()).forget(CLOCK);
+    for (name, command, keys) in [("alone", "get k", 0), ("before-a-record", "set k value", 1)] {
+        run(&written, command, &mut ToDrive::new());
+        let mut piece = Vec::new();
+        assert_eq!(written.snapshot_piece(slot(), 0, &mut piece), (keys, None));
+        let loaded = member(PRIMARY);
+        assert_eq!(loaded.load_piece(&golden.check(name, &piece)).unwrap().keys, keys);
+        assert_eq!(loaded.context.store.lock(slot()).header(slot()).forgotten, CLOCK);
+    }
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn typed_operations_and_their_answers_keep_their_bytes() {
+    let counted = OperationContext::plain(true);
+    let traced = OperationContext { trace: Some(256), ..NO_CONTEXT.clone() };
+    let aged = OperationContext { wants_ledger_age: true, ..counted.clone() };
+    let samples = [
+        ("miss", &counted, "get k"),
+        ("watch-missing", &counted, "watch k"),
+        ("write", &counted, "set k v get"),
+        ("hit", &counted, "get k"),
+        ("aged", &aged, "mget k k {k}missing"),
+        ("trace", &traced, "eval return(redis.call('get',KEYS[1])) 1 k"),
+        ("many-slots", &traced, "eval return(redis.call('get','other')) 1 k"),
+    ];
+    let mut golden = Golden::open("typed_operations");
+    let shared = primary_at(3);
+    let mut parts = Vec::new();
+    for (name, context, command) in samples {
+        let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+        let row = parse::resolve(&args).unwrap();
+        let run = operation_on_slot(row.id.wire(), &args);
+        if !matches!(row.id, Id::Eval | Id::Watch) {
+            bundle::put(&mut parts, |out| put_part(out, row, &run, context, || 3));
+        }
+        let request = Request::Execute { context: context.clone(), is_long: false, run };
+        let request = golden.check(name, &request.encode());
+        golden.check(&format!("{name}.answer"), &answer(&shared, &request).await);
+    }
+    let request = golden.check("bundle", &Request::RunAll(Raw(&parts)).encode());
+    golden.check("bundle.answer", &answer(&primary_at(3), &request).await);
+    golden.finish();
+}
+
+#[test]
+fn the_numbers_of_level_three_stay() {
+    let mut golden = Golden::open("numbers_of_level_three");
+    let slots: SlotSet = [0, 70, 16_383].into_iter().filter_map(Slot::new).collect();
+    golden.check("leased-slots", &slots.fingerprint().to_be_bytes());
+    golden.check_postcard("figure.weight", &FigureId::WEIGHT);
+    golden.check_postcard("figure.overloaded", &FigureId::OVERLOADED);
+    golden.check_postcard("figure.relayed-peer", &FigureId::RELAYED_PEER);
+    let mut reply = b"+OK\r\n".to_vec();
+    Lookups { hits: 0x0102, misses: 0x0304 }.put_trailer(&mut reply);
+    golden.check("lookups", &reply);
     golden.finish();
 }

@@ -61,7 +61,10 @@ fn the_node_file_keeps_its_bytes() {
     };
     let new = NodeFile { facts: None, members: Vec::new(), level: 0, ..member.clone() };
     let level_2 = NodeFile { level: 2, ..member.clone() };
-    for (line, file) in [("member", member), ("new", new), ("level-2", level_2)] {
+    let level_3 = NodeFile { level: 3, ..member.clone() };
+    for (line, file) in
+        [("member", member), ("new", new), ("level-2", level_2), ("level-3", level_3)]
+    {
         let written = MemoryStorage::default();
         file.write(&written).unwrap();
         let pinned = check_file(&mut golden, line, "node", &written);

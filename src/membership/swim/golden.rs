@@ -2,6 +2,7 @@
 //! golden files (see `crate::golden`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use foca::{AccumulatingRuntime, Codec, Foca, Header, Member, Message, State};
 use rand::SeedableRng;
@@ -9,10 +10,11 @@ use rand::rngs::StdRng;
 
 use crate::config::GossipProfile;
 use crate::golden::{Golden, SampleNames};
-use crate::types::{Generation, Identity, NodeId, Phase, Weight};
+use crate::types::{Generation, Identity, Instant, NodeId, Phase, Weight};
 
 use super::backchannel::{Backchannel, SharedBackchannel};
 use super::codec::{CodecError, PacketCodec, header_bytes};
+use super::heartbeat::{Heartbeat, HeartbeatKind};
 use super::notice::{NoticeHandler, removed_bytes};
 use super::seal::Sealer;
 use super::{GossipKey, KeyRing, profile};
@@ -91,6 +93,18 @@ fn headers_and_members_keep_their_bytes() {
         codec().encode_member(&member, &mut bytes).unwrap();
         let pinned = golden.check(&format!("Member.{phase}"), &bytes);
         assert_eq!(codec().decode_member(&*pinned), Ok(member));
+    }
+    golden.finish();
+}
+
+#[test]
+fn heartbeats_keep_their_bytes() {
+    let mut golden = Golden::open("heartbeats");
+    let requested = Instant::from_origin(Duration::from_micros(0x3132_3334_3536));
+    for kind in [HeartbeatKind::Request, HeartbeatKind::Responsive, HeartbeatKind::Busy] {
+        let heartbeat = Heartbeat { kind, node: receiver().node, asker: sender().node, requested };
+        let pinned = golden.check(&format!("{kind:?}"), &heartbeat.encode());
+        assert_eq!(Heartbeat::decode(&pinned), Some(heartbeat));
     }
     golden.finish();
 }

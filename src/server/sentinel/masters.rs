@@ -225,6 +225,16 @@ mod tests {
     }
 
     #[test]
+    fn the_numbers_of_groups_stay() {
+        let mut golden = crate::golden::Golden::open("client_groups");
+        for (address, tls) in [("10.1.2.3", false), ("2001:db8::7", true)] {
+            let group = ClientGroup::of(address.parse().unwrap(), tls, &three().view);
+            golden.check(address, &group.number().to_be_bytes());
+        }
+        golden.finish();
+    }
+
+    #[test]
     fn all_forms_of_a_hosts_address_are_in_one_group() {
         let group = |text: &str| ClientGroup::of(text.parse().unwrap(), false, &three().view);
         for other in ["::ffff:10.0.0.2", "127.0.0.1", "::1"] {
