@@ -22,4 +22,5 @@ mod rolling;
 mod sessions;
 mod stored;
 mod surface;
+mod watermark;
 mod workload;

@@ -36,7 +36,8 @@ const JSON_ROUTES: &[&str] = &[
 ];
 
 /// The routes that return other content.
-const OTHER_ROUTES: &[&str] = &["/", "/metrics", "/healthz", "/readyz", "/v1/events"];
+const OTHER_ROUTES: &[&str] =
+    &["/", "/metrics", "/healthz", "/readyz", "/readyz?majority", "/readyz?serving", "/v1/events"];
 
 /// The routes that change state. A node serves them only on its Unix socket. Over TCP it answers
 /// 403, which shows that the release has the route.

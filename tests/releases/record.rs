@@ -16,7 +16,7 @@ use crate::release::{
 use crate::stored::{Contents, EXPORT, identity, opened, read};
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, Node, wait_for};
-use crate::{ledger, replay, surface};
+use crate::{ledger, replay, surface, watermark};
 
 /// The start of the year 2200, in milliseconds since 1970.
 const FAR_FUTURE: &str = "7258118400000";
@@ -150,6 +150,9 @@ fn a_data_folder_and_the_answers_of_its_node_are_recorded() {
     ask(&program, node, "cluster set ring_grace 42s");
     let added = add_key(&program, node);
     ask(&program, node, &format!("keys use {}", added["id"]));
+    if cluster_level(node) >= 3 {
+        watermark::retire_a_tombstone(node);
+    }
     write_json("contents.json", &fill(node));
     if offers(&program, "export") {
         let file = folder().join(EXPORT);

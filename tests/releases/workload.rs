@@ -75,6 +75,9 @@ impl Writer {
         if self.level >= 2 {
             write_at_level_two(client, &group);
         }
+        if self.level >= 3 {
+            write_at_level_three(client, &group, round);
+        }
         self.rounds.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -123,6 +126,9 @@ impl Writer {
                 assert_eq!(read(client, &format!("GET {name}:{group}")), count, "{name}:{group}");
             }
         }
+        if self.level >= 3 {
+            assert_eq!(read(client, &format!("BITCOUNT large:{group}")), count, "large:{group}");
+        }
         let expiring = format!("string:{}:{}", self.name, rounds[0]);
         assert!(client.run(&["TTL", &expiring]).int() > Some(0), "{expiring} lost its expiry");
     }
@@ -154,4 +160,23 @@ fn write_at_level_two(client: &mut Client, group: &str) {
         client.run(&["EVAL", "return redis.call('INCR', ARGV[1])", "1", &alone, &forbidden]);
     assert!(reply.text().is_some_and(|error| error.contains("can't access")), "{reply:?}");
     read(client, "AUTH default any");
+}
+
+/// Writes with a transaction that loads a chunk of a large string, deletes a missing key and sends
+/// a message. Both writers increment one key in it, so their nodes contend.
+fn write_at_level_three(client: &mut Client, group: &str, round: usize) {
+    let bit = 1_000_000 + round;
+    for line in [
+        "MULTI".to_owned(),
+        format!("SETBIT large:{group} {bit} 1"),
+        format!("DEL missing:{group}"),
+        format!("PUBLISH rounds {round}"),
+        "INCR contended".to_owned(),
+    ] {
+        read(client, &line);
+    }
+    let replies = read(client, "EXEC");
+    assert!(replies.starts_with("0 0 0 "), "{group}: {replies}");
+    // A replica may answer this under a lease.
+    assert_eq!(read(client, &format!("GETBIT large:{group} {bit}")), "1");
 }

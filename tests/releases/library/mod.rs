@@ -7,4 +7,5 @@
 mod both;
 mod only_2094779;
 mod only_83c2581;
+mod only_948f281;
 mod only_cc93d0a;
