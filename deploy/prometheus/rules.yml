@@ -67,6 +67,16 @@ groups:
             Compare `chickadee members` at several nodes. Check the UDP and QUIC paths between the
             hosts. Look for nodes with another secret (chickadee_gossip_packets_rejected_total).
 
+      - alert: ChickadeeForeignCluster
+        expr: chickadee_foreign_clusters > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has met another cluster with the same name and secret"
+          runbook: >-
+            The node's log has the address. If it was reused, correct cluster.join. If the two are
+            meant to be one cluster, `chickadee status` shows the command that merges them.
+
       - alert: ChickadeePeerSuspect
         expr: count by (cluster, peer) (chickadee_peer_state{state="suspect"} == 1) >= 2
         for: 2m

@@ -7,6 +7,7 @@ tests:
     input_series:
       - {series: 'up{job="chickadee",cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_ready{cluster="c",instance="a"}', values: '1x80'}
+      - {series: 'chickadee_foreign_clusters{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="a",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="b",placement_id="1"}', values: '1x80'}
@@ -56,6 +57,7 @@ tests:
     input_series:
       - {series: 'up{job="chickadee",cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_ready{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_foreign_clusters{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="a",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="b",placement_id="2"}', values: '1x80'}
@@ -99,6 +101,7 @@ tests:
           - {labels: '{alertname="ChickadeeMinority"}', value: 1}
           - {labels: '{alertname="ChickadeeNotReady"}', value: 1}
           - {labels: '{alertname="ChickadeeMembershipSplit"}', value: 1}
+          - {labels: '{alertname="ChickadeeForeignCluster"}', value: 1}
           - {labels: '{alertname="ChickadeePeerSuspect"}', value: 1}
           - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
           - {labels: '{alertname="ChickadeeUnderReplicated"}', value: 1}

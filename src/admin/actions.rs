@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
 use crate::runtime::tasks::BoxFuture;
+use crate::types::ClusterId;
 
 /// The future of an action. The error explains to an operator why nothing was done.
 pub(crate) type ActionFuture<'a, T> = BoxFuture<'a, Result<T, String>>;
@@ -28,6 +29,12 @@ pub trait Actions: Send + Sync + 'static {
 
     /// Raises the cluster level as far as all members support.
     fn upgrade(&self) -> ActionFuture<'_, ClusterLevel>;
+
+    /// Merges the cluster with another one of the same name that this node has kept out. The
+    /// default is for a node that keeps no cluster out.
+    fn merge(&self, id: ClusterId) -> ActionFuture<'_, ()> {
+        Box::pin(std::future::ready(Err(format!("this node has not met cluster {id}"))))
+    }
 
     /// Returns the gossip key ring, sorted by id.
     fn keys(&self) -> ActionFuture<'_, Vec<KeyRow>>;

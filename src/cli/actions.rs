@@ -13,8 +13,8 @@ use crate::cli::inspect::facts_page;
 use crate::cli::output::{self, Output, Page};
 use crate::config::keys;
 use crate::config::settings::find;
-use crate::types::Phase;
 use crate::types::units::{format_span, parse_span};
+use crate::types::{ClusterId, Phase};
 
 /// The time that an action may take beyond the node's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
@@ -108,6 +108,17 @@ pub(super) async fn upgrade(admin_client: &AdminClient, output: Output) -> Resul
     };
     let json = serde_json::json!({ "level": after.0, "previous_level": before });
     output.page(&Page { json, head: &[], rows: vec![vec![message]] })
+}
+
+/// Runs `cluster merge`.
+pub(super) async fn merge(
+    admin_client: &AdminClient,
+    id: ClusterId,
+    output: Output,
+) -> Result<(), Failure> {
+    let _response: Value = admin_client.post(&format!("/v1/cluster/merge?id={id}"), SLACK).await?;
+    let json = serde_json::json!({ "merged": id.to_string() });
+    output.page(&Page { json, head: &[], rows: vec![vec![format!("merged with cluster {id}")]] })
 }
 
 /// Runs `cluster set`, and prints the resulting cluster-wide settings.

@@ -15,6 +15,7 @@ use crate::config::load::Flag;
 use crate::config::setting::Setting;
 use crate::config::settings::SETTINGS;
 use crate::config::value::Kind;
+use crate::types::ClusterId;
 use crate::types::units::parse_span;
 use crate::types::{ClusterName, Db, NodeName};
 
@@ -412,6 +413,11 @@ pub(super) enum ClusterVerb {
     },
     /// Raise the cluster level now; afterwards no node can be rolled back
     Upgrade,
+    /// Merge with another cluster of the same name that this node has met; keys can be lost
+    Merge {
+        /// The other cluster's id, as `status` shows it
+        id: ClusterId,
+    },
 }
 
 /// The gossip key ring. To rotate a key: add, use, remove. Each step applies to the whole cluster.

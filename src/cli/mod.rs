@@ -144,6 +144,9 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
             actions::set_fact(&AdminClient::for_action(common).await?, &key, &value, output).await
         }
+        Verb::Cluster { verb: ClusterVerb::Merge { id } } => {
+            actions::merge(&AdminClient::for_action(common).await?, id, output).await
+        }
         Verb::Cluster { verb: ClusterVerb::Upgrade } => {
             actions::upgrade(&AdminClient::for_action(common).await?, output).await
         }

@@ -116,6 +116,10 @@ family! {
             "Member updates that are still being piggybacked on packets."
             queue_length;
         }
+        Gauge "chickadee_foreign_clusters" {
+            "Other clusters with the same name and secret that this node has recently kept out."
+            foreign_clusters;
+        }
         Gauge "chickadee_gossip_keys" {
             "Keys in the gossip key ring: two during a rotation."
             keys;

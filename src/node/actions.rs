@@ -11,7 +11,7 @@ use crate::admin::{ActionFuture, Actions};
 use crate::membership::service::{FactsChange, KeyChange, KeysError, MemberInfo};
 use crate::membership::swim::GossipKey;
 use crate::tls::Secret;
-use crate::types::{MemberState, NodeId};
+use crate::types::{ClusterId, MemberState, NodeId};
 
 use super::admin_source::{NodeSource, count, shown_facts};
 
@@ -97,6 +97,10 @@ impl Actions for NodeSource {
             node.update_node_file().await;
             Ok(ClusterLevel::of(&node.members.table().level))
         })
+    }
+
+    fn merge(&self, id: ClusterId) -> ActionFuture<'_, ()> {
+        Box::pin(async move { self.0.members.merge(id).await.map_err(|error| error.to_string()) })
     }
 
     fn keys(&self) -> ActionFuture<'_, Vec<KeyRow>> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::{ClusterOptions, ClusterParts, ClusterState};
-use crate::config::{Config, seed_address};
+use crate::config::{Config, MinorityPolicy, seed_address};
 use crate::hlc::Hlc;
 use crate::limits::STORE_SHARDS_MAX;
 use crate::membership::service::{MemberCodec, MemberTable, MembersOptions, VersionedKeys};
@@ -18,7 +18,7 @@ use crate::peer::vitals::Vitals;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::{Caller, Directory};
-use crate::persist::{Files, NodeFile};
+use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file};
 use crate::runtime::clock::{SharedClock, SteadyClock};
 use crate::runtime::tasks::{Executor, TaskGroup};
 use crate::server::{Admission, Users};
@@ -42,6 +42,8 @@ pub(super) struct Bootstrap {
     clock: Arc<SteadyClock>,
     /// The node file, already written with the generation of this start.
     pub(super) file: NodeFile,
+    /// The owner that the node file names.
+    owner: Option<Owner>,
     /// The users and TLS settings for clients.
     pub(super) admission: Admission,
     /// The gossip key ring, as read from disk.
@@ -65,10 +67,11 @@ impl Bootstrap {
         let rng = &seams.rng;
         let new_id = || NodeId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
         NodeFile::check_level(&*seams.storage, seams.protocols)?;
+        let owner = checked_owner(&config, &*seams.storage)?;
         let file = NodeFile::begin(&*seams.storage, seams.clock.wall(), new_id)?;
         let keys = key_file(&config, &seams, &secret).read(&*seams.storage, &secret)?;
         let credentials = peer_credentials(&config, seams.clock.wall())?;
-        Ok(Self { config, seams, clock, file, admission, keys, credentials, secret })
+        Ok(Self { config, seams, clock, file, owner, admission, keys, credentials, secret })
     }
 
     /// Returns the identity that this node presents to peers.
@@ -137,6 +140,9 @@ impl Bootstrap {
             profile: config.gossip.profile,
             probe_interval: config.gossip.probe_interval,
             keys: self.keys.clone(),
+            id: self.owner.as_ref().and_then(|owner| owner.cluster),
+            asks_last_known: self.owner.as_ref().is_none_or(|owner| owner.name == config.node.name),
+            needs_majority: kept.is_some() && cluster.minority == MinorityPolicy::Refuse,
             level: if kept.is_some() { file.level } else { 0 },
             levels: self.seams.protocols,
             upgrade_grace: cluster.upgrade_grace,
@@ -198,7 +204,7 @@ impl Bootstrap {
         let storage = Arc::clone(&self.seams.storage);
         let metrics = &metrics.cluster;
         let files = Files::new(storage, thread, metrics.files_waiting.clone());
-        (files.clone(), NodeFileWriter::new(self.file.clone(), files))
+        (files.clone(), NodeFileWriter::new(self.file.clone(), self.owner.clone(), files))
     }
 
     /// Returns the options of the cluster layer.
@@ -264,6 +270,21 @@ impl Bootstrap {
         }
         store
     }
+}
+
+/// Returns the owner of the node file, unless the file is of a cluster with another name. Fails if
+/// only the members in the file would lead this node to a cluster, and they know another name.
+fn checked_owner(config: &Config, storage: &dyn Storage) -> Result<Option<Owner>, NodeFileError> {
+    let Some((file, Some(owner))) = NodeFile::read_with_owner(storage)? else { return Ok(None) };
+    if file.facts.is_none_or(|facts| facts.name != config.cluster.name) {
+        return Ok(None);
+    }
+    if owner.name != config.node.name && config.cluster.join.is_empty() && !file.members.is_empty()
+    {
+        let path = storage.describe(node_file::NAME);
+        return Err(NodeFileError::OtherName { path, name: owner.name });
+    }
+    Ok(Some(owner))
 }
 
 fn key_file(config: &Config, seams: &Seams, secret: &Secret) -> KeyFile {

@@ -31,7 +31,7 @@ pub enum Error {
     /// The data directory cannot be used. Nothing was started.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The node file is damaged or of a later release. Nothing was started.
+    /// The node file is damaged, of a later release, or of another member. Nothing was started.
     #[error(transparent)]
     NodeFile(#[from] NodeFileError),
     /// A port cannot be bound. Nothing was started; choose another port, or stop the process that

@@ -81,7 +81,7 @@ use crate::overview::{Observer, hot_spots};
 use crate::peer::quic::Transport;
 use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
-use crate::persist::{DirectoryStorage, Storage};
+use crate::persist::{DirectoryStorage, Owner, Storage};
 use crate::runtime::clock::SharedClock;
 use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
@@ -367,7 +367,9 @@ impl NodeState {
     /// Writes the node file if it is out of date.
     async fn update_node_file(&self) {
         self.node_file.remember(self.shared.members_to_remember());
-        self.node_file.note(&self.members.table(), self.shared.newest_stamp()).await;
+        let table = self.members.table();
+        let owner = Owner { name: self.config.node.name.clone(), cluster: self.members.ids().own };
+        self.node_file.note(&table, owner, self.shared.newest_stamp()).await;
     }
 
     fn note_reload(&self, successful: bool) {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::hlc;
 use crate::membership::service::MemberTable;
-use crate::persist::{Files, NodeFile, NodeFileError, Seed};
+use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 use crate::runtime::tasks::lock;
 use crate::types::{Generation, NodeId};
 
@@ -30,11 +30,17 @@ pub(super) struct NodeFileWriter {
     floor: u64,
 }
 
+#[derive(Clone, PartialEq, Eq)]
+struct Content {
+    file: NodeFile,
+    owner: Option<Owner>,
+}
+
 struct State {
     /// The content on disk.
-    stored: NodeFile,
+    stored: Content,
     /// The content that should be on disk.
-    wanted: NodeFile,
+    wanted: Content,
     /// Members that stay in the file even if the member table lacks them.
     remembered: BTreeSet<NodeId>,
     /// Failed writes since the file was last up to date.
@@ -49,18 +55,19 @@ fn reserved(mark: u64, newest: u64) -> u64 {
 }
 
 impl NodeFileWriter {
-    /// Creates a writer. `file` must be the current content on disk.
-    pub(super) fn new(file: NodeFile, files: Files) -> Self {
+    /// Creates a writer. `file` and `owner` must be the current content on disk.
+    pub(super) fn new(file: NodeFile, owner: Option<Owner>, files: Files) -> Self {
         let floor = file.clock_high;
+        let wanted = Content { file, owner };
         let state =
-            State { stored: file.clone(), wanted: file, remembered: BTreeSet::new(), failures: 0 };
+            State { stored: wanted.clone(), wanted, remembered: BTreeSet::new(), failures: 0 };
         Self { state: Arc::new(Mutex::new(state)), files, floor }
     }
 
     /// Records a new generation, and waits for the write to finish. It also returns if the write
     /// fails; the next update then retries it.
     pub(super) async fn note_generation(self, generation: Generation) {
-        self.update(|file| file.generation = file.generation.max(generation)).await;
+        self.update(|Content { file, .. }| file.generation = file.generation.max(generation)).await;
     }
 
     /// Sets the members that stay in the file even if the member table lacks them.
@@ -71,18 +78,26 @@ impl NodeFileWriter {
     /// Records the cluster facts, the members, and the clock's high-water mark. `newest` is the
     /// node's latest timestamp. The mark stays several seconds ahead of it, so that the clock
     /// normally does not pass the mark before the next call.
-    pub(super) async fn note(&self, table: &MemberTable, newest: u64) {
+    /// `current` is this node's name and cluster id.
+    pub(super) async fn note(&self, table: &MemberTable, current: Owner, newest: u64) {
         let mut absent = lock(&self.state).remembered.clone();
         absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
-        self.update(|file| {
+        self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
             }
             if table.formed {
                 file.facts = Some(table.facts.clone());
                 file.members.retain(|seed| absent.contains(&seed.node));
+                // Absent members know the earlier name. Under another one they are not asked.
+                let earlier = owner.as_ref().filter(|_| !file.members.is_empty());
+                let name = earlier.map_or(current.name, |earlier| earlier.name.clone());
                 file.members.extend(table.last_known().map(|(node, peer)| Seed { node, peer }));
                 file.level = table.level.current;
+                // A node that has always been alone is free to join the cluster of its seeds.
+                if owner.is_some() || !file.members.is_empty() {
+                    *owner = Some(Owner { name, cluster: current.cluster });
+                }
             }
         })
         .await;
@@ -90,7 +105,7 @@ impl NodeFileWriter {
 
     /// Returns whether the file on disk names another member.
     pub(super) fn names_a_member(&self) -> bool {
-        !lock(&self.state).stored.members.is_empty()
+        !lock(&self.state).stored.file.members.is_empty()
     }
 
     /// Returns the number of failed writes since the file was last up to date.
@@ -100,7 +115,7 @@ impl NodeFileWriter {
 
     /// Applies `change`, and writes the file if it differs. A failed write is logged, and retried
     /// by the next call.
-    async fn update(&self, change: impl FnOnce(&mut NodeFile)) {
+    async fn update(&self, change: impl FnOnce(&mut Content)) {
         {
             let mut state = lock(&self.state);
             change(&mut state.wanted);
@@ -114,7 +129,7 @@ impl NodeFileWriter {
             let wanted = lock(&state).wanted.clone();
             // An earlier queued write may have stored this content already.
             if wanted != lock(&state).stored {
-                wanted.write(storage)?;
+                wanted.file.write_with_owner(storage, wanted.owner.as_ref())?;
                 lock(&state).stored = wanted;
             }
             Ok::<(), NodeFileError>(())
@@ -143,7 +158,11 @@ mod tests {
         let waiting = Metrics::unregistered().cluster.files_waiting;
         let files = Files::new(Arc::new(storage.clone()), Executor::Caller, waiting);
         let file = NodeFile::begin(storage, WallMillis(1), || NodeId(7)).unwrap();
-        (file.clone(), NodeFileWriter::new(file, files))
+        (file.clone(), NodeFileWriter::new(file, None, files))
+    }
+
+    fn owner() -> Owner {
+        Owner { name: "n7".parse().unwrap(), cluster: None }
     }
 
     fn table() -> MemberTable {
@@ -174,7 +193,7 @@ mod tests {
         let storage = MemoryStorage::default();
         let (first, node_file) = new_writer(&storage);
         let stamp = hlc::reading_at(WallMillis(1_795_000_000_000));
-        node_file.note(&table(), stamp).await;
+        node_file.note(&table(), owner(), stamp).await;
         node_file.clone().note_generation(Generation(first.generation.0 + 5)).await;
         let stored = NodeFile::read(&storage).unwrap().unwrap();
         assert_eq!(stored.generation, Generation(first.generation.0 + 5));
@@ -188,12 +207,12 @@ mod tests {
         let storage = MemoryStorage::default();
         let (_, node_file) = new_writer(&storage);
         let second = |second: u64| hlc::reading_at(WallMillis(1_795_000_000_000 + second * 1_000));
-        node_file.note(&table(), 0).await;
+        node_file.note(&table(), owner(), 0).await;
         let mut writes = Vec::new();
         // The node issues timestamps for twenty seconds, then goes idle.
         for now in 0..60 {
             storage.remove("node").unwrap();
-            node_file.note(&table(), second(now.min(20))).await;
+            node_file.note(&table(), owner(), second(now.min(20))).await;
             if storage.read("node").unwrap().is_some() {
                 writes.push(now);
             }

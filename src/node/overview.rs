@@ -182,6 +182,7 @@ impl NodeState {
                 FigureId::RELAYED_PEER,
                 self.transport.relayed_peers().first().map_or(0, |it| u64::from(it.tag()) + 1),
             ),
+            (FigureId::FOREIGN_CLUSTER, self.members.ids().foreign.first().map_or(0, |id| id.0)),
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
             (FigureId::DISK_SHORTFALL, faults.shortfall),

@@ -23,6 +23,7 @@ mod journal;
 mod losses;
 mod scene;
 mod strain;
+mod strangers;
 mod upgrade;
 mod verdict;
 mod weights;

@@ -12,6 +12,7 @@ use super::disk::has_disk_faults;
 use super::hot_spot::hot_spots;
 use super::scene::{Member, Scene};
 use super::strain::{has_broken_links, is_overloaded};
+use super::strangers::with_foreign_cluster;
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::weights::memory_advice_for;
 use super::words::{about, count, names, time};
@@ -74,7 +75,8 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         |scene: &Scene, _| is_overloaded(scene),
     ];
     let judged = rules.iter().find_map(|rule| rule(scene, observations));
-    judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)))
+    let judged = judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)));
+    with_foreign_cluster(scene, judged)
 }
 
 /// Adds to the verdict `well` the nodes that one key or hash tag makes much busier than the others.

@@ -16,6 +16,7 @@ pub mod snapshot_file;
 pub mod storage;
 
 pub(crate) use files::Files;
+pub(crate) use node_file::Owner;
 pub use node_file::{NodeFile, NodeFileError, Seed};
 pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
 pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError};

@@ -8,6 +8,9 @@
 //! when the cluster level is above 1. So a release that knows only version `1` can read the file
 //! while the cluster is at level 1 and a rollback is allowed. Once the level is raised, that
 //! release refuses to start.
+//!
+//! Either version may end in a trailer with the node's name and the cluster id. Older releases skip
+//! it, and drop it when they write the file.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -21,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::peer::wire::hello::Protocols;
 use crate::persist::storage::{Storage, StorageError, read_in};
 use crate::types::level::FIRST_LEVEL;
-use crate::types::{ClusterFacts, Generation, NodeId, WallMillis};
+use crate::types::{ClusterFacts, ClusterId, Generation, NodeId, NodeName, Trailer, WallMillis};
 
 /// The file's name in the node's storage.
 pub const NAME: &str = "node";
@@ -57,6 +60,15 @@ pub struct NodeFile {
     /// The cluster's level; 0 before the first join.
     #[serde(skip)]
     pub level: u16,
+}
+
+/// The node and the cluster that a node file belongs to. It is stored from the first peer on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    /// The name under which the members in the file know the node.
+    pub name: NodeName,
+    /// The cluster's id; `None` below level 4.
+    pub cluster: Option<ClusterId>,
 }
 
 /// The reason why the node file cannot be used. The file is unchanged.
@@ -98,6 +110,18 @@ pub enum NodeFileError {
         /// The newest level of this release.
         newest: u16,
     },
+    /// The file belongs to a member of another name, and this node has no seeds. The folder may be
+    /// a copy, which must not enter the cluster of its original.
+    #[error(
+        "{path} belongs to the member `{name}`, and this node has another name and no seeds. On a \
+         copy of that member's disk, empty the data folder. To rename the member, set cluster.join"
+    )]
+    OtherName {
+        /// The file.
+        path: String,
+        /// The member's name.
+        name: NodeName,
+    },
 }
 
 impl NodeFile {
@@ -111,7 +135,8 @@ impl NodeFile {
         wall: WallMillis,
         new_node: impl FnOnce() -> NodeId,
     ) -> Result<Self, NodeFileError> {
-        let mut file = Self::read(storage)?.unwrap_or_else(|| Self {
+        let (file, owner) = Self::read_with_owner(storage)?.unzip();
+        let mut file = file.unwrap_or_else(|| Self {
             node: new_node(),
             generation: Generation(0),
             clock_high: 0,
@@ -120,7 +145,7 @@ impl NodeFile {
             level: 0,
         });
         file.generation = Generation(file.generation.0.saturating_add(1).max(wall.0));
-        file.write(storage)?;
+        file.write_with_owner(storage, owner.flatten().as_ref())?;
         Ok(file)
     }
 
@@ -134,7 +159,7 @@ impl NodeFile {
     pub(crate) fn check_in(folder: &Path, levels: Protocols) -> Result<(), NodeFileError> {
         let Some(bytes) = read_in(folder, NAME)? else { return Ok(()) };
         let path = folder.join(NAME).display().to_string();
-        Self::parse(&bytes, path.clone())?.check_levels(levels, path)
+        Self::parse(&bytes, path.clone())?.0.check_levels(levels, path)
     }
 
     fn check_levels(&self, levels: Protocols, path: String) -> Result<(), NodeFileError> {
@@ -148,10 +173,17 @@ impl NodeFile {
 
     /// Reads the file; `None` if it does not exist.
     pub fn read(storage: &dyn Storage) -> Result<Option<Self>, NodeFileError> {
+        Ok(Self::read_with_owner(storage)?.map(|(file, _)| file))
+    }
+
+    /// Reads the file and its trailer; `None` if the file does not exist.
+    pub(crate) fn read_with_owner(
+        storage: &dyn Storage,
+    ) -> Result<Option<(Self, Option<Owner>)>, NodeFileError> {
         storage.read(NAME)?.map(|bytes| Self::parse(&bytes, storage.describe(NAME))).transpose()
     }
 
-    fn parse(bytes: &[u8], path: String) -> Result<Self, NodeFileError> {
+    fn parse(bytes: &[u8], path: String) -> Result<(Self, Option<Owner>), NodeFileError> {
         decode(bytes).map_err(|fault| match fault {
             DecodeFault::Later(version) => {
                 NodeFileError::Later { path, version: char::from(version) }
@@ -162,14 +194,23 @@ impl NodeFile {
 
     /// Replaces the file.
     pub fn write(&self, storage: &dyn Storage) -> Result<(), NodeFileError> {
-        storage.write(NAME, &self.encode()).map_err(NodeFileError::from)
+        self.write_with_owner(storage, None)
     }
 
-    fn encode(&self) -> Vec<u8> {
+    /// Replaces the file and its trailer.
+    pub(crate) fn write_with_owner(
+        &self,
+        storage: &dyn Storage,
+        owner: Option<&Owner>,
+    ) -> Result<(), NodeFileError> {
+        storage.write(NAME, &self.encode(owner)).map_err(NodeFileError::from)
+    }
+
+    fn encode(&self, owner: Option<&Owner>) -> Vec<u8> {
         let bytes = if self.level > FIRST_LEVEL {
-            postcard::to_extend(&(VERSION_2, self, self.level), MARKER.to_vec())
+            postcard::to_extend(&(VERSION_2, self, self.level, Trailer(owner)), MARKER.to_vec())
         } else {
-            postcard::to_extend(&(VERSION_1, self), MARKER.to_vec())
+            postcard::to_extend(&(VERSION_1, self, Trailer(owner)), MARKER.to_vec())
         };
         let mut bytes = bytes.expect("plain fields can be encoded");
         let checksum = xxh3_64(&bytes);
@@ -183,7 +224,7 @@ enum DecodeFault {
     Later(u8),
 }
 
-fn decode(bytes: &[u8]) -> Result<NodeFile, DecodeFault> {
+fn decode(bytes: &[u8]) -> Result<(NodeFile, Option<Owner>), DecodeFault> {
     let (body, checksum) =
         bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(DecodeFault::Damaged("too short"))?;
     if xxh3_64(body) != u64::from_le_bytes(*checksum) {
@@ -192,15 +233,16 @@ fn decode(bytes: &[u8]) -> Result<NodeFile, DecodeFault> {
     let rest = body.strip_prefix(MARKER).ok_or(DecodeFault::Damaged("not a node file"))?;
     let (version, fields) = rest.split_first().ok_or(DecodeFault::Damaged("too short"))?;
     let read = match *version {
-        VERSION_1 => postcard::from_bytes(fields).map(|file: NodeFile| {
+        VERSION_1 => postcard::from_bytes(fields).map(|(file, owner): (NodeFile, _)| {
             let level = if file.facts.is_some() { FIRST_LEVEL } else { 0 };
-            (file, level)
+            (file, level, owner)
         }),
         VERSION_2 => postcard::from_bytes(fields),
         later => return Err(DecodeFault::Later(later)),
     };
-    let (file, level) = read.map_err(|_| DecodeFault::Damaged("unreadable fields"))?;
-    Ok(NodeFile { level, ..file })
+    let (file, level, Trailer(owner)) =
+        read.map_err(|_| DecodeFault::Damaged("unreadable fields"))?;
+    Ok((NodeFile { level, ..file }, owner))
 }
 
 #[cfg(test)]
@@ -240,7 +282,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_version_1_stay_as_they_are() {
-        assert_eq!(hex(&sample().encode()), GOLDEN);
+        assert_eq!(hex(&sample().encode(None)), GOLDEN);
     }
 
     const GOLDEN: &str = "43484b4e4f444531ef9bafcdf8acd1910180bcd9f29e344d010470726f64\
@@ -251,7 +293,7 @@ mod tests {
         let storage = MemoryStorage::default();
         let file = NodeFile { level: 2, ..sample() };
         let fields = &GOLDEN[16..GOLDEN.len() - 2 * CHECKSUM_BYTES];
-        let bytes = file.encode();
+        let bytes = file.encode(None);
         assert_eq!(
             hex(&bytes[..bytes.len() - CHECKSUM_BYTES]),
             format!("43484b4e4f444532{fields}02")
@@ -265,6 +307,21 @@ mod tests {
     }
 
     #[test]
+    fn the_owner_follows_the_released_fields_and_survives_a_start() {
+        let owner = Owner { name: "n".parse().unwrap(), cluster: Some(ClusterId(7)) };
+        for level in [1, 4] {
+            let file = NodeFile { level, ..sample() };
+            let body = |bytes: Vec<u8>| hex(&bytes[..bytes.len() - CHECKSUM_BYTES]);
+            assert_eq!(body(file.encode(Some(&owner))), body(file.encode(None)) + "e1016e0107");
+            let storage = MemoryStorage::default();
+            file.write_with_owner(&storage, Some(&owner)).unwrap();
+            let begun = NodeFile::begin(&storage, WallMillis(0), || NodeId(8)).unwrap();
+            let stored = NodeFile::read_with_owner(&storage).unwrap();
+            assert_eq!(stored, Some((begun, Some(owner.clone()))));
+        }
+    }
+
+    #[test]
     fn a_file_round_trips() {
         let storage = MemoryStorage::default();
         sample().write(&storage).unwrap();
@@ -273,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_truncated_or_corrupt_file_is_refused_by_name() {
-        let whole = sample().encode();
+        let whole = sample().encode(None);
         let storage = MemoryStorage::default();
         let refused = |bytes: &[u8]| {
             storage.write(NAME, bytes).unwrap();
@@ -296,7 +353,7 @@ mod tests {
     #[test]
     fn a_later_version_is_named() {
         let storage = MemoryStorage::default();
-        let mut bytes = sample().encode();
+        let mut bytes = sample().encode(None);
         bytes.truncate(bytes.len() - CHECKSUM_BYTES);
         bytes[MARKER.len()] = b'3';
         let checksum = xxh3_64(&bytes).to_le_bytes();

@@ -124,6 +124,8 @@ impl FigureId {
     pub const RECOVERED_SLOTS: Self = Self(32);
     /// Provisional writes that the node has dropped since its start.
     pub const DROPPED_WRITES: Self = Self(33);
+    /// The id of another cluster of the same name that the node has recently kept out.
+    pub const FOREIGN_CLUSTER: Self = Self(40);
 }
 
 impl Figures {

@@ -69,6 +69,8 @@ pub(crate) enum Feature {
     StringChunks,
     /// Watches of missing keys record their time, and lock grants report the last changes of keys.
     WatchHistory,
+    /// Cluster ids, and the refusal of nodes that have another one.
+    ClusterIds,
     /// Reads at replicas, under leases.
     ReadLeases,
     /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
@@ -111,7 +113,7 @@ impl Feature {
             | Self::Forwarding
             | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
-            Self::Exclusions => 4,
+            Self::Exclusions | Self::ClusterIds => 4,
         }
     }
 

@@ -4,13 +4,14 @@
 //! that a slot is never mistaken for a count, or a generation for a clock.
 //!
 //! - Data: `slot`, `key`, `version`, `record`, `blocks`.
-//! - Cluster: `node`, `member`, `level`, `figures`, `trailer`.
+//! - Cluster: `node`, `member`, `cluster_id`, `level`, `figures`, `trailer`.
 //! - Pub/sub: `channel`, `event`, `notices`.
 //! - Time and text: `time`, `units`, `text`, `text_file`.
 //! - Sampling: `draws`.
 
 pub mod blocks;
 pub mod channel;
+mod cluster_id;
 mod draws;
 pub mod event;
 #[doc(hidden)]
@@ -37,6 +38,7 @@ pub use blocks::{
     BLOCK, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer, LayerMut, OwnBlocks,
     Splice, Splices, put_block,
 };
+pub use cluster_id::ClusterId;
 pub(crate) use draws::Draws;
 pub use event::{Event, WriterTag};
 pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};

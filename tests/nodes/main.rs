@@ -10,6 +10,7 @@ mod client_tls;
 mod clients;
 mod cluster;
 mod cluster_clients;
+mod cluster_ids;
 mod collections;
 mod compression;
 mod delete_pattern;

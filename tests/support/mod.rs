@@ -115,7 +115,8 @@ pub(crate) struct Node {
     folder: PathBuf,
     child: Option<Child>,
     peer_port: u16,
-    args: Vec<String>,
+    /// The arguments for the next start.
+    pub(crate) args: Vec<String>,
     /// The executable to run at the next start.
     pub(crate) program: PathBuf,
     /// Environment variables for the next start.

@@ -31,7 +31,8 @@ the process, and client.buffers_limit: by default a quarter of the limit, and at
   "admin.listen" (print $any ":9400")
 -}}
 {{- /*
-The first seeds are single pods, so that only pod 0 can form a cluster alone. They do not depend on
+The first seeds are single pods, so that only pod 0 can form a cluster alone. The last seed is their
+domain, so a pod forms one only with more than half of the pods that it lists. The seeds do not depend on
 replicaCount: scaling down would otherwise restart the remaining pods while the others leave.
 */ -}}
 {{- $nodes := printf "%s-nodes.%s.svc" $name .Release.Namespace -}}

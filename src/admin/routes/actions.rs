@@ -18,12 +18,13 @@ use super::{Node, Query, RouterState, refusal};
 type Action = fn() -> MethodRouter<Arc<RouterState>>;
 
 /// Every action by its path.
-pub(super) const ACTIONS: [(&str, Action); 8] = [
+pub(super) const ACTIONS: [(&str, Action); 9] = [
     ("/v1/leave", || post(leave)),
     ("/v1/form", || post(form)),
     ("/v1/forget", || post(forget)),
     ("/v1/cluster", || post(set_fact)),
     ("/v1/cluster/upgrade", || post(upgrade)),
+    ("/v1/cluster/merge", || post(merge)),
     ("/v1/keys/add", || post(add_key)),
     ("/v1/keys/use", || post(use_key)),
     ("/v1/keys/remove", || post(remove_key)),
@@ -82,6 +83,14 @@ async fn set_fact(State(node): Node, RawQuery(query): RawQuery) -> Response {
 
 async fn upgrade(State(node): Node) -> Response {
     action_response(node.source.upgrade().await)
+}
+
+async fn merge(State(node): Node, RawQuery(query): RawQuery) -> Response {
+    match Query::of(query).text("id").map(|id| id.parse()) {
+        Ok(Ok(id)) => action_response(node.source.merge(id).await.map(|()| json!({}))),
+        Ok(Err(error)) => bad_request(format!("id is not 16 hex digits: {error}")),
+        Err(why) => bad_request(why),
+    }
 }
 
 async fn keys(State(node): Node) -> Response {

@@ -9,9 +9,10 @@
 //!   `/v1/explain?key=[&db=]` · `/v1/peers` · `/v1/slots[?from=&to=&role=]` · `/v1/stats` ·
 //!   `/v1/sd` · `/v1/cluster` · `/v1/converged` · `/v1/usage[?depth=]`
 //! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` · `/v1/cluster?name=&value=` ·
-//!   `/v1/cluster/upgrade` · `/v1/keys/add` (body: a secret file) · `/v1/keys/use?id=` ·
-//!   `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` · `/v1/settings` ·
-//!   `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix socket
+//!   `/v1/cluster/upgrade` · `/v1/cluster/merge?id=` · `/v1/keys/add` (body: a secret file) ·
+//!   `/v1/keys/use?id=` · `/v1/keys/remove?id=`, and `GET /v1/keys` · `/v1/largest` ·
+//!   `/v1/settings` · `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix
+//!   socket
 //!
 //! The routes under `/v1/keys` manage the key ring that encrypts gossip, not cache keys.
 //!

@@ -48,8 +48,14 @@ pub(super) fn admit(
     // that member after a restart, even at another address.
     let restarted =
         |member: &Identity| member.phase == Phase::Paused && member.generation < joiner.generation;
-    let same_id =
-        core.member(joiner.node).filter(|member| !member.is_gone() && !restarted(&member.identity));
+    // The node file of an older release has no node name, so a copy cannot recognise itself.
+    let is_copy = join.affiliation.0.is_some_and(|it| !it.is_to_seed)
+        && metas
+            .get(joiner.node)
+            .is_some_and(|it| it.name != join.meta.name && it.peer != join.meta.peer);
+    let same_id = core
+        .member(joiner.node)
+        .filter(|member| is_copy || (!member.is_gone() && !restarted(&member.identity)));
     let holder = same_id.map(|member| member.identity.gossip);
     if let Some(holder) = holder.filter(|holder| *holder != joiner.gossip) {
         return Err(JoinRefusal::IdInUse { node: joiner.node, holder, yours: joiner.gossip });

@@ -22,7 +22,7 @@ const FETCH_LAST: Duration = Duration::from_secs(5);
 
 impl MembershipTask {
     pub(super) fn state(&self) -> MembershipState {
-        state_of(&self.core, &self.metas, &self.facts, self.levels())
+        state_of(&self.core, &self.metas, &self.facts, self.levels(), self.lineage.id())
     }
 
     pub(super) fn merge(&mut self, now: Instant, state: MembershipState) {
@@ -42,6 +42,9 @@ impl MembershipTask {
         self.core.apply_records(now, &records);
         if state.facts.supersedes(&self.facts) {
             self.adopt_facts(now, state.facts);
+        }
+        if self.lineage.merge(state.id.0) {
+            self.push_pull_with_some();
         }
         if let Some(levels) = levels {
             self.merge_levels(&levels);

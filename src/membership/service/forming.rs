@@ -1,6 +1,6 @@
 //! The rules that choose the node that forms a new cluster.
 //!
-//! A node with seeds keeps asking all of them, and joins the first member that answers. Nodes that
+//! A node with seeds keeps asking all of them, and joins the cluster that they are in. Nodes that
 //! are still looking for a cluster answer as *starters*. These rules aim to let exactly one starter
 //! form the cluster. It is:
 //!
@@ -15,6 +15,12 @@
 //! 4. A node that the operator tells to form it: `serve --form` once all seeds were asked or after
 //!    ten seconds, or `chickadee form` at once.
 //!
+//! Rules 2 and 3 can need a majority besides:
+//!
+//! - If the first seed is `HOST.DOMAIN` and another seed is `DOMAIN`, that one is the *roster*: it
+//!   lists all nodes, as a headless service of Kubernetes does. A node must reach more than half.
+//! - A node that refuses commands in a minority must reach more than half of its former members.
+//!
 //! These rules never let a node with seeds form a second cluster while a member of an existing one
 //! answers it. A node that a member has refused waits until it is admitted. It keeps waiting if
 //! that member stops answering, unless the operator runs `chickadee form`. It stops waiting if the
@@ -22,7 +28,7 @@
 //! refuses.
 //!
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
-//! because of a network split during the first start, they merge when they meet.
+//! because of a network split during the first start, they merge if they meet soon enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -39,7 +45,12 @@ const FORM_DELAY: Duration = Duration::from_secs(5);
 const RESOLVE_DELAY: Duration = Duration::from_secs(10);
 
 /// The time after which a silent starter is forgotten. A starter asks its seeds twice a second.
-const STARTER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const STARTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time after forming a new cluster within which a node may adopt the id or the lower level of
+/// another one. That cluster has time to find the node, because members try to contact an absent
+/// seed at least every 30 seconds.
+pub(super) const NEW_CLUSTER_PERIOD: Duration = Duration::from_secs(75);
 
 /// The result of the last request to a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +76,7 @@ pub(super) enum RefuserKind {
     Member,
     /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,
-    /// A node with a different secret or cluster name. It keeps this node from forming a cluster
+    /// A node with another secret, cluster name or id. It keeps this node from forming a cluster
     /// only while this node is in contact with no other starter. If there is such a starter, two
     /// nodes agree on the secret and the cluster name, so the stranger is taken to be the
     /// misconfigured node.
@@ -85,6 +96,21 @@ pub(super) enum Decision {
 struct Starter {
     first: bool,
     last_seen: Instant,
+}
+
+/// The seed whose name lists all nodes.
+#[derive(Clone, Copy, Debug)]
+struct Roster {
+    index: usize,
+    /// The number of nodes that it lists besides this one; `None` while it is not resolved.
+    others: Option<usize>,
+}
+
+impl Roster {
+    fn among(seeds: &[String]) -> Option<Self> {
+        let (_host, domain) = seeds.first()?.split_once('.')?;
+        Some(Self { index: seeds.iter().position(|seed| seed == domain)?, others: None })
+    }
 }
 
 /// An answer that did not admit this node.
@@ -107,6 +133,9 @@ pub(super) struct ClusterSearch {
     seeds: Vec<(String, SeedState)>,
     /// The other members of the cluster that this node was in before its start.
     last_known: BTreeSet<NodeId>,
+    /// Whether more than half of the last known members are needed to form a cluster.
+    needs_majority: bool,
+    roster: Option<Roster>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
     rejections: BTreeMap<SocketAddr, Rejection>,
@@ -115,11 +144,22 @@ pub(super) struct ClusterSearch {
 impl ClusterSearch {
     /// Starts the search.
     pub(super) fn new(me: NodeId, seeds: Vec<String>, form_when_asked: bool, now: Instant) -> Self {
+        let roster = Roster::among(&seeds);
         let seeds = seeds.into_iter().map(|seed| (seed, SeedState::Unasked)).collect();
         let starters = BTreeMap::new();
         let rejections = BTreeMap::new();
         let last_known = BTreeSet::new();
-        Self { me, since: now, form_when_asked, seeds, last_known, starters, rejections }
+        Self {
+            me,
+            since: now,
+            form_when_asked,
+            seeds,
+            last_known,
+            needs_majority: false,
+            roster,
+            starters,
+            rejections,
+        }
     }
 
     /// Sets the other members of the cluster that this node was in before its start.
@@ -127,12 +167,38 @@ impl ClusterSearch {
         Self { last_known: nodes.collect(), ..self }
     }
 
+    /// Sets whether more than half of the last known members are needed to form a cluster.
+    pub(super) fn needing_majority(self, needs_majority: bool) -> Self {
+        Self { needs_majority, ..self }
+    }
+
+    fn last_known_starters(&self) -> usize {
+        self.starters.keys().filter(|node| self.last_known.contains(node)).count()
+    }
+
+    /// Describes the majority that this node needs and lacks. Without it, this node may be cut off
+    /// from a running cluster.
+    fn missing_majority(&self) -> Option<String> {
+        let shortfall = |starters: usize, others: usize, group: &str| {
+            let reached = starters + 1;
+            let all = others + 1;
+            (reached * 2 <= all)
+                .then(|| format!("{reached} of {all} {group} reached, more than half are needed"))
+        };
+        let former = shortfall(self.last_known_starters(), self.last_known.len(), "former members");
+        former.filter(|_| self.needs_majority).or_else(|| match self.roster?.others {
+            Some(others) => shortfall(self.starters.len(), others, "listed nodes"),
+            None if self.has_last_known_majority() => None,
+            None => Some("waiting for the name that lists all nodes".to_owned()),
+        })
+    }
+
     /// Returns whether the last known members can stand in for seeds whose names are not resolved:
     /// more than half of them, this node included, are starters.
     fn has_last_known_majority(&self) -> bool {
         let lacks_address =
             |state: &SeedState| matches!(state, SeedState::Unasked | SeedState::Unresolved(_));
-        let reached = self.starters.keys().filter(|node| self.last_known.contains(node)).count();
+        let reached = self.last_known_starters();
         self.seeds.iter().any(|(_, state)| lacks_address(state))
             && reached > 0
             && (reached + 1) * 2 > self.last_known.len() + 1
@@ -142,6 +208,13 @@ impl ClusterSearch {
     pub(super) fn note_seed(&mut self, index: usize, state: SeedState) {
         if let Some((_, known)) = self.seeds.get_mut(index) {
             *known = state;
+        }
+    }
+
+    /// Records how many addresses a seed has besides this node's; `None` if it was not resolved.
+    pub(super) fn note_addresses(&mut self, index: usize, others: Option<usize>) {
+        if let Some(roster) = self.roster.as_mut().filter(|roster| roster.index == index) {
+            roster.others = others;
         }
     }
 
@@ -224,6 +297,9 @@ impl ClusterSearch {
         }
         if self.waited(now) < FORM_DELAY {
             return Decision::Wait(format!("looking for members: {}", self.summary()));
+        }
+        if let Some(missing) = self.missing_majority() {
+            return Decision::Wait(format!("{missing}: {}", self.summary()));
         }
         let other_first = self.starters.iter().find(|(_, starter)| starter.first);
         if self.is_first() {
@@ -342,6 +418,28 @@ mod tests {
             let mut one = forming(me, &[failed(), SeedState::Myself, SeedState::Starter]);
             one.note_starter(at(5), peer(2), NodeId(other), false);
             assert_eq!(one.decide(at(5)) == Decision::Form, forms);
+        }
+    }
+
+    #[test]
+    fn the_first_pod_needs_a_majority_of_its_service() {
+        for (others, starters, forms) in [
+            (None, 0, false),
+            (Some(0), 0, true),
+            (Some(1), 0, false),
+            (Some(2), 0, false),
+            (Some(2), 1, true),
+            (Some(4), 1, false),
+        ] {
+            let seeds = ["pod-0.nodes.svc:7401", "nodes.svc:7401"].map(str::to_owned);
+            let mut first = ClusterSearch::new(NodeId(1), seeds.into(), false, at(0));
+            first.note_seed(0, SeedState::Myself);
+            first.note_addresses(1, others);
+            first.note_addresses(0, Some(0));
+            for port in (2..).take(starters) {
+                first.note_starter(at(99), peer(port), NodeId(port.into()), false);
+            }
+            assert_eq!(first.decide(at(99)) == Decision::Form, forms, "{others:?} {starters}");
         }
     }
 

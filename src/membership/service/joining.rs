@@ -4,16 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::audit;
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
 use crate::membership::service::admission::{admit, same_cluster};
 use crate::membership::service::facts::founding;
 use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, SeedState};
-use crate::membership::service::peer_calls::{Outcome, PING_BUDGET, SeedReport, Target};
+use crate::membership::service::peer_calls::{JoinRoute, Outcome, PING_BUDGET, SeedReport, Target};
 use crate::membership::service::task::MembershipTask;
 use crate::membership::service::upgrade::levels_of_join;
-use crate::peer::wire::member::{Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState};
+use crate::peer::wire::member::{
+    Affiliation, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState,
+};
 use crate::peer::{CallError, Caller};
 use crate::types::{Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
 
@@ -56,13 +60,7 @@ impl MembershipTask {
         }
     }
 
-    pub(super) fn send_join(&mut self, seed: Option<usize>, address: String) {
-        if self.in_flight >= MEMBER_CALLS_MAX {
-            return;
-        }
-        if let Some(seed) = seed.and_then(|seed| self.seeds.get_mut(seed)) {
-            seed.asking = true;
-        }
+    pub(super) fn join_request(&self, affiliation: Affiliation) -> Bytes {
         let join = Join {
             protocol: self.level.join_level(),
             cluster: self.facts.name.clone(),
@@ -72,13 +70,24 @@ impl MembershipTask {
             formed: self.is_formed(),
             first: self.forming.as_ref().is_some_and(ClusterSearch::is_first),
             levels: Trailer(Some(self.levels())),
+            affiliation: Trailer(Some(affiliation)),
         };
-        let request = (self.client.codec.encode)(MemberRequest::Join(Box::new(join)));
+        (self.client.codec.encode)(MemberRequest::Join(Box::new(join)))
+    }
+
+    pub(super) fn send_join(&mut self, route: JoinRoute, address: String) {
+        if self.in_flight >= MEMBER_CALLS_MAX {
+            return;
+        }
+        if let Some(seed) = route.seed.and_then(|seed| self.seeds.get_mut(seed)) {
+            seed.asking = true;
+        }
+        let request = self.join_request(self.lineage.affiliation(route.seed_rank.is_some()));
         // A seed's name may resolve to several addresses. If this node is a member, it skips those
         // of known live members. As a starter, it asks them all.
         let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
         let asking = self.client.clone().ask_seed(address, request, alive);
-        self.spawn(async move { Outcome::Join { seed, report: asking.await } });
+        self.spawn(async move { Outcome::Join { route, report: asking.await } });
     }
 
     pub(super) fn alive_addresses(&self) -> Arc<[SocketAddr]> {
@@ -89,11 +98,13 @@ impl MembershipTask {
     pub(super) fn handle_seed_report(
         &mut self,
         now: Instant,
-        index: Option<usize>,
+        route: JoinRoute,
         report: SeedReport,
     ) {
-        let SeedReport { myself, answers, strangers, incompatible, unresolved, failure } = report;
+        let SeedReport { myself, others, answers, strangers, incompatible, unresolved, failure } =
+            report;
         let failed = || SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
+        let others = unresolved.is_none().then_some(others);
         let mut state = unresolved.map_or_else(failed, SeedState::Unresolved);
         for (at, why) in strangers {
             self.note_closed(now, at, None, RefuserKind::Stranger, why);
@@ -105,17 +116,18 @@ impl MembershipTask {
             self.note_closed(now, at, None, RefuserKind::Member, why);
         }
         for (at, node, answer) in answers {
-            state = self.handle_answer(now, at, node, answer);
+            state = self.handle_answer(now, route, at, node, answer);
         }
         if myself {
             state = SeedState::Myself;
         }
-        let Some(index) = index else { return };
+        let Some(index) = route.seed else { return };
         if let Some(seed) = self.seeds.get_mut(index) {
             seed.asking = false;
         }
         if let Some(forming) = &mut self.forming {
             forming.note_seed(index, state);
+            forming.note_addresses(index, others);
         }
     }
 
@@ -123,6 +135,7 @@ impl MembershipTask {
     fn handle_answer(
         &mut self,
         now: Instant,
+        route: JoinRoute,
         at: SocketAddr,
         node: NodeId,
         answer: MemberAnswer,
@@ -133,10 +146,17 @@ impl MembershipTask {
                 Err(why) => (RefuserKind::Member, why.to_owned()),
             },
             MemberAnswer::Starter { node, first } => {
+                self.lineage.drop_contact(at);
                 if let Some(forming) = &mut self.forming {
                     forming.note_starter(now, at, node, first);
                 }
                 return SeedState::Starter;
+            }
+            MemberAnswer::Refused(refusal @ JoinRefusal::OtherClusterId { id }) => {
+                match self.handle_other_id(now, route, at, node, id) {
+                    Some(kind) => (kind, refusal.to_string()),
+                    None => return SeedState::Failed(refusal.to_string()),
+                }
             }
             MemberAnswer::Refused(refusal) => {
                 self.parts.metrics.joins_failed.increment(1);
@@ -159,6 +179,7 @@ impl MembershipTask {
             | MemberAnswer::Keys(_)
             | MemberAnswer::Busy => (RefuserKind::Unclear, "busy".to_owned()),
         };
+        self.lineage.renew_contact(now, at);
         self.note_closed(now, at, Some(node), kind, why.clone());
         SeedState::Failed(why)
     }
@@ -178,7 +199,7 @@ impl MembershipTask {
 
     /// Joins the cluster of a seed or, if this node is already a member of a cluster, merges the
     /// two. The error is the reason why the seed's answer is unusable.
-    fn handle_joined(
+    pub(super) fn handle_joined(
         &mut self,
         now: Instant,
         seed: NodeId,
@@ -188,10 +209,12 @@ impl MembershipTask {
             tracing::warn!(%seed, "answer of a seed is not usable");
             return Err("its answer is not usable");
         }
+        self.lineage.note_joined(cluster.id.0, !self.is_formed());
         if self.is_formed() {
             self.merge(now, cluster);
             let state = self.state();
             self.notify(seed, MemberRequest::Push(Box::new(state)));
+            self.exchange_keys(seed);
             return Ok(());
         }
         self.enter_cluster(now);
@@ -243,6 +266,7 @@ impl MembershipTask {
     }
 
     pub(super) fn form(&mut self, now: Instant) {
+        self.lineage.form(now, self.facts.revision == 0);
         self.facts = founding(&self.facts, self.own.node);
         self.level.form(now);
         self.enter_cluster(now);
@@ -257,9 +281,11 @@ impl MembershipTask {
     /// or of a node behind a healed partition.
     pub(super) fn ask_seeds(&mut self) {
         for index in 0..self.seeds.len() {
-            if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking) {
+            if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking && !seed.is_reused)
+            {
                 let address = seed.address.clone();
-                self.send_join(Some(index), address);
+                let seed_rank = seed.is_configured.then_some(index);
+                self.send_join(JoinRoute { seed: Some(index), seed_rank }, address);
             }
         }
     }
@@ -284,18 +310,26 @@ impl MembershipTask {
         if !self.leaving.is_empty() || self.has_left {
             return MemberAnswer::Refused(JoinRefusal::Leaving);
         }
+        if let Some(refusal) = self.refuse_stranger(now, &join) {
+            return MemberAnswer::Refused(refusal);
+        }
+        let is_sought = self.is_sought_by(&join);
         if let Some(forming) = &mut self.forming {
             let me = self.own.node;
             let first = forming.is_first();
-            if join.formed {
+            if join.formed && is_sought {
                 // A member is looking for its absent seed, which is this node. Send that member a
                 // join request at once.
                 let why = "a member that is looking for this node".to_owned();
                 forming.note_rejection(now, join.meta.peer, Some(node), RefuserKind::Member, why);
-                self.send_join(None, join.meta.peer.to_string());
-            } else {
+                let route = JoinRoute { seed: None, seed_rank: Some(self.seeds.len()) };
+                self.send_join(route, join.meta.peer.to_string());
+            } else if !join.formed {
                 forming.note_starter(now, join.meta.peer, node, join.first);
                 self.level.note_starter(&levels_of_join(&join));
+                if let Some(theirs) = join.affiliation.0 {
+                    self.lineage.note_starter(now, theirs);
+                }
             }
             return MemberAnswer::Starter { node: me, first };
         }
@@ -315,6 +349,7 @@ impl MembershipTask {
                 if let Some(dead) = replaced {
                     self.core.forget(now, dead);
                 }
+                self.lineage.note_admission(join.affiliation.0);
                 let before = self.state();
                 self.merge_levels(&levels_of_join(&join));
                 self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);

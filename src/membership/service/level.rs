@@ -16,15 +16,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::limits::MEMBERS_MAX;
+use crate::membership::service::forming::NEW_CLUSTER_PERIOD;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::wire::member::{JoinRefusal, LevelSupport, Levels};
 use crate::types::level::FIRST_LEVEL;
 use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts};
-
-/// The time after forming a new cluster within which a node may step down to the lower level of a
-/// running cluster. That cluster has time to find the node, because members try to contact an
-/// absent seed at least every 30 seconds.
-const STEP_DOWN_WITHIN: Duration = Duration::from_secs(75);
 
 /// The cluster level and its support among the members.
 #[derive(Debug)]
@@ -167,7 +163,8 @@ impl LevelState {
     /// A seed that restarts with an empty data folder and no seeds of its own forms a cluster at
     /// once. At a higher level it would refuse its old cluster, or prevent that cluster's rollback.
     pub(super) fn step_down(&mut self, now: Instant, level: u16) -> bool {
-        let is_new = self.founded_at.is_some_and(|at| now.saturating_since(at) < STEP_DOWN_WITHIN);
+        let is_new =
+            self.founded_at.is_some_and(|at| now.saturating_since(at) < NEW_CLUSTER_PERIOD);
         let steps_down = is_new && level < self.current && self.own.speak(level);
         if steps_down {
             self.current = level;

@@ -27,6 +27,7 @@
 //! - `exchange`, `push_pull`: the periodic calls, and the state that they exchange.
 //! - `facts`, `key_ring`: the cluster-wide settings, and the gossip keys.
 //! - `level`, `upgrade`: the rules of the cluster level, and their use in the task.
+//! - `lineage`, `strangers`: the rules of the cluster id, and their use in the task.
 
 mod admission;
 mod exchange;
@@ -36,8 +37,10 @@ mod heartbeats;
 mod joining;
 mod key_ring;
 mod level;
+mod lineage;
 mod peer_calls;
 mod push_pull;
+mod strangers;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -64,12 +67,13 @@ use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{BoxFuture, TaskGroup};
 use crate::types::{
-    ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta, OptionalPorts,
-    Phase, Quorum, WallMillis,
+    ClusterFacts, ClusterId, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta,
+    OptionalPorts, Phase, Quorum, WallMillis,
 };
 
 pub(crate) use facts::{FactsChange, FactsError};
 pub(crate) use key_ring::{KeyChange, KeyChangeOutcome, KeysError, VersionedKeys};
+pub(crate) use strangers::{ClusterIds, MergeError};
 pub(crate) use task::MemberService;
 pub(crate) use upgrade::UpgradeError;
 
@@ -125,6 +129,8 @@ pub(crate) struct MembersOptions {
     pub keys: VersionedKeys,
     /// The stored facts, or the configured ones with revision 0.
     pub facts: ClusterFacts,
+    /// The stored cluster id.
+    pub id: Option<ClusterId>,
     /// The stored cluster level; 0 if there is none.
     pub level: u16,
     /// The cluster levels that this node supports.
@@ -135,8 +141,12 @@ pub(crate) struct MembersOptions {
     /// Peer addresses of seeds as `host:port`. If no cluster exists yet, the node that is listed
     /// first has priority to form it.
     pub seeds: Vec<String>,
-    /// The last known members and their peer addresses, which count as seeds.
+    /// The last known members and their peer addresses.
     pub last_known: Vec<(NodeId, SocketAddr)>,
+    /// Whether the last known members count as seeds.
+    pub asks_last_known: bool,
+    /// Whether this node forms a cluster only with more than half of the last known members.
+    pub needs_majority: bool,
     /// Whether to form a cluster once all seeds were asked and none of them is in a cluster.
     pub form: bool,
     /// The message codec.
@@ -276,6 +286,7 @@ enum Command {
     ChangeKeys(u64, KeyChange, oneshot::Sender<Result<u8, KeysError>>),
     Leave(oneshot::Sender<()>),
     Form(oneshot::Sender<Result<(), FormError>>),
+    Merge(ClusterId, strangers::MergeReply),
     Forget(NodeId, oneshot::Sender<bool>),
     CheckLiveness(oneshot::Sender<()>),
 }
@@ -285,6 +296,7 @@ enum Command {
 pub(crate) struct Members {
     commands: mpsc::Sender<Command>,
     table: watch::Receiver<Arc<MemberTable>>,
+    ids: watch::Receiver<ClusterIds>,
 }
 
 impl Members {
@@ -312,13 +324,19 @@ impl Members {
             formed: false,
             waiting_for: "starting".to_owned(),
         }));
-        let service = MemberService { options, commands: receiver, publisher };
-        (Self { commands, table }, service)
+        let (id_publisher, ids) = watch::channel(ClusterIds::default());
+        let service = MemberService { options, commands: receiver, publisher, id_publisher };
+        (Self { commands, table, ids }, service)
     }
 
     /// Returns the current table.
     pub(crate) fn table(&self) -> Arc<MemberTable> {
         Arc::clone(&self.table.borrow())
+    }
+
+    /// Returns the cluster ids. They are at least as recent as a table that was read before.
+    pub(crate) fn ids(&self) -> ClusterIds {
+        self.ids.borrow().clone()
     }
 
     /// Subscribes to changes of the table.
@@ -412,6 +430,11 @@ impl Members {
     /// Forms a cluster now.
     pub(crate) async fn form(&self) -> Result<(), FormError> {
         self.ask(Command::Form).await.unwrap_or(Err(FormError::Stopping))
+    }
+
+    /// Merges this node's cluster with a foreign one that this node has met.
+    pub(crate) async fn merge(&self, id: ClusterId) -> Result<(), MergeError> {
+        self.ask(|reply| Command::Merge(id, reply)).await.unwrap_or(Err(MergeError::Stopping))
     }
 
     /// Waits for one iteration of the service's loop. Returns `false` if the service has stopped.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::limits::SEED_ADDRESSES_MAX;
+use crate::membership::service::strangers::MergeReply;
 use crate::membership::service::{MemberCodec, Resolve};
 use crate::membership::swim::Pong;
 use crate::peer::wire::member::{MemberAnswer, MemberRequest};
@@ -24,8 +25,10 @@ pub(super) const PING_BUDGET: Duration = Duration::from_millis(450);
 
 /// The result of a call task.
 pub(super) enum Outcome {
-    /// A join request. `seed` is `None` for an address that is not in the seed list.
-    Join { seed: Option<usize>, report: SeedReport },
+    /// A join request.
+    Join { route: JoinRoute, report: SeedReport },
+    /// A join request that merges two clusters on the operator's command.
+    Merge { report: SeedReport, reply: MergeReply },
     /// A push-pull with a member.
     PushPull { with: NodeId, answer: Result<MemberAnswer, CallError> },
     /// A fallback ping.
@@ -41,11 +44,22 @@ pub(super) enum Outcome {
     Done,
 }
 
+/// The source of the address to which a join request is sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct JoinRoute {
+    /// The index in the seed list; `None` for a request to a node that this node has just met.
+    pub(super) seed: Option<usize>,
+    /// The position of the configured seed that led to the address; `None` if the node file did.
+    pub(super) seed_rank: Option<usize>,
+}
+
 /// The results of sending a join request to all addresses of a seed.
 #[derive(Default)]
 pub(super) struct SeedReport {
     /// Whether one of the addresses is this node's.
     pub(super) myself: bool,
+    /// The number of the other addresses.
+    pub(super) others: usize,
     /// The answers, each with the responder's address and id.
     pub(super) answers: Vec<(SocketAddr, NodeId, MemberAnswer)>,
     /// The addresses that rejected the connection, with the reasons.
@@ -87,10 +101,16 @@ impl MemberClient {
         request: MemberRequest,
         budget: Duration,
     ) -> Result<MemberAnswer, CallError> {
+        let is_query =
+            matches!(request, MemberRequest::PushPull { .. } | MemberRequest::Ping { .. });
         let request = (self.codec.encode)(request);
         let bytes = match target {
             Target::Member(node) => self.peers.call(node, request, budget).await?,
             Target::At(node, address) => {
+                // A node of another cluster may have the address now, and would obey the request.
+                if !is_query && self.clone().node_at(address).await != Some(node) {
+                    return Err(CallError::Unreachable("it does not answer there".to_owned()));
+                }
                 let (who, bytes) = self.peers.call_address(address, request, budget).await?;
                 if who.node != node {
                     let other = format!("node {} answers there", who.node);
@@ -120,6 +140,7 @@ impl MemberClient {
             }
         };
         report.myself = addresses.contains(&self.own_peer);
+        report.others = addresses.iter().filter(|address| **address != self.own_peer).count();
         let mut unknown = addresses;
         unknown.retain(|address| *address != self.own_peer && !alive.contains(address));
         // Start at a random position in a long list, so that every address is tried eventually.

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::limits::MEMBERS_MAX;
 use crate::membership::swim::Membership;
 use crate::peer::wire::member::{Levels, MembershipState};
-use crate::types::{ClusterFacts, MemberRecord, MemberState, NodeId, NodeMeta, Trailer};
+use crate::types::{ClusterFacts, ClusterId, MemberRecord, MemberState, NodeId, NodeMeta, Trailer};
 
 /// The metadata of nodes, last writer wins.
 #[derive(Debug, Default)]
@@ -52,12 +52,18 @@ pub(super) fn state_of(
     metas: &MetadataTable,
     facts: &ClusterFacts,
     levels: Levels,
+    id: Option<ClusterId>,
 ) -> MembershipState {
     let mut records = core.records();
     for record in &mut records {
         record.meta = metas.get(record.identity.node).map(|meta| NodeMeta::clone(meta));
     }
-    MembershipState { records, facts: facts.clone(), levels: Trailer(Some(levels)) }
+    MembershipState {
+        records,
+        facts: facts.clone(),
+        levels: Trailer(Some(levels)),
+        id: Trailer(id),
+    }
 }
 
 /// Returns a hash that is equal for equal states.
@@ -89,6 +95,9 @@ pub(super) fn fingerprint(state: &MembershipState) -> u64 {
             hash.update(&support.node.0.to_le_bytes());
             hash.update(&support.generation.0.to_le_bytes());
         }
+    }
+    if let Some(id) = state.id.0 {
+        hash.update(&id.0.to_le_bytes());
     }
     hash.digest()
 }

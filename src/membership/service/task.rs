@@ -1,6 +1,7 @@
 //! The task that owns the SWIM state machine (the *core*), the members' metadata and the cluster
 //! facts.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,11 +14,13 @@ use crate::limits::{DATAGRAM_BATCH, GOSSIP_DATAGRAM_MAX, MEMBER_CALLS_MAX};
 use crate::membership::service::exchange::FETCH_FIRST;
 use crate::membership::service::forming::ClusterSearch;
 use crate::membership::service::level::LevelState;
+use crate::membership::service::lineage::Lineage;
 use crate::membership::service::peer_calls::{MemberClient, Outcome};
 use crate::membership::service::push_pull::{MetadataTable, fingerprint};
 use crate::membership::service::upgrade::{FormerMembers, Mismatch};
 use crate::membership::service::{
-    Command, MemberInfo, MemberTable, MembersOptions, MembersParts, PersistFn, VersionedKeys,
+    ClusterIds, Command, MemberInfo, MemberTable, MembersOptions, MembersParts, PersistFn,
+    VersionedKeys,
 };
 use crate::membership::swim::{Event, Membership, MembershipOptions, Pong};
 use crate::peer::wire::keys::KeyRingRecord;
@@ -51,15 +54,16 @@ pub(crate) struct MemberService {
     pub(super) options: MembersOptions,
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
+    pub(super) id_publisher: watch::Sender<ClusterIds>,
 }
 
 impl MemberService {
     /// Starts the service's task on the current runtime.
     pub(crate) fn start(self, executor: &Executor, parts: MembersParts) {
-        let Self { options, commands, publisher } = self;
+        let Self { options, commands, publisher, id_publisher } = self;
         let (sender, outcomes) = mpsc::channel(MEMBER_CALLS_MAX);
         let tasks = parts.tasks.clone();
-        let task = MembershipTask::new(options, parts, publisher, sender);
+        let task = MembershipTask::new(options, parts, publisher, id_publisher, sender);
         tasks.spawn_on(executor, "members", task.run(commands, outcomes));
     }
 }
@@ -68,6 +72,10 @@ pub(super) struct Seed {
     pub(super) address: String,
     /// Whether a call to the seed is in flight.
     pub(super) asking: bool,
+    /// Whether it comes from the settings, rather than from the node file.
+    pub(super) is_configured: bool,
+    /// Whether it is the address of a former member at which a stranger has answered.
+    pub(super) is_reused: bool,
 }
 
 /// The time at which each kind of periodic work is next due.
@@ -118,6 +126,10 @@ pub(super) struct MembershipTask {
     pub(super) own: NodeMeta,
     pub(super) facts: ClusterFacts,
     pub(super) level: LevelState,
+    pub(super) lineage: Lineage,
+    pub(super) ids: watch::Sender<ClusterIds>,
+    /// The other members of the cluster that this node was in before its start.
+    pub(super) last_known: BTreeSet<NodeId>,
     pub(super) former: FormerMembers,
     pub(super) mismatch: Option<Mismatch>,
     pub(super) keys: VersionedKeys,
@@ -154,15 +166,28 @@ fn millis(span: Duration) -> u64 {
 }
 
 /// Returns the configured seeds, followed by the last known members that are not among them.
-fn all_seeds(options: &MembersOptions) -> Vec<String> {
+fn all_seeds(options: &MembersOptions) -> Vec<Seed> {
     let mut addresses = options.seeds.clone();
     for (_, known) in options.last_known.iter().filter(|(_, at)| *at != options.meta.peer) {
         let known = known.to_string();
-        if !addresses.contains(&known) {
+        if options.asks_last_known && !addresses.contains(&known) {
             addresses.push(known);
         }
     }
-    addresses
+    let seed = |(index, address)| Seed {
+        address,
+        asking: false,
+        is_configured: index < options.seeds.len(),
+        is_reused: false,
+    };
+    addresses.into_iter().enumerate().map(seed).collect()
+}
+
+fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> ClusterSearch {
+    let addresses = seeds.iter().map(|seed| seed.address.clone()).collect();
+    ClusterSearch::new(options.identity.node, addresses, options.form, now)
+        .with_last_known(options.last_known.iter().map(|(node, _)| *node))
+        .needing_majority(options.needs_majority)
 }
 
 fn membership(options: &MembersOptions, parts: &MembersParts, now: Instant) -> Membership {
@@ -185,20 +210,19 @@ impl MembershipTask {
         options: MembersOptions,
         parts: MembersParts,
         publisher: watch::Sender<Arc<MemberTable>>,
+        ids: watch::Sender<ClusterIds>,
         outcomes: mpsc::Sender<Outcome>,
     ) -> Self {
         let now = parts.clock.now();
         let me = options.identity.node;
         let first_generation = options.identity.generation;
         let core = membership(&options, &parts, now);
-        let addresses = all_seeds(&options);
+        let seeds = all_seeds(&options);
         let mut level = LevelState::new(options.level, options.levels, options.upgrade_grace);
         level.set_own_ports(options.ports);
         level.note_own(me, core.identity().generation);
-        let nodes = options.last_known.iter().map(|(node, _)| *node).collect();
-        let forming = ClusterSearch::new(me, addresses.clone(), options.form, now)
-            .with_last_known(options.last_known.iter().map(|(node, _)| *node));
-        let seeds = addresses.into_iter().map(|address| Seed { address, asking: false }).collect();
+        let nodes: BTreeSet<NodeId> = options.last_known.iter().map(|(node, _)| *node).collect();
+        let forming = cluster_search(&options, &seeds, now);
         let client = MemberClient {
             peers: Arc::clone(&parts.peers),
             resolver: Arc::clone(&parts.resolver),
@@ -219,6 +243,9 @@ impl MembershipTask {
             own,
             facts: options.facts,
             level,
+            lineage: Lineage::new(options.id),
+            ids,
+            last_known: nodes.clone(),
             former: FormerMembers { nodes, until: now },
             mismatch: None,
             keys: options.keys,
@@ -257,6 +284,7 @@ impl MembershipTask {
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         loop {
             self.handle_timers();
+            self.review_lineage(self.now());
             self.drain_core().await;
             let wake = self.next_wake();
             let listening = self.socket_pause.is_none();
@@ -321,7 +349,10 @@ impl MembershipTask {
         self.in_flight = self.in_flight.saturating_sub(1);
         let now = self.now();
         match outcome {
-            Outcome::Join { seed, report } => self.handle_seed_report(now, seed, report),
+            Outcome::Join { route, report } => self.handle_seed_report(now, route, report),
+            Outcome::Merge { report, reply } => {
+                let _caller_may_have_gone = reply.send(self.finish_merge(now, report));
+            }
             Outcome::PushPull { with, answer } => match answer {
                 Ok(MemberAnswer::Same) => self.parts.metrics.push_pulls.increment(1),
                 Ok(MemberAnswer::State(state)) => {
@@ -399,6 +430,7 @@ impl MembershipTask {
             Command::Form(answer) => {
                 let _caller_may_have_gone = answer.send(self.form_on_command(now));
             }
+            Command::Merge(id, reply) => self.merge_on_command(id, reply),
             Command::Forget(node, answer) => {
                 let _caller_may_have_gone = answer.send(self.core.forget(now, node));
             }

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::types::{
-    ClusterFacts, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta, NodeName,
-    OptionalPorts, Trailer, Zone,
+    ClusterFacts, ClusterId, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta,
+    NodeName, OptionalPorts, Trailer, Zone,
 };
 
 use super::hello::Protocols;
@@ -50,6 +50,30 @@ pub struct Levels {
     pub supports: Vec<LevelSupport>,
 }
 
+/// How firmly a node belongs to its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Attachment {
+    /// A starter without a cluster id, or the only member of a cluster that it has just formed.
+    Unattached,
+    /// A node that has just formed a cluster, which has other members too.
+    Founder,
+    /// Any other node.
+    Established,
+}
+
+/// The cluster that the sender of a [`Join`] belongs to. Releases without level 4 omit it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Affiliation {
+    /// The cluster's id; `None` for a new node, and below level 4.
+    pub id: Option<ClusterId>,
+    /// How firmly the sender belongs to that cluster.
+    pub attachment: Attachment,
+    /// The id of another cluster that the sender asks to enter.
+    pub choice: Option<ClusterId>,
+    /// Whether the receiver's address comes from an operator, rather than from the node file.
+    pub is_to_seed: bool,
+}
+
 /// A node's request to join the cluster of a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
@@ -70,6 +94,8 @@ pub struct Join {
     pub first: bool,
     /// The sender's cluster level, and the levels that it and the members that it knows support.
     pub levels: Trailer<Levels>,
+    /// The sender's cluster. It is present only if `levels` is.
+    pub affiliation: Trailer<Affiliation>,
 }
 
 /// Everything that one node knows about the membership.
@@ -81,6 +107,8 @@ pub struct MembershipState {
     pub facts: ClusterFacts,
     /// The level, and the levels that the members support.
     pub levels: Trailer<Levels>,
+    /// The cluster's id, from level 4 on.
+    pub id: Trailer<ClusterId>,
 }
 
 /// The reason for refusing a join. A refused join changes nothing at the seed. The error text tells
@@ -169,6 +197,12 @@ pub enum JoinRefusal {
         node: NodeId,
         /// Its oldest level.
         oldest: u16,
+    },
+    /// The joiner neither has nor has chosen the id of the seed's cluster. Since level 4.
+    #[error("the seed belongs to cluster {id}, and this node does not")]
+    OtherClusterId {
+        /// The id of the seed's cluster.
+        id: ClusterId,
     },
 }
 
@@ -302,7 +336,7 @@ mod tests {
             revision: 1,
             origin: 9,
         };
-        MembershipState { records: vec![record], facts, levels: Trailer(None) }
+        MembershipState { records: vec![record], facts, levels: Trailer(None), id: Trailer(None) }
     }
 
     fn ring() -> KeyRingRecord {
@@ -319,6 +353,7 @@ mod tests {
             formed: true,
             first: false,
             levels: Trailer(None),
+            affiliation: Trailer(None),
         }
     }
 
@@ -336,6 +371,25 @@ mod tests {
         for (request, released) in [(join, JOIN), (push, PUSH)] {
             let bytes = postcard::to_stdvec(&request).unwrap();
             assert_eq!(hex(&bytes), format!("{released}e1020105e80701030001000a0000050900"));
+            assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
+        }
+    }
+
+    #[test]
+    fn cluster_ids_follow_the_levels() {
+        let levels = Trailer(Some(Levels { level: 4, supports: Vec::new() }));
+        let id = Some(ClusterId(7));
+        let attachment = Attachment::Established;
+        let choice = Some(ClusterId(9));
+        let affiliation = Trailer(Some(Affiliation { id, attachment, choice, is_to_seed: true }));
+        let join = Join { levels: levels.clone(), affiliation, ..join() };
+        let state = MembershipState { levels, id: Trailer(id), ..state() };
+        for (request, golden) in [
+            (MemberRequest::Join(Box::new(join)), format!("{JOIN}e10400e1010702010901")),
+            (MemberRequest::Push(Box::new(state)), format!("{PUSH}e10400e107")),
+        ] {
+            let bytes = postcard::to_stdvec(&request).unwrap();
+            assert_eq!(hex(&bytes), golden);
             assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
         }
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::golden::Golden;
 use crate::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use crate::peer::wire::member::{JoinRefusal, MembershipState};
+use crate::peer::wire::member::{Attachment, JoinRefusal, MembershipState};
 use crate::types::{
-    ClusterFacts, Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
-    Trailer, Weight,
+    ClusterFacts, ClusterId, Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta,
+    Phase, Trailer, Weight,
 };
 
 use super::{NODE, OTHER_NODE};
@@ -73,7 +73,7 @@ fn state() -> MembershipState {
     let meta = Some(meta);
     let record = MemberRecord { identity, incarnation: 322, state, removed: true, meta };
     let bare = MemberRecord { meta: None, ..record.clone() };
-    MembershipState { records: vec![record, bare], facts, levels: Trailer(None) }
+    MembershipState { records: vec![record, bare], facts, levels: Trailer(None), id: Trailer(None) }
 }
 
 #[test]
@@ -96,8 +96,11 @@ fn membership_messages_keep_their_bytes() {
         JoinRefusal::Leaving,
         JoinRefusal::ReleaseTooOld { level: 303, node: NodeId(5), newest: 302 },
         JoinRefusal::ReleaseTooNew { level: 304, node: NodeId(5), oldest: 305 },
+        JoinRefusal::OtherClusterId { id: ClusterId(306) },
     ];
     golden.check_enum("Refusal", &refusals);
+    let attachments = [Attachment::Unattached, Attachment::Founder, Attachment::Established];
+    golden.check_enum("Attachment", &attachments);
     let phases = [Phase::Joining, Phase::Returning, Phase::Active, Phase::Paused, Phase::Leaving];
     golden.check_enum("Phase", &phases);
     golden.check_enum("MemberState", &MemberState::ALL);

@@ -1,5 +1,7 @@
 //! Tests of whole services on in-memory networks, with the runtime's clock paused.
 
+mod strangers;
+
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Mutex, OnceLock};
@@ -134,6 +136,10 @@ struct Setup {
     level: u16,
     levels: Protocols,
     names: Arc<Names>,
+    cluster_id: Option<ClusterId>,
+    facts: Option<ClusterFacts>,
+    last_known: Vec<(NodeId, SocketAddr)>,
+    needs_majority: bool,
 }
 
 impl Setup {
@@ -149,6 +155,10 @@ impl Setup {
             level: 0,
             levels: Protocols::OWN,
             names: Arc::default(),
+            cluster_id: None,
+            facts: None,
+            last_known: Vec::new(),
+            needs_majority: false,
         }
     }
 }
@@ -186,6 +196,7 @@ impl World {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one line for each option")]
     fn start(&self, setup: Setup) -> Node {
         let id = NodeId(setup.id);
         let front = Arc::new(Front::default());
@@ -220,13 +231,16 @@ impl World {
             profile: setup.profile,
             probe_interval: None,
             keys: VersionedKeys::first(key_ring),
-            facts: facts(setup.cluster),
+            facts: setup.facts.unwrap_or_else(|| facts(setup.cluster)),
+            id: setup.cluster_id,
             ports: OptionalPorts::NONE,
             level: setup.level,
             levels: setup.levels,
             upgrade_grace: UPGRADE_GRACE,
             seeds: setup.seeds,
-            last_known: Vec::new(),
+            last_known: setup.last_known,
+            asks_last_known: true,
+            needs_majority: setup.needs_majority,
             form: setup.form,
             codec: CODEC,
             on_generation: Box::new(|_| Box::pin(async {})),
@@ -447,6 +461,7 @@ async fn a_starter_refuses_a_copy_of_itself() {
         formed: false,
         first: false,
         levels: Trailer(Some(Levels::default())),
+        affiliation: Trailer(None),
     };
     let caller = Caller { node: node.id, generation: own.identity.generation };
     let ask =
@@ -477,6 +492,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
         formed: false,
         first: false,
         levels: Trailer(Some(Levels::default())),
+        affiliation: Trailer(None),
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };
     let answer = nodes[0].members.serve(caller, MemberRequest::Join(Box::new(join.clone()))).await;

@@ -1,0 +1,205 @@
+//! Tests of the cluster id: which nodes and clusters come together, and which stay apart.
+
+use super::*;
+
+/// A time after which every cluster is established, and all periodic calls have been made.
+const LONG: Duration = Duration::from_mins(2);
+
+/// The addresses of the second three nodes that start.
+const OTHER_SEEDS: [&str; 3] = ["127.0.0.1:7404", "127.0.0.1:7405", "127.0.0.1:7406"];
+
+fn id(node: &Node) -> Option<ClusterId> {
+    node.members.ids().own
+}
+
+impl World {
+    async fn until_one(&self, nodes: &[Node]) {
+        let agrees = |node: &Node| id(node).is_some() && id(node) == id(&nodes[0]);
+        self.until(60, "one cluster with one id", || converged(nodes) && nodes.iter().all(agrees))
+            .await;
+    }
+
+    /// Crashes a node, and returns the options for a restart from its data folder.
+    fn stop(&self, node: &Node, seeds: &[&str]) -> Setup {
+        let table = node.members.table();
+        self.crash(node);
+        Setup {
+            cluster_id: id(node),
+            facts: Some(table.facts.clone()),
+            level: table.level.current,
+            last_known: table.last_known().collect(),
+            phase: Phase::Returning,
+            ..Setup::new(node.id.0, seeds)
+        }
+    }
+
+    fn set_split(&self, side: &[Node], rest: &[Node], is_split: bool) {
+        let sockets: Vec<_> = side.iter().filter(|_| is_split).map(|node| node.gossip).collect();
+        self.ether.partition(&sockets);
+        let change = if is_split { MemoryNetwork::cut } else { MemoryNetwork::heal };
+        for one in side {
+            for other in rest {
+                change(&self.peers, one.id, other.id);
+            }
+        }
+    }
+
+    /// Starts two clusters. The last node of the second has the address of the first seed of the
+    /// first, which has just crashed.
+    async fn with_reused_address(&self) -> ([Node; 2], [Node; 3]) {
+        let [gone, a, b] = self.three().await;
+        let others = [4, 5].map(|node| self.start(Setup::new(node, &OTHER_SEEDS[..2])));
+        self.until_one(&others).await;
+        self.crash(&gone);
+        self.peers.pass_address(gone.id, NodeId(6));
+        let [c, d] = others;
+        let others = [c, d, self.start(Setup::new(6, &OTHER_SEEDS[..2]))];
+        self.until_one(&others).await;
+        ([a, b], others)
+    }
+}
+
+fn assert_apart(ours: &[Node], others: &[Node]) {
+    assert!(converged(ours) && converged(others));
+    for one in ours {
+        assert!(
+            others.iter().all(|other| state(one, other).or_else(|| state(other, one)).is_none())
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clusters_stay_apart_at_a_reused_address_until_an_operator_merges_them() {
+    let world = World::new();
+    let (ours, others) = world.with_reused_address().await;
+    change(&ours[0], KeyChange::Add(GossipKey::new([9; 32]))).await.unwrap();
+    tokio::time::sleep(LONG).await;
+    assert_apart(&ours, &others);
+    assert_eq!(keys(&others[2]).await, (vec![1], 1), "the key ring stays in its cluster");
+    let [our_id, other_id] = [&ours[0], &others[0]].map(|node| id(node).unwrap());
+    assert_eq!(ours[0].members.ids().foreign, [other_id].into());
+    assert_eq!(others[2].members.ids().foreign, [our_id].into());
+
+    // One member of each cluster misses the merge.
+    let away = [world.stop(&ours[1], &SEEDS), world.stop(&others[1], &OTHER_SEEDS)];
+    assert_eq!(ours[0].members.merge(our_id).await, Err(MergeError::Unknown(our_id)));
+    ours[0].members.merge(other_id).await.unwrap();
+    let ([a, _], [b, _, c]) = (ours, others);
+    let mut all = vec![a, b, c];
+    world.until_one(&all).await;
+    all.extend(away.map(|setup| world.start(setup)));
+    world.until_one(&all).await;
+    assert!(all.iter().all(|node| node.members.ids().foreign.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_joins_only_the_cluster_of_most_of_its_seeds() {
+    let world = World::new();
+    let ([a, b], others) = world.with_reused_address().await;
+    let ours = [a, b, world.start(Setup::new(7, &SEEDS))];
+    tokio::time::sleep(LONG).await;
+    assert_apart(&ours, &others);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_restarts_beside_a_stranger_at_a_seed_or_a_remembered_address() {
+    for (seeds, reported) in [(&SEEDS[..], 1), (&SEEDS[1..], 0)] {
+        let world = World::new();
+        let (ours, others) = world.with_reused_address().await;
+        let ours = ours.map(|node| world.stop(&node, seeds)).map(|setup| world.start(setup));
+        tokio::time::sleep(LONG).await;
+        assert_apart(&ours, &others);
+        assert_eq!(ours[0].members.ids().foreign.len(), reported);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_that_start_together_merge_unless_they_are_established() {
+    for split in [Duration::from_secs(30), LONG] {
+        let world = World::new();
+        let forwards = [SEEDS[0], SEEDS[2]];
+        let backwards = [SEEDS[2], SEEDS[0]];
+        let seeds = |node| if node <= 2 { &forwards } else { &backwards };
+        let nodes = [1, 2, 3, 4].map(|node| world.start(Setup::new(node, seeds(node))));
+        let (left, right) = nodes.split_at(2);
+        world.set_split(left, right, true);
+        tokio::time::sleep(split).await;
+        assert_apart(left, right);
+        world.set_split(left, right, false);
+        if split == LONG {
+            tokio::time::sleep(LONG).await;
+            assert_apart(left, right);
+        } else {
+            world.until_one(&nodes).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_keeps_its_id_when_nodes_lose_their_folders() {
+    let world = World::new();
+    let mut nodes = world.three().await;
+    let before = id(&nodes[0]);
+    let replace = |old: &Node, new, seeds: &[&str]| {
+        world.crash(old);
+        world.peers.pass_address(old.id, NodeId(new));
+        world.start(Setup::new(new, seeds))
+    };
+    nodes[0] = replace(&nodes[0], 7, &[]);
+    world.until_one(&nodes).await;
+    let kept = world.stop(&nodes[2], &SEEDS);
+    let nodes = [replace(&nodes[0], 8, &SEEDS), replace(&nodes[1], 9, &SEEDS), world.start(kept)];
+    world.until_one(&nodes).await;
+    assert_eq!(id(&nodes[0]), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_ends_with_one_id_despite_a_split_and_an_absent_member() {
+    let world = World::new();
+    let mut nodes = at_first_level(&world, Protocols::OWN).await;
+    let is_due = |node: &Node| node.members.table().level.raise_at.is_some();
+    world.until(5, "all are known", || nodes.iter().all(is_due)).await;
+    assert_eq!(id(&nodes[0]), None);
+    let away = world.stop(&nodes[2], &[]);
+    world.set_split(&nodes[..1], &nodes[1..], true);
+    let change = FactsChange { replicas: Some(3), ..FactsChange::default() };
+    nodes[0].members.set_facts(change).await.unwrap();
+    world.until(200, "both sides upgrade", || nodes[..2].iter().all(|it| id(it).is_some())).await;
+    assert_ne!(id(&nodes[0]), id(&nodes[1]));
+    let restart = world.stop(&nodes[0], &SEEDS);
+    world.set_split(&nodes[..1], &nodes[1..], false);
+    nodes[0] = world.start(restart);
+    nodes[2] = world.start(away);
+    world.until_one(&nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_seed_that_restarts_cut_off_forms_only_if_a_minority_may_serve() {
+    for (needs_majority, form) in [(false, false), (true, false), (true, true)] {
+        let world = World::new();
+        let mut nodes = world.three().await;
+        let setup = Setup { form, needs_majority, ..world.stop(&nodes[0], &SEEDS) };
+        world.set_split(&nodes[..1], &nodes[1..], true);
+        nodes[0] = world.start(setup);
+        tokio::time::sleep(LONG).await;
+        assert_eq!(nodes[0].members.table().formed, form || !needs_majority);
+        assert_eq!(id(&nodes[0]), id(&nodes[1]));
+        world.set_split(&nodes[..1], &nodes[1..], false);
+        world.until_one(&nodes).await;
+
+        let [a, b, _] = nodes.map(|node| Setup { needs_majority, ..world.stop(&node, &SEEDS) });
+        world.until_one(&[world.start(a), world.start(b)]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_refuse_a_copy_that_does_not_know_its_former_name() {
+    let world = World::new();
+    let nodes = world.three().await;
+    let folder = world.stop(&nodes[2], &[]);
+    world.peers.pass_address(nodes[2].id, NodeId(9));
+    let copy = world.start(Setup { name: "copy".to_owned(), cluster_id: None, ..folder });
+    tokio::time::sleep(LONG).await;
+    let waits = &copy.members.table().waiting_for;
+    assert!(waits.contains("copy of its data folder"), "{waits}");
+}
