@@ -186,6 +186,9 @@ pub(crate) const PROVISIONAL_DIVISOR: u64 = 16;
 /// The size that this list may have under any budget: about 50,000 short keys.
 pub(crate) const PROVISIONAL_BYTES_MIN: u64 = 4 << 20;
 
+/// The largest size of this list, which a round walks in one step after a split.
+pub(crate) const PROVISIONAL_BYTES_MAX: u64 = 128 << 20;
+
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
 // --- commands in flight -------------------------------------------------------------------------

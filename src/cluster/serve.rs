@@ -262,7 +262,7 @@ impl Serve for PeerService {
                 respond_now(&Response::Present(true))
             }
             Request::Readmit(notice) => {
-                respond_now(&Response::Present(shared.roles.handle_exclusion(&notice)))
+                respond_now(&Response::Present(shared.roles.handle_exclusion(from.node, &notice)))
             }
             Request::CarryOver(writes) => {
                 let executor = Arc::clone(executor);

@@ -384,8 +384,8 @@ impl SlotCopy {
         was_primary && !self.is_primary()
     }
 
-    /// Any state but *primary* → *out of sync*, without any term: the copy has lost a split, and the
-    /// terms of its side must depose nobody.
+    /// Any state but *primary* → *out of sync*, without any term: the copy has lost a split, and
+    /// the terms of its side must depose nobody.
     pub(crate) fn forfeit(&mut self) {
         if !self.is_primary() {
             *self = Self { claimed: self.claimed, ..Self::default() };

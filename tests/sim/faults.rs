@@ -115,6 +115,9 @@ pub(crate) struct Script {
     /// Whether the nodes support no cluster level above the second.
     #[serde(default)]
     pub(crate) second_level: bool,
+    /// Whether they support none above the third.
+    #[serde(default)]
+    pub(crate) third_level: bool,
     /// The replication factor. If it is 1, no fault may kill a node.
     pub(crate) copies: u8,
     /// Whether writes that reach too few copies are refused.
@@ -182,6 +185,7 @@ impl Script {
             nodes: INITIAL_NODES,
             refuses: false,
             first_level: false,
+            third_level: false,
             copies,
             strict,
             short_grace: rng.random_bool(0.5),
@@ -201,7 +205,7 @@ impl Script {
         if strict && !script.second_level && rng.random_bool(0.75) {
             script.relying_on_majority(rng)
         } else {
-            script
+            Self { third_level: rng.random_bool(0.25), ..script }
         }
     }
 
@@ -231,7 +235,7 @@ impl Script {
 
     /// Returns whether a node reaches a majority whenever it runs, and knows who is outside of it.
     pub(crate) fn stays_in_majority(&self, node: usize) -> bool {
-        let has_exclusions = !self.first_level && !self.second_level;
+        let has_exclusions = !self.first_level && !self.second_level && !self.third_level;
         self.faults().all(|fault| match fault.kind {
             Kind::Cut | Kind::Split | Kind::Flap | Kind::OneWay { .. } | Kind::Stall => {
                 has_exclusions && fault.node != node

@@ -59,17 +59,22 @@ impl Stage {
                 && side.iter().map(|node| stage.node(*node).primary_slots().len()).sum::<usize>()
                     == usize::from(SLOTS)
         });
+        // A replica may still know a term of a slot that has started empty.
+        self.run_for(Duration::from_secs(2));
     }
 }
 
 fn short_outage(seed: u64) {
     let mut stage = Stage::start(seed, 3, defaults);
     stage.cut_off(&[2]);
-    stage.expect(2, "SET lock# minority NX", "-");
+    let locks = (0..KEYS)
+        .flat_map(|key| ["lock", "free"].map(|name| format!("SET {name}{key} minority NX")));
+    assert!(stage.run(2, locks.collect()).iter().all(|reply| reply.starts_with('-')));
     stage.expect(0, "SET lock# majority NX", "OK");
     stage.heal();
     stage.settle();
     stage.expect(2, "GET lock#", "majority");
+    stage.expect(2, "GET free#", "nil");
     assert_eq!([0, 1].map(|node| stage.node(node).tallies().fences), [0, 0]);
 }
 
@@ -122,6 +127,7 @@ fn serving_minority(seed: u64) {
         stage.expect(0, &format!("SET {key}# old"), "OK");
     }
     stage.cut_off(&[2]);
+    stage.run_until("n2 notices the split", |stage| stage.node(2).primary_slots().is_empty());
     stage.expect(0, "SET price# majority", "OK");
     stage.await_takeover(&[2]);
     stage.expect(2, "FLUSHALL", "-CLUSTERDOWN");
@@ -176,6 +182,7 @@ fn minority_that_restarts_or_grows(seed: u64) {
         let side: &[usize] = if restarts { &[0] } else { &[0, 3] };
         stage.cut_off(&[0]);
         stage.await_takeover(&[0]);
+        stage.expect(1, "SET key# majority", "OK");
         if restarts {
             stage.crash(0);
             stage.restart(0);
@@ -186,7 +193,7 @@ fn minority_that_restarts_or_grows(seed: u64) {
         }
         stage.run_for(Duration::from_secs(12));
         stage.await_takeover(side);
-        stage.expect(1, "SET key# majority", "OK");
+
         stage.expect(0, "SET key# minority", "OK");
         stage.heal();
         stage.settle();

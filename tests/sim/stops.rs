@@ -33,6 +33,7 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         short_grace: false,
         first_level: false,
         second_level: false,
+        third_level: false,
         forgetful: false,
         many_deletions: false,
         lopsided: false,

@@ -21,6 +21,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         nodes: INITIAL_NODES,
         first_level: false,
         second_level: false,
+        third_level: false,
         copies: 2,
         strict: true,
         quorum: false,

@@ -726,6 +726,8 @@ async fn run_node(
             Protocols { oldest: 1, newest: 1 }
         } else if script.second_level {
             Protocols { oldest: 1, newest: 2 }
+        } else if script.third_level {
+            Protocols { oldest: 1, newest: 3 }
         } else {
             Protocols::OWN
         },

@@ -27,8 +27,12 @@ struct ExclusionRecord {
 
 impl ExclusionRecord {
     fn notice(&self, now: Instant) -> ExclusionNotice {
-        let age = self.notice.age.saturating_add(now.saturating_since(self.updated_at));
-        ExclusionNotice { age, ..self.notice.clone() }
+        let elapsed = now.saturating_since(self.updated_at);
+        ExclusionNotice {
+            age: self.notice.age.saturating_add(elapsed),
+            duration: self.notice.duration.saturating_add(elapsed),
+            ..self.notice.clone()
+        }
     }
 }
 
@@ -40,7 +44,7 @@ impl Exclusion {
     /// Records that `by` continues without the peer from now on.
     pub(in crate::cluster) fn declare(&self, severity: Severity, by: NodeId, now: Instant) {
         let age = std::time::Duration::ZERO;
-        self.merge(ExclusionNotice { age, severity, by: BTreeSet::from([by]) }, now);
+        self.merge(ExclusionNotice { age, duration: age, severity, by: BTreeSet::from([by]) }, now);
     }
 
     /// Adds to the notice that the peer must confirm.
@@ -49,6 +53,7 @@ impl Exclusion {
         if let Some(earlier) = record.as_ref().map(|record| record.notice(now)) {
             notice.age = notice.age.min(earlier.age);
             notice.severity = notice.severity.max(earlier.severity);
+            notice.duration = notice.duration.max(earlier.duration);
             notice.by.extend(earlier.by);
         }
         *record = Some(ExclusionRecord { updated_at: now, notice });

@@ -59,7 +59,8 @@ impl PeerHealth {
         self.reach.load(Relaxed) != Reachability::Unreachable as u8
     }
 
-    /// Returns whether the peer is excluded, or failed to answer a call, and has not answered since.
+    /// Returns whether the peer is excluded, or failed to answer a call, and has not answered
+    /// since.
     pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
         self.reach.load(Relaxed) != Reachability::Answering as u8 || self.exclusion.is_set()
     }

@@ -67,6 +67,21 @@ fn each_write_keeps_its_own_outcome() {
 }
 
 #[test]
+fn an_undelivered_write_waits_for_a_quorum_or_a_fence() {
+    for (decide, verdict) in [(Link::set_unreachable as fn(&Link), Short), (Link::disown, Deposed)]
+    {
+        let link = link();
+        let abandoned = write(&link);
+        link.end(&link.take(0).unwrap(), None);
+        let writes = [abandoned, write(&link)];
+        link.set_liveness(Liveness::Gone);
+        assert_eq!(writes.each_ref().map(PendingWrite::verdict), [None; 2]);
+        decide(&link);
+        assert_eq!(writes.map(|it| it.verdict()), [Some(verdict); 2]);
+    }
+}
+
+#[test]
 fn a_later_answer_does_not_acknowledge_a_dropped_write() {
     let link = link();
     let abandoned = write(&link);

@@ -18,8 +18,8 @@ pub(super) struct UndeliveredWrites {
 }
 
 impl UndeliveredWrites {
-    /// Returns the number of fences. Read it before a counter is taken from its queue, where a fence
-    /// would find it.
+    /// Returns the number of fences. Read it before a counter is taken from its queue, where a
+    /// fence would find it.
     pub(super) fn fences(&self) -> u64 {
         self.fences.load(SeqCst)
     }

@@ -5,7 +5,8 @@
 //! term, or has equally many and is higher, the cluster continued without this node: this node's
 //! copy is stale and must be synced. Slots without a primary are then claimed in the usual way.
 //!
-//! The terms of a node that has lost a split mean nothing. It drops each copy that the winners have.
+//! The terms of a node that has lost a split mean nothing. It drops each copy that the winners
+//! have.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,12 @@ impl Ownership {
         for (index, slot) in slots.iter().enumerate() {
             let others =
                 terms.values().filter_map(|answer| answer.held.get(index).copied().flatten());
-            lost += usize::from(end_fence_of(&self.context.store, slot, others));
+            lost += usize::from(end_fence_of(
+                &self.context.store,
+                slot,
+                others,
+                self.roles.is_outvoted(),
+            ));
         }
         if self.roles.fence().lift(count) {
             self.roles.reports().changed();
@@ -77,6 +83,7 @@ fn end_fence_of(
     store: &Store,
     slot: Slot,
     others: impl Iterator<Item = CopyDescription> + Clone,
+    is_outvoted: bool,
 ) -> bool {
     let mut shard = store.lock(slot);
     let copy = &mut shard.header_mut(slot).copy;
@@ -87,7 +94,9 @@ fn end_fence_of(
     let term_of = |other: CopyDescription| if same(&other) { copy.term() } else { other.term };
     let in_sync = others.filter(|other| !other.is_stale);
     let highest = in_sync.clone().map(|other| other.term).max().unwrap_or_default();
-    let known: Vec<Term> = in_sync.map(term_of).collect();
+    // The copies in a minority count for nothing, however many they are.
+    let counted = in_sync.filter(|other| !is_outvoted || other.term == highest);
+    let known: Vec<Term> = counted.map(term_of).collect();
     copy.end_fence(highest, overruling(copy.term(), &known))
 }
 
@@ -107,7 +116,10 @@ mod tests {
         copy.fence();
         shared.context.store.lock(slot).header_mut(slot).copy = copy;
         let other = CopyDescription { term, digest: 0, writes: 0, is_stale: false };
-        assert!(!end_fence_of(&shared.context.store, slot, [other].into_iter()), "it is not stale");
+        assert!(
+            !end_fence_of(&shared.context.store, slot, [other].into_iter(), false),
+            "it is not stale"
+        );
         assert_eq!(shared.context.store.lock(slot).header(slot).copy.highest_term(), term);
     }
 }

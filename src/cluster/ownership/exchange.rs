@@ -24,7 +24,7 @@ impl Ownership {
         let Ok(answer) = answer else { return };
         let (report, extras) = match Response::decode(answer) {
             Some(Response::Excluded(notice)) => {
-                attendance.is_refused |= self.roles.handle_exclusion(&notice);
+                attendance.is_refused |= self.roles.handle_exclusion(node, &notice);
                 return;
             }
             _ if self.links.is_excluded(node) => return,

@@ -13,7 +13,7 @@ use crate::cluster::view::{self, View};
 use crate::membership::service::MemberTable;
 use crate::store::Store;
 use crate::types::level::Feature;
-use crate::types::{NodeId, Slot};
+use crate::types::{NodeId, Phase, Slot};
 
 use super::Ownership;
 
@@ -24,7 +24,7 @@ impl Ownership {
         let _one_at_a_time = self.roles.lock_view();
         let last = self.context.view.load_full();
         // This comes first, so that no provisional write is queued for a member that returns.
-        if self.roles.is_survivor() && has_revived_member(&last.table, &table) {
+        if self.roles.provisional.is_open() && has_revived_member(&last.table, &table) {
             self.roles.fence_off(FenceReason::Alone);
         }
         let links = self.update_links(&table);
@@ -104,9 +104,13 @@ impl Ownership {
     }
 }
 
+/// Returns whether a dead member is back without a restart, and so may have served meanwhile.
 fn has_revived_member(last: &MemberTable, next: &MemberTable) -> bool {
     let mut gone = last.members.iter().filter(|member| member.is_gone());
-    gone.any(|member| next.get(member.identity.node).is_some_and(|it| !it.is_gone()))
+    gone.any(|member| {
+        next.get(member.identity.node)
+            .is_some_and(|it| !it.is_gone() && it.identity.phase == Phase::Active)
+    })
 }
 
 /// Returns a reason to fence at a cluster level without exclusions, where a node must guess whether

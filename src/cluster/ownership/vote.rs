@@ -65,7 +65,8 @@ impl Ownership {
         }
     }
 
-    /// Decides on the exclusions after the reports. Returns the witnesses that do not know them yet.
+    /// Decides on the exclusions after the reports. Returns the witnesses that do not know them
+    /// yet.
     pub(super) fn open_vote(&self, view: &View, ballot: &mut Ballot) -> Vec<NodeId> {
         let active = ballot
             .attendance

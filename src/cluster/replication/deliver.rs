@@ -125,7 +125,7 @@ impl Replicator {
             self.roles.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Excluded(notice))) => {
-                    self.roles.handle_exclusion(&notice);
+                    self.roles.handle_exclusion(link.node, &notice);
                     break;
                 }
                 Ok(_) if is_across_split() => break,

@@ -80,7 +80,8 @@ impl Replication {
             let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
             let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
             let acks = AckCounter::new(needed, count(waiting));
-            // If a split can leave all acknowledging copies in a minority, the majority needs the write too.
+            // If a split can leave all acknowledging copies in a minority, the majority needs the
+            // write too.
             if usize::from(needed + 1) * 2 <= view.placement.members().len()
                 && view.links(slot).count() > usize::from(needed)
                 && !Rule::MinorityOfCopies.is_broken()

@@ -15,8 +15,8 @@ use crate::membership::service::{MemberInfo, MemberTable};
 use crate::peer::wire::split::Severity;
 use crate::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum};
 
-/// The age from which a majority prevails over every absent member. The parts of a cluster find each
-/// other within this time after a split.
+/// The age from which a majority prevails over every absent member. The parts of a cluster find
+/// each other within this time after a split.
 const MAJORITY_ESTABLISHED: Duration = Duration::from_secs(20);
 
 /// The members' reactions to one round.
@@ -57,6 +57,7 @@ enum Voter {
 pub(in crate::cluster) struct Electorate {
     voters: BTreeMap<NodeId, Voter>,
     last: Tally,
+    has_had_majority: bool,
     /// When this node last gained or lost the majority.
     since: Option<Instant>,
     /// The members that have answered since this node last had a ring without a majority. On such a
@@ -132,6 +133,7 @@ impl Electorate {
             self.since = Some(now);
         }
         self.last = tally;
+        self.has_had_majority |= has_majority;
         let is_off_ring = |node: NodeId| table.get(node).is_some_and(is_written_off);
         if has_majority {
             self.discount(|node| is_off_ring(node) && !attendance.alive_elsewhere.contains(&node));
@@ -186,6 +188,14 @@ impl Electorate {
                 }
             }
             Some(Voter::Discounted) => Voter::Discounted,
+            // This node has joined a majority that had stopped counting the member.
+            Some(Voter::Counted)
+                if !self.has_had_majority
+                    && is_written_off(member)
+                    && attendance.peers_lack_majority == Some(false) =>
+            {
+                Voter::Discounted
+            }
             None | Some(Voter::Counted | Voter::Inherited) => Voter::Counted,
         };
         let voters = table.members.iter().filter(|member| votes(table, member));
@@ -319,6 +329,17 @@ mod tests {
             node.peers_lack_majority = Some(peers_lack_majority);
             assert_eq!(node.round(&[1], &[]), Some(quorum));
         }
+    }
+
+    #[test]
+    fn a_new_node_follows_a_majority_that_removes_a_member() {
+        let mut node = Observer::among(3, MinorityPolicy::Refuse);
+        node.electorate = Electorate::default();
+        node.table.members[0].identity.phase = Phase::Joining;
+        node.peers_lack_majority = Some(false);
+        assert_eq!(node.round(&[1], &[2]), Some(Quorum::Lost));
+        node.write_off(&[2]);
+        assert_eq!(node.round(&[1], &[]), Some(Quorum::Majority));
     }
 
     #[test]

@@ -38,13 +38,14 @@ impl Roles {
         let _decided_or_late = within(timeout.min(FAILOVER_TIMEOUT), decided).await;
     }
 
-    /// Returns whether the wait is over: this node is the primary or is out of sync, or `primary`
-    /// answers again.
+    /// Returns whether the wait is over: this node is the primary, is out of sync or is fenced, or
+    /// `primary` answers again.
     fn is_failover_decided(&self, slot: Slot, primary: NodeId) -> bool {
         let shard = self.context.store.lock(slot);
         let copy = &shard.header(slot).copy;
         copy.is_primary()
             || !copy.is_in_sync()
+            || copy.is_fenced()
             || self.links.link(primary).is_none_or(|link| !link.health.is_unresponsive())
     }
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 
 use crate::cluster::context::NodeContext;
-use crate::limits::{PROVISIONAL_BYTES_MIN, PROVISIONAL_DIVISOR};
+use crate::limits::{PROVISIONAL_BYTES_MAX, PROVISIONAL_BYTES_MIN, PROVISIONAL_DIVISOR};
 use crate::peer::wire::split::CarriedWrite;
 use crate::runtime::tasks::lock;
 use crate::store::Store;
@@ -64,7 +64,7 @@ pub(in crate::cluster) enum CarryPurpose {
 }
 
 fn capacity(store: &Store) -> u64 {
-    (store.limit() / PROVISIONAL_DIVISOR).max(PROVISIONAL_BYTES_MIN)
+    (store.limit() / PROVISIONAL_DIVISOR).clamp(PROVISIONAL_BYTES_MIN, PROVISIONAL_BYTES_MAX)
 }
 
 impl ProvisionalWrites {
@@ -94,6 +94,14 @@ impl ProvisionalWrites {
         self.is_open.store(true, Ordering::Release);
     }
 
+    /// Records that the split began no later than `clock`, when the majority excluded this node.
+    pub(super) fn note_excluded_at(&self, clock: u64) {
+        let Journal { noticed_clock, split_clocks, .. } = &mut *lock(&self.journal);
+        for known in split_clocks.values_mut().chain([noticed_clock]) {
+            *known = clock.min(*known);
+        }
+    }
+
     /// Lists a key that was set or deleted unconditionally.
     pub(in crate::cluster) fn list(&self, slot: Slot, db: Db, name: &[u8]) {
         if lock(&self.journal).slots.entry(slot).or_default().keys.insert((db, name.into())) {
@@ -107,7 +115,8 @@ impl ProvisionalWrites {
         lock(&self.journal).slots.entry(slot).or_default().other_writes += 1;
     }
 
-    /// Queues the listed writes of slots whose copies are about to be replaced, and drops the others.
+    /// Queues the listed writes of slots whose copies are about to be replaced, and drops the
+    /// others.
     pub(super) fn forfeit(&self, context: &NodeContext, slots: &SlotSet) {
         let unlisted = self.queue(context, slots, CarryPurpose::Repeat);
         self.count_dropped(context, unlisted);

@@ -1,8 +1,9 @@
 //! This node's standing in its cluster: its quorum, and the exclusions that it has learned of.
 //!
-//! Rounds supply the counts (`ownership::vote`). A node that loses its quorum, or learns that others
-//! have continued without it, fences itself. If it has lost a split to a majority, it is *defeated*:
-//! it shows its copies to nobody, and gives up those that the majority has when it lifts the fence.
+//! Rounds supply the counts (`ownership::vote`). A node that loses its quorum, or learns that
+//! others have continued without it, fences itself. If it has lost a split to a majority, it is
+//! *defeated*: it shows its copies to nobody, and gives up those that the majority has when it
+//! lifts the fence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -14,7 +15,7 @@ use crate::cluster::roles::Roles;
 use crate::cluster::roles::electorate::{Attendance, Electorate, Tally};
 use crate::cluster::roles::fence::FenceReason;
 use crate::cluster::view::View;
-use crate::config::MinorityPolicy;
+use crate::config::{Acks, MinorityPolicy};
 use crate::hlc;
 use crate::membership::service::MemberInfo;
 use crate::peer::wire::split::{ExclusionNotice, Severity};
@@ -28,6 +29,7 @@ pub(super) struct Standing {
     state: Mutex<StandingState>,
     is_survivor: AtomicBool,
     is_defeated: AtomicBool,
+    is_outvoted: AtomicBool,
     /// The slots that started empty here, and whose data was then found across a split.
     recovered_slots: AtomicUsize,
 }
@@ -99,6 +101,11 @@ impl Roles {
 
     pub(in crate::cluster) fn is_defeated(&self) -> bool {
         self.standing.is_defeated.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether a majority made the last exclusion, and has all acknowledged writes.
+    pub(in crate::cluster) fn is_outvoted(&self) -> bool {
+        self.standing.is_outvoted.load(Ordering::Relaxed) && self.context.options.acks != Acks::One
     }
 
     pub(super) fn slots_recovered(&self) -> usize {
@@ -218,15 +225,20 @@ impl Roles {
     }
 
     fn serve_provisionally(&self, state: &mut StandingState, now: Instant) {
+        self.standing.is_outvoted.store(false, Ordering::Relaxed);
         if !state.last_majority.is_empty() {
             let members = std::mem::take(&mut state.last_majority);
             state.outage = Some(Outage { members, slots_lost_before: self.slots_lost() });
         }
         if Feature::Exclusions.is_at(self.context.level()) {
-            let age = u64::try_from(state.electorate.age(now).as_millis()).unwrap_or(u64::MAX);
-            let noticed_at = WallMillis(self.context.wall().0.saturating_sub(age));
-            self.provisional.open(&self.context.store, hlc::reading_at(noticed_at));
+            self.provisional
+                .open(&self.context.store, self.clock_before(state.electorate.age(now)));
         }
+    }
+
+    fn clock_before(&self, age: Duration) -> u64 {
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        hlc::reading_at(WallMillis(self.context.wall().0.saturating_sub(age)))
     }
 
     fn retract_losses(&self, outage: &Outage) {
@@ -237,10 +249,22 @@ impl Roles {
 
     /// Handles the news that others have continued without this node. Returns `false` if it is
     /// obsolete.
-    pub(in crate::cluster) fn handle_exclusion(&self, notice: &ExclusionNotice) -> bool {
+    pub(in crate::cluster) fn handle_exclusion(
+        &self,
+        sender: NodeId,
+        notice: &ExclusionNotice,
+    ) -> bool {
         let now = self.context.clock.now();
         let state = &mut *lock(&self.standing.state);
         if state.confirmed_at.is_some_and(|at| now.saturating_since(at) < notice.age) {
+            return false;
+        }
+        // A half that counts would share a witness with this node's majority.
+        if notice.severity == Severity::Bypassed
+            && state.electorate.last().quorum == Quorum::Majority
+            && !state.last_majority.is_empty()
+            && !state.last_majority.contains_key(&sender)
+        {
             return false;
         }
         // A node that has just started has nothing to give up.
@@ -248,6 +272,7 @@ impl Roles {
             return true;
         }
         state.notices += 1;
+        self.standing.is_outvoted.store(notice.severity > Severity::Bypassed, Ordering::Relaxed);
         state.bypassed_by.extend(&notice.by);
         if !std::mem::replace(&mut state.is_notified, true) {
             self.fence_off(FenceReason::Suspected);
@@ -264,6 +289,7 @@ impl Roles {
     }
 
     fn concede(&self, state: &mut StandingState, notice: &ExclusionNotice, now: Instant) {
+        self.provisional.note_excluded_at(self.clock_before(notice.duration));
         if let Some(defeat) = &mut state.defeat {
             defeat.severity = defeat.severity.max(notice.severity);
             return;
@@ -284,8 +310,9 @@ impl Roles {
         }
     }
 
-    /// Ends a defeat, if there is one, by giving up the copies that `select` returns. Returns `false`
-    /// and does nothing if another exclusion has arrived since the last round with a quorum.
+    /// Ends a defeat, if there is one, by giving up the copies that `select` returns. Returns
+    /// `false` and does nothing if another exclusion has arrived since the last round with a
+    /// quorum.
     pub(in crate::cluster) fn end_defeat(&self, select: impl FnOnce(&Defeat) -> SlotSet) -> bool {
         let mut state = lock(&self.standing.state);
         if state.is_notified {

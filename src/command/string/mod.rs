@@ -147,9 +147,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
         None
     };
     // The primary must be able to tell this write from an unconditional one, also in a draft.
-    if options.condition == Some(Condition::Absent)
-        && Feature::Exclusions.is_at(call.keyspace.cluster_level())
-    {
+    if options.condition.is_some() && Feature::Exclusions.is_at(call.keyspace.cluster_level()) {
         call.keyspace.begins(Id::SetNx);
     }
     let refused = match options.condition {

@@ -24,6 +24,8 @@ pub enum Severity {
 pub struct ExclusionNotice {
     /// The time since the sender last recorded the exclusion.
     pub age: Duration,
+    /// The time since it first did.
+    pub duration: Duration,
     /// The consequence.
     pub severity: Severity,
     /// The members that may have acknowledged writes without the receiver.

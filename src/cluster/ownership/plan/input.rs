@@ -38,7 +38,8 @@ impl Ownership {
             stored: &stored,
             lagging: &self.replication.lagging(view),
         });
-        // A copy that has missed writes waits for the member that has them, while that is on the ring.
+        // A copy that has missed writes waits for the member that has them, while that is on the
+        // ring.
         let mut awaited = self.roles.bypassed_by();
         awaited.retain(|node| unreachable.contains(node) || !view.peers().any(|it| it == *node));
         for node in awaited.into_iter().filter(|_| !Rule::MissedWritesAreAwaited.is_broken()) {

@@ -2,8 +2,8 @@
 //! runs a node's rounds one after another; it is the round's *driver*.
 //!
 //! 1. The node pings unresponsive members, directly and through others.
-//! 2. It collects the slot reports of all members, and holds a `vote` on those that are silent. From
-//!    the reports, `plan` decides the syncs and role changes.
+//! 2. It collects the slot reports of all members, and holds a `vote` on those that are silent.
+//!    From the reports, `plan` decides the syncs and role changes.
 //! 3. It claims slots without a primary, and the other members describe their copies. After a fence
 //!    it requests the same descriptions, to find out which of its own copies are still valid.
 //! 4. It merges the other copies into its own, and becomes the primary.
@@ -386,8 +386,8 @@ impl Round {
         self.end_step();
     }
 
-    /// Continues after the vote. If that has decided nothing, the round may still sync and hand over
-    /// slots, but claims none.
+    /// Continues after the vote. If that has decided nothing, the round may still sync and hand
+    /// over slots, but claims none.
     pub(super) fn handle_vote_closed(&mut self, quorum: Option<Quorum>) {
         if quorum == Some(Quorum::Lost) || self.ballot.attendance.is_refused {
             // The return of a dead member starts a round by itself.
@@ -421,9 +421,12 @@ impl Round {
 
     /// Begins the syncs and handovers of a plan, and claims its slots without a primary.
     pub(super) fn handle_plan_started(&mut self, plan: RoundPlan, start: PlanStart) {
-        let RoundPlan { plan, primary, .. } = plan;
+        let RoundPlan { plan, primary, peers } = plan;
         self.actions.push_back(Action::Send(start.to_drive));
-        self.is_idle = plan.is_idle() && !start.is_settling;
+        // A fenced member holds up all claims, and usually not for long.
+        self.is_idle = plan.is_idle()
+            && !start.is_settling
+            && peers.values().all(|peer| !peer.fresh || peer.is_reliable());
         for (source, slots) in plan.syncs {
             self.actions.push_back(Action::Sync(source, slots));
         }

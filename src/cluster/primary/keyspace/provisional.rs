@@ -5,7 +5,7 @@ use crate::command::Id;
 
 impl SlotKeyspace<'_> {
     /// Lists a key that the current command has set or removed, unless the result depends on the
-    /// key's earlier state. `SET` with `NX` runs as `SETNX`.
+    /// key's earlier state. A conditional `SET` runs as `SETNX`.
     #[inline]
     pub(super) fn list_if_provisional(&mut self, name: &[u8]) {
         if self.primary.roles.provisional.is_open() {

@@ -483,6 +483,11 @@ impl Recovery {
                 return Some((slot, ExistingCopy::Nearly { digest, as_of }));
             }
             if header.copy.is_stale() {
+                // The writes that only this copy has were never acknowledged.
+                if self.roles.is_outvoted() {
+                    self.roles.drop_copy(&mut shard, slot);
+                    return None;
+                }
                 return Some((slot, ExistingCopy::Something { as_of }));
             }
             // Drop a copy from an outdated snapshot. Otherwise it would count as in sync after the

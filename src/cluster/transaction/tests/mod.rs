@@ -140,6 +140,10 @@ impl Cluster {
                 loop {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     maintained.services.transactor.maintain_transactions(true);
+                    // These nodes run no rounds, which would find a quorum.
+                    for link in maintained.shared.links.links().values() {
+                        link.release_undelivered();
+                    }
                 }
             });
             cache

@@ -14,6 +14,7 @@ use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead
 use crate::peer::wire::registry::{
     EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
 };
+use crate::peer::wire::split::{CarriedWrite, CarryOutcome, ExclusionNotice, Severity};
 use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
 use crate::peer::wire::usage::{
@@ -222,8 +223,13 @@ fn requests_keep_their_bytes() {
     let mut golden = Golden::open("requests");
     let mut names = SampleNames::new("Request");
     let mut all = Vec::new();
-    for request in
-        [requests_of_clients(), requests_of_the_cluster(), requests_about_masters()].concat()
+    for request in [
+        requests_of_clients(),
+        requests_of_the_cluster(),
+        requests_about_masters(),
+        split_requests(),
+    ]
+    .concat()
     {
         let pinned = golden.check(&names.next(&request), &request.encode());
         assert_eq!(Request::decode(pinned.clone().leak()).as_ref(), Some(&request));
@@ -391,6 +397,35 @@ fn forward_answers() -> [ForwardAnswer; 4] {
     [ForwardAnswer::Declined, drafted, ForwardAnswer::Committed(Some(10)), ForwardAnswer::Aborted]
 }
 
+fn exclusion_notice() -> ExclusionNotice {
+    ExclusionNotice {
+        age: std::time::Duration::new(3, 4),
+        duration: std::time::Duration::new(5, 6),
+        severity: Severity::Removed,
+        by: [NODE].into(),
+    }
+}
+
+fn split_requests() -> Vec<Request<'static>> {
+    let write = CarriedWrite {
+        db: db(2),
+        name: "key".into(),
+        split_clock: 5,
+        value: Some("value".into()),
+        expires_at: Some(WallMillis(6)),
+    };
+    vec![
+        Request::Exclude([(NODE, Severity::Bypassed), (OTHER_NODE, Severity::Outvoted)].into()),
+        Request::Readmit(exclusion_notice()),
+        Request::CarryOver(vec![write]),
+    ]
+}
+
+fn split_responses() -> Vec<Response<'static>> {
+    let outcomes = vec![CarryOutcome::Applied, CarryOutcome::Dropped, CarryOutcome::Retry];
+    vec![Response::Excluded(exclusion_notice()), Response::CarriedOver(outcomes)]
+}
+
 fn usage_responses() -> Vec<Response<'static>> {
     let counts = PrefixCounts {
         keys: 1,
@@ -428,7 +463,9 @@ fn responses_keep_their_bytes() {
     let mut golden = Golden::open("responses");
     let mut names = SampleNames::new("Response");
     let mut all = Vec::new();
-    for response in [responses_to_clients(), responses_to_the_cluster(), usage_responses()].concat()
+    for response in
+        [responses_to_clients(), responses_to_the_cluster(), usage_responses(), split_responses()]
+            .concat()
     {
         let pinned = golden.check(&names.next(&response), &response.encode());
         assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));
