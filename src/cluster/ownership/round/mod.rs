@@ -42,7 +42,7 @@ use crate::cluster::view::View;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
 use crate::peer::Answer;
 use crate::peer::wire::message::{Request, Response, RoundNotice, Terms};
-use crate::types::{Generation, NodeId, Phase, Quorum, Slot, SlotSet, Trailer, WallMillis};
+use crate::types::{Generation, NodeId, Phase, Quorum, SLOTS, Slot, SlotSet, Trailer, WallMillis};
 
 use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
@@ -423,10 +423,11 @@ impl Round {
     pub(super) fn handle_plan_started(&mut self, plan: RoundPlan, start: PlanStart) {
         let RoundPlan { plan, primary, peers } = plan;
         self.actions.push_back(Action::Send(start.to_drive));
-        // A fenced member holds up all claims, and usually not for long.
-        self.is_idle = plan.is_idle()
-            && !start.is_settling
-            && peers.values().all(|peer| !peer.fresh || peer.is_reliable());
+        // A fenced member holds up the claims of free slots, and usually not for long.
+        let roles: usize = peers.values().map(|peer| peer.report.primary.len()).sum();
+        let is_held_up = roles + primary.len() < usize::from(SLOTS)
+            && peers.values().any(|peer| peer.fresh && !peer.is_reliable());
+        self.is_idle = plan.is_idle() && !start.is_settling && !is_held_up;
         for (source, slots) in plan.syncs {
             self.actions.push_back(Action::Sync(source, slots));
         }
