@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::cluster::call::identity::OpenCall;
 use crate::peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse, TransactionId};
-use crate::types::{Instant, Key, Slot, WriteId};
+use crate::types::{Instant, Key, Quorum, Slot, WriteId};
 
 use super::Transactor;
 use super::rounds::{Envelope, Messenger, RETRY_PAUSE};
@@ -86,7 +86,13 @@ impl Transactor {
         let age = || clock.now().saturating_since(sent_at);
         let round = self.transactions.next_id();
         let mut messenger = Messenger::new(self);
-        while clock.now() < deadline {
+        // A node that has been cut off for a whole timeout does not make its client wait for
+        // another.
+        let is_cut_off = || {
+            let (tally, age) = self.roles.tally();
+            tally.quorum == Quorum::Lost && age >= self.context.options.op_timeout
+        };
+        while clock.now() < deadline && !is_cut_off() {
             let request = SlotRequest::Inquire(Inquiry { id, age: age(), keys: keys.clone() });
             match messenger.broadcast(round, &[slot], &request).await.pop() {
                 // The age is read after the horizon was, so no delay of a message can make the
