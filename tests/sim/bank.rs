@@ -68,7 +68,7 @@ fn outcome(reply: &io::Result<Reply>) -> Outcome {
         Ok(Reply::Error(text)) if text.starts_with(b"ERR outcome unknown") => Outcome::Unknown,
         Ok(Reply::Error(text)) => {
             let text = String::from_utf8_lossy(text);
-            let known = ["TRYAGAIN", "NOREPLICAS", "LOADING"];
+            let known = ["TRYAGAIN", "NOREPLICAS", "CLUSTERDOWN", "LOADING"];
             assert!(known.iter().any(|start| text.starts_with(start)), "unexpected reply {text}");
             Outcome::Refused
         }

@@ -46,7 +46,7 @@ fn classify(reply: io::Result<Reply>) -> CommandResult {
         }
         Ok(Reply::Error(text)) => {
             let text = String::from_utf8_lossy(&text);
-            let known = ["TRYAGAIN", "NOREPLICAS", "LOADING"];
+            let known = ["TRYAGAIN", "NOREPLICAS", "CLUSTERDOWN", "LOADING"];
             assert!(known.iter().any(|start| text.starts_with(start)), "unexpected reply {text}");
             CommandResult::NotExecuted
         }
