@@ -239,7 +239,10 @@ mod tests {
                 policy,
                 peers_lack_majority: None,
             };
-            assert_eq!(observer.round(&Vec::from_iter(1..nodes), &[]), Some(Quorum::Majority));
+            assert_eq!(
+                observer.round(&(1..nodes).collect::<Vec<_>>(), &[]),
+                Some(Quorum::Majority)
+            );
             observer
         }
 
