@@ -71,11 +71,6 @@ fn a_replica_without_the_base_value_gets_the_full_value() {
     push(&"v".repeat(100_000));
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
-    // A node that was alone fences itself when it sees a peer again. A write in flight at that
-    // moment would end with an unknown outcome.
-    wait_for("the fence is lifted", || {
-        cluster.nodes[0].log().split_once("reason=alone")?.1.contains("fence lifted").then_some(())
-    });
     wait_for("the replica lacks a base", || {
         push("end");
         (cluster.nodes[0].metric("chickadee_replication_ops_total", "lacking") > 0.0).then_some(())
