@@ -78,6 +78,21 @@ fn short_outage(seed: u64) {
     assert_eq!([0, 1].map(|node| stage.node(node).tallies().fences), [0, 0]);
 }
 
+fn writes_that_change_nothing(seed: u64) {
+    for command in ["SADD set# member", "EVAL redis.call('setnx',KEYS[1],1) 1 lock#"] {
+        let mut stage = Stage::start(seed, 3, defaults);
+        let twice = |first: usize| {
+            (first..first + 2 * KEYS)
+                .map(|at| command.replace('#', &(at / 2).to_string()))
+                .collect()
+        };
+        assert!(stage.run(2, twice(2 * KEYS)).iter().all(|reply| !reply.starts_with('-')));
+        stage.cut_off(&[2]);
+        let replies = stage.run(2, twice(0));
+        assert!(replies.iter().all(|reply| reply.starts_with('-')), "{command}: {replies:?}");
+    }
+}
+
 fn refusing_minority(seed: u64) {
     let mut stage = Stage::start(seed, 5, |config| {
         short_grace(config);
@@ -259,6 +274,11 @@ fn check(scenario: fn(u64)) {
 #[test]
 fn a_cut_off_node_grants_no_lock_and_fences_nobody() {
     check(short_outage);
+}
+
+#[test]
+fn no_write_is_acknowledged_because_an_unacknowledged_one_did_its_work() {
+    check(writes_that_change_nothing);
 }
 
 #[test]

@@ -6,17 +6,19 @@ use std::sync::Arc;
 
 use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::call::{error_reply, proto_of};
+use crate::cluster::link::ToDrive;
+use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::locks::table::Access;
 use crate::cluster::program::base::BaseValue;
 use crate::cluster::program::draft::Source;
 use crate::cluster::program::history::History;
 use crate::cluster::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
-use crate::command::CommandSpec;
 use crate::command::transaction::Step;
+use crate::command::{CommandSpec, Flags};
 use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::operation::OperationContext;
-use crate::types::{Key, WallMillis};
+use crate::types::{Key, Slot, WallMillis};
 
 use super::SlotExecutor;
 
@@ -143,6 +145,9 @@ impl SlotExecutor {
             }
         };
         let mut awaited = match executed {
+            ExecutionResult::Done if writes.is_none() && !row.flags.has(Flags::READONLY) => {
+                self.confirm_unchanged(run.slot)
+            }
             ExecutionResult::Done => None,
             ExecutionResult::Waiting(awaited) => Some(awaited),
             refusal => return Some(refusal),
@@ -154,5 +159,16 @@ impl SlotExecutor {
         // A script without writes may have read a value that a replica does not serve yet.
         awaited = awaited.or_else(|| Some(self.replication.held_write(run.slot)?.with_lease(true)));
         Some(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting))
+    }
+
+    /// Returns the wait of a script that could have written, and did not.
+    fn confirm_unchanged(&self, slot: Slot) -> Option<PendingWrite> {
+        let mut to_drive = ToDrive::new();
+        let awaited =
+            self.replication.confirm_unchanged(&self.context.store.lock(slot), slot, &mut to_drive);
+        if !to_drive.is_empty() {
+            self.replicator.drive(to_drive);
+        }
+        awaited
     }
 }

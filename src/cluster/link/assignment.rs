@@ -125,8 +125,11 @@ impl Queues {
             self.busy.fetch_or(1 << index, Relaxed);
             self.opened.own().store(index, Relaxed);
         }
-        let table = self.last_groups.get_or_init(|| (0..ENTRIES).map(|_| 0.into()).collect());
-        table[slot.index() % ENTRIES].store(mark(index, queue.queued()), Relaxed);
+        // An empty group only waits for the earlier ones, so no later group has to wait for it.
+        if !group.is_empty() {
+            let table = self.last_groups.get_or_init(|| (0..ENTRIES).map(|_| 0.into()).collect());
+            table[slot.index() % ENTRIES].store(mark(index, queue.queued()), Relaxed);
+        }
         Ok((was_idle.then_some(index), queue))
     }
 

@@ -278,6 +278,13 @@ impl Link {
         self.ends_at(queues.into_iter())
     }
 
+    /// Returns whether a write to a slot would wait for the peer, and either the slot has
+    /// unanswered groups, or the peer is unresponsive and may have taken the slot over.
+    pub(super) fn is_unconfirmed(&self, slot: Slot) -> bool {
+        self.health.is_waited_for()
+            && (self.health.is_unresponsive() || self.queues.holding(slot).is_some())
+    }
+
     /// Asks for the answer to a slot's groups, if the peer is delaying it.
     pub(super) fn hurry(&self, slot: Slot) {
         if let Some(index) = self.queues.holding(slot) {

@@ -195,19 +195,23 @@ impl Primary {
         to_drive: &mut ToDrive,
     ) -> ExecutionResult {
         self.usage.observe_operation(shard, operation, reply.len());
-        let Some(items) = items else {
-            // The write may have changed nothing only because of one that a replica still lacks.
-            return match self.end_without_writes(shard, operation, reply, to_drive) {
-                ExecutionResult::Done => self
-                    .replication
-                    .held_write(operation.run.slot)
-                    .map_or(ExecutionResult::Done, |it| {
-                        ExecutionResult::Waiting(it.with_lease(true))
-                    }),
-                waiting => waiting,
-            };
-        };
         let slot = operation.run.slot;
+        let Some(items) = items else {
+            if let waiting @ ExecutionResult::Waiting(_) =
+                self.end_without_writes(shard, operation, reply, to_drive)
+            {
+                return waiting;
+            }
+            // A blocking command that finds nothing tries again, instead of replying.
+            let confirmation = if operation.row.flags.has(Flags::BLOCKING) {
+                None
+            } else {
+                self.replication.confirm_unchanged(shard, slot, to_drive)
+            };
+            return confirmation
+                .or_else(|| Some(self.replication.held_write(slot)?.with_lease(true)))
+                .map_or(ExecutionResult::Done, ExecutionResult::Waiting);
+        };
         debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
         self.context.metrics.store.writes_client.increment(1);
         let awaited = self.replication.queue_write(view, shard, slot, &items, to_drive);

@@ -112,6 +112,23 @@ impl Replication {
         Some(PendingWrite::new(acks, timeout).with_lease(lease_end.is_some()))
     }
 
+    /// Returns the wait of a write that changed nothing, such as a refused `SET NX`. Its reply may
+    /// rest on a write that a replica lacks, and is then acknowledged as an empty group behind that
+    /// write. Called under the slot's shard lock.
+    pub(in crate::cluster) fn confirm_unchanged(
+        &self,
+        shard: &Shard,
+        slot: Slot,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        let view = self.context.view.load();
+        let is_needed = view.links(slot).any(|link| link.is_unconfirmed(slot))
+            && shard.header(slot).copy.is_primary()
+            && self.context.options.acks.needed(view.table.facts.replicas) > 1
+            && Feature::Exclusions.is_at(view.table.level.current);
+        is_needed.then(|| self.queue_write(&view, shard, slot, &Group::default(), to_drive))?
+    }
+
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.
     /// Called under the slot's shard lock.
     pub(in crate::cluster) fn queue(
