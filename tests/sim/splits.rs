@@ -217,6 +217,25 @@ fn minority_that_restarts_or_grows(seed: u64) {
     }
 }
 
+fn flush_after_a_restart(seed: u64) {
+    let mut stage = Stage::start(seed, 3, short_grace);
+    stage.expect(1, "MSET idle{#} old key{#} old", "OK");
+    stage.cut_off(&[0]);
+    stage.crash(0);
+    stage.restart(0);
+    stage.run_for(Duration::from_secs(15));
+    stage.await_takeover(&[0]);
+    stage.expect(1, "SET key{#} majority", "OK");
+    assert_eq!(stage.run(0, vec!["FLUSHALL".into()]), ["OK"]);
+    stage.expect(0, "SET own{#} minority", "OK");
+    stage.heal();
+    stage.settle();
+    stage.run_for(Duration::from_secs(10));
+    stage.expect(1, "GET idle{#}", "nil");
+    stage.expect(1, "GET key{#}", "majority");
+    stage.expect(1, "GET own{#}", "minority");
+}
+
 fn outage_of_the_whole_network(seed: u64) {
     let mut stage = Stage::start(seed, 5, short_grace);
     stage.expect(0, "MSET idle# old key# old", "OK");
@@ -309,6 +328,11 @@ fn slots_that_only_the_minority_has_survive_its_defeat() {
 #[test]
 fn a_minority_loses_after_a_restart_or_a_join_too() {
     check(minority_that_restarts_or_grows);
+}
+
+#[test]
+fn a_flush_of_the_loser_removes_only_the_keys_from_before_the_split() {
+    check(flush_after_a_restart);
 }
 
 #[test]

@@ -5,11 +5,12 @@ use crate::cluster::executor::SlotExecutor;
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::locks::table::Access;
+use crate::cluster::observers::event_log::Marker;
 use crate::command::{Id, Keyspace};
-use crate::peer::wire::split::{CarriedWrite, CarryOutcome};
+use crate::peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome};
 use crate::ring::slot_of;
 use crate::store::Shard;
-use crate::types::{BodyRef, Key, Slot};
+use crate::types::{BodyRef, Key, Slot, Version};
 
 impl SlotExecutor {
     /// Executes carried writes, and returns their outcomes once the replicas have them.
@@ -18,8 +19,13 @@ impl SlotExecutor {
         writes: &[CarriedWrite],
     ) -> Vec<CarryOutcome> {
         let mut to_drive = ToDrive::new();
-        let started: Vec<_> =
-            writes.iter().map(|write| self.repeat(write, &mut to_drive)).collect();
+        let started: Vec<_> = writes
+            .iter()
+            .map(|write| match write {
+                CarriedWrite::Key(key) => self.repeat(key, &mut to_drive),
+                CarriedWrite::Flush(flush) => self.repeat_flush(*flush, &mut to_drive),
+            })
+            .collect();
         self.replicator.drive(to_drive);
         let mut outcomes = Vec::with_capacity(started.len());
         for (mut outcome, awaited) in started {
@@ -33,9 +39,32 @@ impl SlotExecutor {
         outcomes
     }
 
+    fn repeat_flush(
+        &self,
+        CarriedFlush { slot, db, split_clock }: CarriedFlush,
+        to_drive: &mut ToDrive,
+    ) -> (CarryOutcome, Option<PendingWrite>) {
+        let mut shard = self.context.store.lock(slot);
+        if !shard.header(slot).copy.is_primary()
+            || self.replication.refusal(slot).is_some()
+            || shard.header(slot).has_ledger()
+        {
+            return (CarryOutcome::Retry, None);
+        }
+        let Some(floor) = floor_before(&shard, slot, split_clock) else {
+            return (CarryOutcome::Applied, None);
+        };
+        let mut group = self.key_locks.flush_slot(&mut shard, slot, db, floor);
+        self.observers.events.mark(Marker::SlotFlushed);
+        self.observers.waits.keys_flushed();
+        group.end(shard.header_mut(slot).copy.count_write());
+        let view = self.context.view.load();
+        (CarryOutcome::Applied, self.replication.queue_write(&view, &shard, slot, &group, to_drive))
+    }
+
     fn repeat(
         &self,
-        write: &CarriedWrite,
+        write: &CarriedKey,
         to_drive: &mut ToDrive,
     ) -> (CarryOutcome, Option<PendingWrite>) {
         let slot = slot_of(&write.name);
@@ -80,12 +109,30 @@ impl SlotExecutor {
     }
 }
 
+/// Returns the highest version in a slot that is below all versions from after `split_clock`.
+fn floor_before(shard: &Shard, slot: Slot, split_clock: u64) -> Option<Version> {
+    let mut first_later: Option<Version> = None;
+    shard.scan(slot, 0, usize::MAX, &mut |_, entry| {
+        let version = entry.version();
+        if version.clock > split_clock && first_later.is_none_or(|first| version < first) {
+            first_later = Some(version);
+        }
+    });
+    let mut floor = None;
+    shard.scan(slot, 0, usize::MAX, &mut |_, entry| {
+        if first_later.is_none_or(|first| entry.version() < first) {
+            floor = floor.max(Some(entry.version()));
+        }
+    });
+    floor
+}
+
 /// Returns the outcome if the key is missing as it should be, or may have changed since the split.
 fn outcome_without_write(
     shard: &Shard,
     slot: Slot,
     key: &Key,
-    write: &CarriedWrite,
+    write: &CarriedKey,
 ) -> Option<CarryOutcome> {
     let header = shard.header(slot);
     let (body, changed_at) = match shard.find(slot, key.stored()) {

@@ -163,6 +163,9 @@ impl KeyspaceCommands {
             {
                 continue;
             }
+            if self.roles.provisional.is_open() {
+                self.roles.provisional.list_flush(slot, db);
+            }
             let is_empty = header.is_flushed(db) && !header.is_guarded();
             if is_whole && is_empty && self.roles.are_replicas_in_sync(&view, slot) {
                 // The floor of an earlier flush may still be on its way to a replica that reads.
@@ -179,9 +182,6 @@ impl KeyspaceCommands {
             let origin = self.context.options.me.tag();
             let version = Version { term: term.counter.max(newest), clock, origin };
             let mut group = self.key_locks.flush_slot(&mut shard, slot, db, version);
-            if self.roles.provisional.is_open() {
-                self.roles.provisional.count_unlisted(slot);
-            }
             self.observers.events.mark(Marker::SlotFlushed);
             self.observers.waits.keys_flushed();
             group.end(shard.header_mut(slot).copy.count_write());

@@ -14,6 +14,8 @@ use crate::types::NodeId;
 
 /// The encoded size of a write beside its key and value, at most.
 const WRITE_OVERHEAD: usize = 32;
+/// Each flush walks its slot, so a message carries only a few.
+const FLUSHES_PER_MESSAGE: usize = 16;
 
 /// Makes one attempt after each round, until the task group stops.
 pub(in crate::cluster) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
@@ -101,8 +103,12 @@ fn next_batch(writes: &[PendingCarry]) -> Vec<CarriedWrite> {
     let mut bytes = 0;
     let fits = |write: &&CarriedWrite| {
         let is_first = bytes == 0;
-        bytes +=
-            write.name.len() + write.value.as_ref().map_or(0, bytes::Bytes::len) + WRITE_OVERHEAD;
+        bytes += match write {
+            CarriedWrite::Key(key) => {
+                key.name.len() + key.value.as_ref().map_or(0, bytes::Bytes::len) + WRITE_OVERHEAD
+            }
+            CarriedWrite::Flush(_) => LANE_PAYLOAD_MAX / FLUSHES_PER_MESSAGE,
+        };
         is_first || bytes <= LANE_PAYLOAD_MAX
     };
     writes.iter().rev().map(|pending| &pending.write).take_while(fits).cloned().collect()

@@ -1,7 +1,8 @@
 //! The journal of the writes that this node acknowledges without a majority.
 //!
-//! If a majority has served meanwhile, its copies replace this node's. The keys that were set or
-//! deleted unconditionally are then *carried over*, and the other writes are counted as dropped.
+//! If a majority has served meanwhile, its copies replace this node's. Flushes, and the keys that
+//! were set or deleted unconditionally, are then *carried over*. The other writes are counted as
+//! dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -11,7 +12,7 @@ use bytes::Bytes;
 
 use crate::cluster::context::NodeContext;
 use crate::limits::{PROVISIONAL_BYTES_MAX, PROVISIONAL_BYTES_MIN, PROVISIONAL_DIVISOR};
-use crate::peer::wire::split::CarriedWrite;
+use crate::peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite};
 use crate::runtime::tasks::lock;
 use crate::store::Store;
 use crate::types::{BodyRef, Db, Key, Slot, SlotSet};
@@ -42,6 +43,8 @@ struct Journal {
 #[derive(Debug, Default)]
 struct SlotJournal {
     keys: BTreeSet<(Db, Box<[u8]>)>,
+    /// The flushed databases; `None` stands for all.
+    flushes: BTreeSet<Option<Db>>,
     other_writes: u64,
 }
 
@@ -109,6 +112,11 @@ impl ProvisionalWrites {
         }
     }
 
+    /// Lists a flush. It needs no capacity, because the numbers of slots and databases are fixed.
+    pub(in crate::cluster) fn list_flush(&self, slot: Slot, db: Option<Db>) {
+        lock(&self.journal).slots.entry(slot).or_default().flushes.insert(db);
+    }
+
     /// Counts a write that cannot be carried over.
     #[cold]
     pub(in crate::cluster) fn count_unlisted(&self, slot: Slot) {
@@ -139,13 +147,18 @@ impl ProvisionalWrites {
         let mut unlisted = 0;
         for slot in slots.iter() {
             let mut journal = lock(&self.journal);
-            let Some(SlotJournal { keys, other_writes }) = journal.slots.remove(&slot) else {
+            let Some(SlotJournal { keys, flushes, other_writes }) = journal.slots.remove(&slot)
+            else {
                 continue;
             };
             let split_clock =
                 journal.split_clocks.get(&slot).copied().unwrap_or(journal.noticed_clock);
             drop(journal);
             unlisted += other_writes;
+            for db in flushes {
+                let write = CarriedWrite::Flush(CarriedFlush { slot, db, split_clock });
+                lock(&self.outbox).push(PendingCarry { slot, write, purpose });
+            }
             for (db, name) in keys {
                 let shard = context.store.lock(slot);
                 let record = shard
@@ -163,7 +176,13 @@ impl ProvisionalWrites {
                     _ if purpose == CarryPurpose::Protect => (None, purpose),
                     _ => (None, CarryPurpose::Invalidate),
                 };
-                let write = CarriedWrite { db, name: name.into(), split_clock, value, expires_at };
+                let write = CarriedWrite::Key(CarriedKey {
+                    db,
+                    name: name.into(),
+                    split_clock,
+                    value,
+                    expires_at,
+                });
                 lock(&self.outbox).push(PendingCarry { slot, write, purpose });
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Db, NodeId, WallMillis};
+use crate::types::{Db, NodeId, Slot, WallMillis};
 
 /// The consequence of an exclusion for the excluded member. Each includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,7 +34,27 @@ pub struct ExclusionNotice {
 
 /// An unconditional write that a node acknowledged without a majority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CarriedWrite {
+pub enum CarriedWrite {
+    /// A key was set or deleted.
+    Key(CarriedKey),
+    /// A slot was flushed.
+    Flush(CarriedFlush),
+}
+
+/// A flush of one slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CarriedFlush {
+    /// The slot.
+    pub slot: Slot,
+    /// The database; `None` for all.
+    pub db: Option<Db>,
+    /// The clock at which the split began. Keys that have changed later stay.
+    pub split_clock: u64,
+}
+
+/// The last state of a key that was set or deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CarriedKey {
     /// The key's database.
     pub db: Db,
     /// The key's name.

@@ -14,7 +14,9 @@ use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead
 use crate::peer::wire::registry::{
     EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
 };
-use crate::peer::wire::split::{CarriedWrite, CarryOutcome, ExclusionNotice, Severity};
+use crate::peer::wire::split::{
+    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, Severity,
+};
 use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
 use crate::peer::wire::usage::{
@@ -407,7 +409,8 @@ fn exclusion_notice() -> ExclusionNotice {
 }
 
 fn split_requests() -> Vec<Request<'static>> {
-    let write = CarriedWrite {
+    let flush = CarriedFlush { slot: slot(0), db: Some(db(2)), split_clock: 5 };
+    let key = CarriedKey {
         db: db(2),
         name: "key".into(),
         split_clock: 5,
@@ -417,7 +420,7 @@ fn split_requests() -> Vec<Request<'static>> {
     vec![
         Request::Exclude([(NODE, Severity::Bypassed), (OTHER_NODE, Severity::Outvoted)].into()),
         Request::Readmit(exclusion_notice()),
-        Request::CarryOver(vec![write]),
+        Request::CarryOver(vec![CarriedWrite::Key(key), CarriedWrite::Flush(flush)]),
     ]
 }
 
