@@ -7,11 +7,12 @@
 //! | look up a name | [`verbs`], [`settings`], [`metrics`], [`glossary`] |
 //! | change the code | [`architecture`], [`membership`], [`protocol`], [`routing`], [`transactions`], [`decisions`], [`testing`] |
 
-/// Declares a module for each page.
+/// Declares a module for each page. Only rustdoc reads the pages, so an edit rebuilds nothing.
 macro_rules! pages {
     ($($page:ident)*) => {$(
-        #[doc = include_str!(concat!(stringify!($page), ".md"))]
-        #[doc = include_str!("links.html")]
+        #[cfg_attr(doc, doc = include_str!(concat!(stringify!($page), ".md")))]
+        #[cfg_attr(doc, doc = include_str!("links.html"))]
+        #[cfg_attr(not(doc), doc = "A page of the manual.")]
         pub mod $page {}
     )*};
 }
