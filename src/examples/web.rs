@@ -82,6 +82,9 @@ async fn serve(Options { listen, join }: Options) -> Result<(), Box<dyn Error>> 
 }
 
 async fn report(State(cache): State<Cache>, Path(id): Path<u32>) -> Result<Bytes, Failure> {
+    if !(1..=1000).contains(&id) {
+        return Err((StatusCode::NOT_FOUND, format!("there is no report {id}\n")));
+    }
     let report = cache.get_or_load(format!("report:{id}"), REPORT_TTL, || query(id)).await;
     report.map_err(|error| match error {
         LoadError::Loader(failure) => failure,
@@ -93,11 +96,8 @@ async fn invalidate(State(cache): State<Cache>, Path(id): Path<u32>) -> Result<(
     cache.delete(format!("report:{id}")).await.map(drop).map_err(|error| unavailable(&error))
 }
 
-/// Stands in for a slow database, which has the reports 1 to 1000.
+/// Stands in for a slow database.
 async fn query(id: u32) -> Result<String, Failure> {
-    if !(1..=1000).contains(&id) {
-        return Err((StatusCode::NOT_FOUND, format!("there is no report {id}\n")));
-    }
     println!("computing report {id}");
     tokio::time::sleep(Duration::from_secs(1)).await;
     Ok(format!("report {id}, computed by process {}\n", std::process::id()))

@@ -72,6 +72,10 @@ pub enum Error {
     /// The node was stopped.
     #[error("the node has stopped")]
     Stopped,
+    /// The loaders of other callers failed twice while a call of
+    /// [`Cache::get_or_load`](crate::Cache::get_or_load) waited. Its own loader did not run.
+    #[error("other callers failed to load the value")]
+    LoadFailed,
 }
 
 /// The effect of a failed command, which determines whether it is safe to retry.
@@ -136,6 +140,7 @@ impl Error {
             | Self::Transport(_)
             | Self::Admin(_)
             | Self::Thread(_)
+            | Self::LoadFailed
             | Self::Value(_) => Outcome::Other,
         }
     }

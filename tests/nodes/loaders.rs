@@ -147,7 +147,7 @@ async fn another_caller_loads_after_a_failure_a_panic_a_cancellation_or_a_crash(
     drop(nodes.remove(0));
     assert_eq!(join_all(keys.map(|key| load(&b, key, "next"))).await, ["next"; 6]);
     for result in join_all(calls).await {
-        assert!(matches!(result, Err(LoadError::Cache(chickadee::Error::Stopped))));
+        assert_eq!(result.unwrap(), "dead");
     }
 }
 
@@ -171,7 +171,7 @@ async fn a_loader_undoes_no_newer_write_or_deletion() {
     assert_eq!([own.unwrap(), later], ["stale", "new"]);
 
     let unstorable = a.get_or_load("key", Duration::MAX, || ready(Loaded::Ok("value"))).await;
-    assert!(matches!(unstorable, Err(LoadError::Cache(_))));
+    assert_eq!(unstorable.unwrap(), "value");
     assert_eq!(load(&b, "key", "next").await, "next");
 }
 
@@ -190,4 +190,30 @@ async fn many_keys_are_set_and_read_in_one_call() {
     }
     assert!(b.get_many([""; 0]).await.unwrap().is_empty());
     assert!(a.set_many([("key", "value")], Some(Duration::MAX)).await.is_err());
+}
+
+#[tokio::test]
+async fn callers_share_failures_and_values_that_cannot_be_stored() {
+    let (_folder, _nodes, caches) = cluster().await;
+    for (key, outcome) in [("fails", Err("down")), ("unstorable", Ok("value"))] {
+        let runs = Cell::new(0);
+        let loader = || async {
+            runs.set(runs.get() + 1);
+            sleep(Duration::from_millis(200)).await;
+            outcome
+        };
+        let callers = caches.iter().cycle().take(150);
+        for result in join_all(callers.map(|it| it.get_or_load(key, Duration::MAX, loader))).await {
+            let result = result.map_err(|error| match error {
+                LoadError::Loader(_) | LoadError::Cache(chickadee::Error::LoadFailed) => "down",
+                LoadError::Cache(error) => unreachable!("{error}"),
+            });
+            assert_eq!(result, outcome.map(Bytes::from));
+        }
+        // A node loads at most twice for the callers that arrive together. Some may arrive late.
+        assert!(runs.get() <= 15, "{key}: {runs:?}");
+        assert_eq!(load(&caches[0], key, "later").await, "later");
+    }
+    let local_error = || async { Err::<&str, _>(std::rc::Rc::new(())) };
+    assert!(sendable(caches[0].get_or_load("other", TTL, local_error)).await.is_err());
 }

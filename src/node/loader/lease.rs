@@ -15,8 +15,8 @@ use crate::node::{Cache, Error};
 use crate::resp::Reply;
 use crate::runtime::clock::within;
 
-use super::flights::Reading;
-use super::lease_key::lease_key;
+use super::flights::{LeaseResult, LoadEnd, Reading};
+use super::lease_key::{failure_key, lease_key};
 
 /// The lifetime of a lease that is not renewed. It outlasts a failover of its slot.
 const LEASE_TTL: Duration = Duration::from_secs(5);
@@ -24,6 +24,8 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 /// The first pause of a waiting node. It doubles up to [`POLL_MAX`].
 const POLL_MIN: Duration = Duration::from_millis(2);
 const POLL_MAX: Duration = Duration::from_millis(50);
+/// The lifetime of the notice of a failure. It spans many polls.
+const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// The attempts at a transaction. Another node's failed `SET NX` can abort one.
 const ATTEMPTS: usize = 3;
 
@@ -33,28 +35,45 @@ pub(super) enum Claim {
     Found(Reading),
     /// The caller is to load the value.
     Granted(Grant),
+    /// Another node's load has ended, and the key is still missing.
+    Ended(LoadEnd),
+    /// Another node has the lease, and the caller does not wait.
+    Taken,
 }
 
 /// The caller's handle to a lease. Dropping it releases the lease.
 pub(super) struct Grant {
-    value: oneshot::Sender<Bytes>,
-    result: oneshot::Receiver<Result<Option<Reading>, Error>>,
+    /// Takes `None` if the loader has failed.
+    value: oneshot::Sender<Option<Bytes>>,
+    result: LeaseResult,
 }
 
 impl Grant {
     /// Stores a value unless it is outdated. Returns the value that the key then has.
     pub(super) async fn fill(self, value: Bytes) -> Result<Option<Reading>, Error> {
-        self.value.send(value).map_err(|_| Error::Stopped)?;
+        self.value.send(Some(value)).map_err(|_| Error::Stopped)?;
         self.result.await.map_err(|_| Error::Stopped)?
+    }
+
+    /// Tells the other nodes that the loader has failed, and releases the lease.
+    pub(super) fn fail(self) -> LeaseResult {
+        let _the_node_may_have_stopped = self.value.send(None);
+        self.result
     }
 }
 
-/// Waits until `key` has a value, or this node has its lease. `ttl` is for the loaded value.
-pub(super) async fn claim(cache: &Cache, key: Bytes, ttl: Duration) -> Result<Claim, Error> {
+/// Takes the lease of `key`, or else waits for one load if `may_wait` is set. `ttl` is for the
+/// loaded value.
+pub(super) async fn claim(
+    cache: &Cache,
+    key: Bytes,
+    ttl: Duration,
+    may_wait: bool,
+) -> Result<Claim, Error> {
     let token = format!("{:016x}", cache.rng.next_u64());
     let lease = Lease { cache: cache.clone(), name: lease_key(&key), token, key, ttl };
     let (caller, claim) = oneshot::channel();
-    cache.spawn("loader lease", lease.run(caller));
+    cache.spawn("loader lease", lease.run(caller, may_wait));
     claim.await.map_err(|_| Error::Stopped)?
 }
 
@@ -69,18 +88,19 @@ struct Lease {
 }
 
 impl Lease {
-    async fn run(self, caller: ClaimSender) {
+    async fn run(self, caller: ClaimSender, may_wait: bool) {
         while !caller.is_closed() {
             let found = match self.acquire().await {
                 Ok(Some(watched)) => return self.hold(caller, &watched).await,
-                Ok(None) => self.wait_for_holder(&caller).await,
+                Ok(None) if may_wait => self.wait_for_holder(&caller).await,
+                Ok(None) => self.read().await.map(|it| Some(it.map_or(Claim::Taken, Claim::Found))),
                 Err(error) => {
                     let _caller_may_be_gone = caller.send(Err(error));
                     return self.release().await;
                 }
             };
             if let Some(found) = found.transpose() {
-                let _caller_may_be_gone = caller.send(found.map(Claim::Found));
+                let _caller_may_be_gone = caller.send(found);
                 return;
             }
         }
@@ -101,14 +121,25 @@ impl Lease {
         Ok(Some(watched))
     }
 
-    /// Waits until the lease ends, the key exists or the caller is gone. Then reads the key.
-    async fn wait_for_holder(&self, caller: &ClaimSender) -> Result<Option<Reading>, Error> {
+    /// Waits until the current lease ends, the key exists or the caller is gone. Returns `None` if
+    /// there is neither a lease nor a value.
+    async fn wait_for_holder(&self, caller: &ClaimSender) -> Result<Option<Claim>, Error> {
+        let holder = self.cache.get(&self.name).await?;
         let mut pause = POLL_MIN;
-        while !caller.is_closed() && self.touch().await? && !self.cache.exists(&self.key).await? {
+        while !caller.is_closed()
+            && self.touch().await?
+            && !self.cache.exists(&self.key).await?
+            && self.cache.get(&self.name).await? == holder
+        {
             tokio::time::sleep(pause).await;
             pause = POLL_MAX.min(pause * 2);
         }
-        self.read().await
+        let reading = self.read().await?;
+        if reading.is_some() || holder.is_none() {
+            return Ok(reading.map(Claim::Found));
+        }
+        let has_failed = self.cache.get(failure_key(&self.key)).await? == holder;
+        Ok(Some(Claim::Ended(if has_failed { LoadEnd::Failed } else { LoadEnd::Unstored })))
     }
 
     /// Returns whether any node has the lease. Marks it as used, because a full cache evicts unused
@@ -131,7 +162,8 @@ impl Lease {
                 tracing::debug!(%error, "the lease of a loader was not renewed: retrying");
             }
             match within(RENEW_INTERVAL, &mut loaded).await {
-                Some(Ok(value)) => break value,
+                Some(Ok(Some(value))) => break value,
+                Some(Ok(None)) => return self.release_as_failed().await,
                 Some(Err(_)) => return self.release().await,
                 None => renewed = self.run_if_held(&[&renew], &[]).await,
             }
@@ -155,6 +187,14 @@ impl Lease {
     async fn read(&self) -> Result<Option<Reading>, Error> {
         let arrivals = self.cache.flights.arrivals();
         Ok(self.cache.get(&self.key).await?.map(|value| Reading { value, arrivals }))
+    }
+
+    async fn release_as_failed(&self) {
+        let notice = self.cache.set_for(failure_key(&self.key), &self.token, FAILURE_TTL);
+        if let Err(error) = notice.await {
+            tracing::debug!(%error, "the failure of a loader was not announced: others will load");
+        }
+        self.release().await;
     }
 
     async fn release(&self) {

@@ -1,4 +1,4 @@
-//! The name of the key that stores a loader's lease. Nodes of all releases must agree on it.
+//! The names of the keys that coordinate loaders. Nodes of all releases must agree on them.
 
 use std::sync::LazyLock;
 
@@ -26,6 +26,11 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
 pub(in crate::node) fn lease_key(key: &[u8]) -> Vec<u8> {
     let tag = TAGS[slot_of(key).index()];
     [format!("chickadee:loading:{{{tag}}}").as_bytes(), key].concat()
+}
+
+/// Returns the name of the key that briefly holds the token of a lease whose loader has failed.
+pub(super) fn failure_key(key: &[u8]) -> Vec<u8> {
+    [b"chickadee:loading:failed:".as_slice(), key].concat()
 }
 
 #[cfg(test)]

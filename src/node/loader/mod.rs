@@ -14,7 +14,11 @@ use bytes::Bytes;
 
 use crate::node::{Cache, Error};
 
+use flights::{LoadEnd, Reading};
 use lease::Claim;
+
+/// The most loads that a caller waits for. The second keeps one failure from failing all callers.
+const AWAITED_MAX: u64 = 2;
 
 /// The reason why [`Cache::get_or_load`] returned no value.
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +26,8 @@ pub enum LoadError<E> {
     /// This caller's loader failed. Nothing was stored.
     #[error("{0}")]
     Loader(E),
-    /// The cache failed, before or after the loader ran. The caller may ask its source directly.
+    /// This caller's loader did not run: the key could not be read, or the loaders of others have
+    /// failed ([`Error::LoadFailed`]).
     #[error(transparent)]
     Cache(#[from] Error),
 }
@@ -35,16 +40,22 @@ impl Cache {
     /// |---|---|
     /// | the loader takes long | the others keep waiting, so give it a timeout |
     /// | it fails, panics or is cancelled | only its caller fails, and another caller loads |
+    /// | that load fails too | those who waited for both get [`Error::LoadFailed`] |
+    /// | the value cannot be stored | it is returned all the same, and the log has a warning |
     /// | its node dies or stops | another caller loads after about 5 seconds |
     /// | the key is written meanwhile | that value stays, and is returned |
-    /// | [`Cache::delete`] or a flush runs meanwhile | the result goes only to its own caller |
+    /// | [`Cache::delete`] or a flush runs meanwhile | the result is returned, but not stored |
     /// | the slot moves, or has hundreds of loads at once | the same may happen |
+    ///
+    /// Errors are not cached, so let the loader return an ordinary result such as "not found" as a
+    /// value.
     ///
     /// A Redis client's `DEL` of the missing key does not affect a load. A loader must not load its
     /// own key, because it would wait for itself.
     ///
     /// The right to load is a key with the prefix `chickadee:loading:`. A second loader can start
-    /// during a network split, or if that key is evicted, which `memory.protect` can prevent.
+    /// during a network split, or if that key is evicted, which `memory.protect` can prevent. Each node
+    /// loads for itself if that key cannot be written, or after two loads that stored nothing.
     ///
     /// # Examples
     ///
@@ -75,17 +86,39 @@ impl Cache {
         if let Some(value) = turn.shared_value() {
             return Ok(value);
         }
-        let reading = match lease::claim(self, key, ttl).await? {
-            Claim::Found(reading) => reading,
-            Claim::Granted(grant) => {
-                let value =
-                    Bytes::copy_from_slice(loader().await.map_err(LoadError::Loader)?.as_ref());
-                let Some(reading) = grant.fill(value.clone()).await? else { return Ok(value) };
-                reading
+        let grant = loop {
+            let awaited = turn.awaited();
+            if awaited.failed >= AWAITED_MAX {
+                return Err(Error::LoadFailed.into());
+            }
+            match lease::claim(self, key.clone(), ttl, awaited.all < AWAITED_MAX).await {
+                Ok(Claim::Found(reading)) => return Ok(turn.share(reading)),
+                Ok(Claim::Ended(end)) => turn.record(end),
+                Ok(Claim::Granted(grant)) => break Ok(Some(grant)),
+                Ok(Claim::Taken) => break Ok(None),
+                Err(error) => break Err(error),
             }
         };
-        let value = reading.value.clone();
-        turn.share(reading);
-        Ok(value)
+        let arrivals = self.flights.arrivals();
+        // The error must not live across an await, because it need not be `Send`.
+        let value = match loader().await {
+            Ok(value) => Bytes::copy_from_slice(value.as_ref()),
+            Err(error) => {
+                turn.record(LoadEnd::Failed);
+                if let Ok(Some(grant)) = grant {
+                    turn.defer_next(grant.fail());
+                }
+                return Err(LoadError::Loader(error));
+            }
+        };
+        let stored = match grant {
+            Ok(Some(grant)) => grant.fill(value.clone()).await,
+            other => other.map(|_| None),
+        };
+        let stored = stored.inspect_err(|error| self.flights.note_refusal(error)).ok().flatten();
+        if stored.is_none() {
+            turn.record(LoadEnd::Unstored);
+        }
+        Ok(turn.share(stored.unwrap_or(Reading { value, arrivals })))
     }
 }
