@@ -58,6 +58,8 @@ pub(super) enum Purpose {
     Piece { kind: ValueKind, is_first: bool, is_last: bool, length: Option<i64> },
     /// Deletes a key, or moves it to another database. It is safe to retry.
     Deletion,
+    /// Deletes a key that was reported as not copied. It is safe to retry.
+    Discard,
     /// Loads a function library.
     Library,
     /// Replays a command that the source has run.

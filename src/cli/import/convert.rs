@@ -178,6 +178,19 @@ impl<'a> Converter<'a> {
         }
     }
 
+    /// Reports a key as not copied, and discards it.
+    pub(super) fn handle_failure(&mut self, key: &SourceKey, why: &str) {
+        self.report.fail(key, why);
+        self.discard(key);
+    }
+
+    /// Adds a write that deletes a key that is not copied, so that it has no outdated value.
+    pub(super) fn discard(&mut self, key: &SourceKey) {
+        if let Some(db) = database(key.db).filter(|_| key.name.len() <= self.argument_max) {
+            self.batch.push_one(db, &key.name, Purpose::Discard, &[b"DEL", &key.name]);
+        }
+    }
+
     pub(super) fn handle_library(&mut self, source: &[u8]) {
         let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", source];
         self.batch.push_one(Db::default(), &library_name(source), Purpose::Library, &load);
@@ -203,7 +216,7 @@ impl<'a> Converter<'a> {
             return self.report.fail(&self.key, NO_SUCH_DATABASE);
         };
         if matches!(kind, ValueKind::Array | ValueKind::Module(_)) {
-            return self.report.fail(&self.key, &format!("Chickadee has no {kind}"));
+            return self.handle_failure(&self.key.clone(), &format!("Chickadee has no {kind}"));
         }
         if head.has_metadata {
             self.report.warn(&self.key, "the metadata of modules is not copied");
@@ -242,8 +255,8 @@ impl<'a> Converter<'a> {
     fn add(&mut self, item: Item<'_>) {
         let Some(mut value) = self.value else { return };
         if let Err(why) = self.admit(item) {
-            self.report.fail(&self.key, why);
-            return self.abandon();
+            self.value = None;
+            return self.handle_failure(&self.key.clone(), why);
         }
         value.length += i64::from(matches!(item, Item::Element(_) | Item::Entry { .. }));
         let name = self.key.name.as_slice();
@@ -446,7 +459,7 @@ mod tests {
         let batch = converter.take_batch();
         let writes = batch.writes();
         assert!(writes.iter().map(|it| it.encoded.len()).sum::<usize>() < STEP_NAME_BYTES + 65_536);
-        assert_eq!(writes.last().unwrap().purpose, Purpose::Deletion);
+        assert_eq!(writes.last().unwrap().purpose, Purpose::Discard);
         assert_eq!(report.failed(), 1);
     }
 }

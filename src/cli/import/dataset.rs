@@ -2,17 +2,20 @@
 //!
 //! The commands of such a file assume that the server is empty at first, and that nothing expires
 //! while they run: a later one may extend an expiry that has passed by now. So they run at time 0.
+//!
+//! A key is *lost* once a write to it cannot be replayed, or depends on a lost key. Unless a later
+//! write replaces it, it is reported and deleted from the cluster.
 
 use std::collections::BTreeMap;
 
 use crate::cli::connection::error_text;
 use crate::cli::failure::Failure;
-use crate::cli::import::batch::{Batch, SourceKey, database};
-use crate::cli::import::convert::{NO_SUCH_DATABASE, library_name};
+use crate::cli::import::batch::{Batch, Purpose, SourceKey, database};
+use crate::cli::import::convert::{NO_PRODUCERS, NO_SUCH_DATABASE, library_name};
 use crate::cli::import::job::Job;
 use crate::cli::import::link::{Command, command_parser};
 use crate::cli::import::report::{Count, Report};
-use crate::cli::import::translate::{Action, translate};
+use crate::cli::import::translate::{Action, outputs, overwrites, translate};
 use crate::cli::output::printable;
 use crate::command::key::dump::payload_of;
 use crate::command::table::parse;
@@ -24,11 +27,15 @@ use crate::types::{ByteSize, Db, WallMillis};
 /// The memory of an entry besides its key and value.
 const ENTRY_OVERHEAD: usize = 200;
 
+const DEPENDS_ON_LOST: &str = "it depends on a key that is not copied";
+
 pub(super) struct Dataset<'a> {
     report: &'a Report,
     /// The time of the import. It also seeds the hashes of collections.
     now: WallMillis,
     entries: OwnedEntries,
+    /// The lost keys, each with its cause unless it is reported already.
+    lost: BTreeMap<SourceKey, Option<String>>,
     /// The function libraries by name.
     libraries: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The memory at the last count, and an estimate of what was added since.
@@ -45,6 +52,7 @@ impl<'a> Dataset<'a> {
             report,
             now,
             entries: OwnedEntries::new(),
+            lost: BTreeMap::new(),
             libraries: BTreeMap::new(),
             counted: 0,
             added: 0,
@@ -56,7 +64,8 @@ impl<'a> Dataset<'a> {
     pub(super) fn check_capacity(&mut self, bytes: usize) -> Result<(), Failure> {
         if self.added > self.limit / 8 {
             let entries = self.entries.iter().map(|((_, name), entry)| name.len() + entry.len());
-            let sizes = entries.chain(self.libraries.values().map(Vec::len));
+            let lost = self.lost.keys().map(|key| key.name.len());
+            let sizes = entries.chain(lost).chain(self.libraries.values().map(Vec::len));
             self.counted = sizes.map(|size| size + ENTRY_OVERHEAD).sum();
             self.added = 0;
         }
@@ -83,6 +92,9 @@ impl<'a> Dataset<'a> {
                 self.apply(&mut write.db.get().into(), command)?;
                 rest = &rest[request.consumed()..];
             }
+            if write.purpose == Purpose::Discard {
+                self.lost.insert(write.key(), None);
+            }
         }
         Ok(())
     }
@@ -98,21 +110,62 @@ impl<'a> Dataset<'a> {
             Action::Ignore | Action::Acknowledge => {}
             Action::Select(number) => *db = number,
             Action::Flush(only) => {
+                self.lost.retain(|key, _| only.is_some_and(|it| it != key.db));
                 self.entries.retain(|(db, _), _| only.is_some_and(|it| database(it) != Some(*db)));
             }
             Action::Swap(numbers) => applied = self.swap(numbers),
             Action::Functions => applied = self.change_libraries(&args),
-            Action::Apply { keys, .. } => {
-                if let Err(why) = self.run(*db, &args) {
-                    self.report.fail(&format_args!("{} on {}", printable(args[0]), keys[0]), &why);
-                }
-            }
-            Action::Unknown | Action::SlotMigration => applied = self.run(*db, &args),
+            // A repeat follows its original. Otherwise no server wrote this file, and the command
+            // was meant to add an entry.
+            Action::Repeat(key) if self.has(&key) && self.report.has_warned(NO_PRODUCERS) => {}
+            Action::Repeat(key) => self.lose(&[key], "Chickadee has no idempotent XADD"),
+            Action::Apply { keys, .. } => self.write(*db, &command, &keys),
+            Action::Unknown | Action::SlotMigration => match presumed_keys(*db, &args).as_slice() {
+                [] => applied = self.run(*db, &args),
+                keys => self.write(*db, &command, keys),
+            },
         }
         if let Err(why) = applied {
             self.report.fail(&format_args!("command {:.40}", printable(args[0])), &why);
         }
         Ok(())
+    }
+
+    /// Runs a command on `keys`, and tracks which of them are lost.
+    fn write(&mut self, db: u64, command: &Command, keys: &[SourceKey]) {
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let changed = &keys[outputs(command, keys.len())];
+        let uses_lost = !self.lost.is_empty()
+            && (keys.iter().any(|key| self.lost.contains_key(key))
+                || parse::resolve(&args).is_ok_and(|row| parse::reads_other_keys(row, &args)));
+        if uses_lost && !overwrites(command) {
+            self.lose(changed, DEPENDS_ON_LOST);
+        } else if let Err(why) = self.run(db, &args) {
+            let name = format!("command {:.40}", printable(args[0]));
+            self.lose(changed, &format!("{name}: {why}"));
+            // A script or a module may have changed other keys too.
+            if !parse::find(&args).is_ok_and(|row| row.function.is_some()) {
+                self.report.fail(&name, &why);
+            }
+        } else if uses_lost && (args[0] != b"SET" || self.has(&keys[0])) {
+            // The condition of a `SET` may have failed only because the key is lost.
+            for key in changed {
+                self.lost.remove(key);
+            }
+        }
+    }
+
+    fn has(&self, key: &SourceKey) -> bool {
+        database(key.db).is_some_and(|db| self.entries.contains_key(&(db, key.name.clone())))
+    }
+
+    fn lose(&mut self, keys: &[SourceKey], cause: &str) {
+        for key in keys {
+            if let Some(db) = database(key.db) {
+                self.entries.remove(&(db, key.name.clone()));
+            }
+            self.lost.entry(key.clone()).or_insert_with(|| Some(cause.to_owned()));
+        }
     }
 
     fn run(&mut self, db: u64, args: &[&[u8]]) -> Result<(), String> {
@@ -154,7 +207,13 @@ impl<'a> Dataset<'a> {
     }
 
     fn swap(&mut self, numbers: [u64; 2]) -> Result<(), String> {
+        let other = |db| if db == numbers[0] { numbers[1] } else { numbers[0] };
+        let lost: Vec<_> = self.lost.extract_if(.., |key, _| numbers.contains(&key.db)).collect();
+        for (key, cause) in lost {
+            self.lost.insert(SourceKey { db: other(key.db), name: key.name }, cause);
+        }
         let [Some(first), Some(second)] = numbers.map(database) else {
+            self.entries.retain(|(db, _), _| !numbers.contains(&u64::from(db.get())));
             return Err(NO_SUCH_DATABASE.to_owned());
         };
         let moved = self.entries.extract_if(.., |(db, _), _| [first, second].contains(db));
@@ -191,6 +250,15 @@ impl<'a> Dataset<'a> {
         for code in self.libraries.values() {
             converter.handle_library(code);
         }
+        for (key, cause) in &self.lost {
+            match cause {
+                Some(why) => converter.handle_failure(key, why),
+                None => converter.discard(key),
+            }
+            if converter.has_full_batch() {
+                target.store(&converter.take_batch()).await?;
+            }
+        }
         let now = job.clock.wall();
         for ((db, name), entry) in self.entries {
             if entry.expires_at.is_some_and(|at| at <= now) {
@@ -201,7 +269,7 @@ impl<'a> Dataset<'a> {
             let dump =
                 payload_of(&entry, self.now.0).expect("the size of the payload is unlimited");
             if let Err(error) = converter.handle_dump(&key, entry.expires_at, &dump) {
-                job.report.fail(&key, &error.fault.to_string());
+                converter.handle_failure(&key, &error.fault.to_string());
             }
             if converter.has_full_batch() {
                 job.unless_stopped(tokio::task::yield_now()).await?;
@@ -210,6 +278,21 @@ impl<'a> Dataset<'a> {
             }
         }
         target.store(&converter.take_batch()).await
+    }
+}
+
+/// Returns the keys of a command that Chickadee may lack. Such a command names its key first, except
+/// for those of search indexes and slots.
+fn presumed_keys(db: u64, args: &[&[u8]]) -> Vec<SourceKey> {
+    let key = |name: &[u8]| SourceKey { db, name: name.to_vec() };
+    let is_keyless =
+        ["FT.", "_FT.", "TRIMSLOTS"].iter().any(|it| args[0].starts_with(it.as_bytes()));
+    match (parse::resolve(args), args) {
+        (Ok(row), _) => parse::keys(row, args).map(key).collect(),
+        (Err(_), [_, first, ..]) if !is_keyless && parse::find(&args[..1]).is_err() => {
+            vec![key(first)]
+        }
+        (Err(_), _) => Vec::new(),
     }
 }
 
@@ -255,7 +338,27 @@ mod tests {
         assert_eq!(report.failed(), 0);
         apply(&mut dataset, "JSON.SET j $ 1; EVAL return 1 k; LPUSH a 1; XCLAIM; FUNCTION")
             .unwrap();
-        assert_eq!(report.failed(), 5);
+        assert_eq!((report.failed(), dataset.lost.len()), (4, 3));
+    }
+
+    #[test]
+    fn a_key_with_a_missed_write_is_lost_until_it_is_replaced() {
+        for (lines, kept, lost) in [
+            ("BITOP DIFF a b b; APPEND a x; COPY a c", "b", "ac"),
+            ("BITOP DIFF a b b; SET a 1 XX", "b", "a"),
+            ("BITOP DIFF a b b; SET a 1; INCR a", "ab", ""),
+            ("ARSET c 0 x; RENAME c a; DEL c", "b", "a"),
+            ("EVAL script 1 b; FT.CREATE a", "a", "b"),
+            ("INCREX a; FLUSHDB", "", ""),
+            ("INCREX a; SWAPDB 0 1; INCR a", "ab", "a"),
+            ("XADD s 1 f v; XADD s IDMP p 1 * f v", "ab", "s"),
+        ] {
+            let report = Report::new();
+            let mut dataset = Dataset::new(&report, WallMillis(1), 1 << 20);
+            apply(&mut dataset, &format!("MSET a 1 b 2; {lines}")).unwrap();
+            assert!(dataset.entries.keys().map(|(_, name)| name[0]).eq(kept.bytes()), "{lines}");
+            assert!(dataset.lost.keys().map(|key| key.name[0]).eq(lost.bytes()), "{lines}");
+        }
     }
 
     #[test]

@@ -76,11 +76,13 @@ impl<'a> Job<'a> {
             match state {
                 Fetched::Value { dump, expires_at } => {
                     if let Err(error) = converter.handle_dump(key, expires_at, &dump) {
-                        self.report.fail(key, &format!("unreadable DUMP: {}", error.fault));
+                        converter.handle_failure(key, &format!("unreadable DUMP: {}", error.fault));
                     }
                 }
                 Fetched::Absent => converter.handle_absence(key),
-                Fetched::Refused(why) => self.report.fail(key, &format!("the source says: {why}")),
+                Fetched::Refused(why) => {
+                    converter.handle_failure(key, &format!("the source says: {why}"))
+                }
             }
             if converter.has_full_batch() {
                 target.store(&converter.take_batch()).await?;

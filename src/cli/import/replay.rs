@@ -142,7 +142,7 @@ impl<'a> Replay<'a> {
         }
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         match action {
-            Action::Ignore => return Ok(false),
+            Action::Ignore | Action::Repeat(_) => return Ok(false),
             Action::Acknowledge => return Ok(true),
             Action::Select(db) => {
                 self.db = db;
@@ -202,7 +202,10 @@ impl<'a> Replay<'a> {
         }
         let inputs = inputs(command, keys.len());
         let copies_stale_fields = self.fields.concern(&keys[inputs.clone()]);
-        let Some(db) = database(keys[0].db).filter(|_| !copies_stale_fields) else {
+        // The command would create a part of a value that was not copied.
+        let lacks_base =
+            keys.iter().any(|key| self.job.report.was_discarded(&key.name)) && !overwrites(command);
+        let Some(db) = database(keys[0].db).filter(|_| !copies_stale_fields && !lacks_base) else {
             return self.stale.mark(&keys);
         };
         let mut args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();

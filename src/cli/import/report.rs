@@ -10,7 +10,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::cli::output::{self, Page};
-use crate::rdb::ValueKind;
+use crate::rdb::{ValueKind, crc64};
 
 /// The maximum number of failures or warnings with the same *cause* (reason text) that are printed
 /// if stderr is a terminal. Each is one line that names its subject, such as a key. If stderr is a
@@ -57,6 +57,8 @@ pub(super) struct Report {
     counts: [Cell<u64>; 5],
     failures: RefCell<Causes>,
     warnings: RefCell<Causes>,
+    /// The checksums of the names of the keys that were not copied, in any database.
+    discarded: RefCell<BTreeSet<u64>>,
     bars: MultiProgress,
     is_terminal: bool,
 }
@@ -92,6 +94,7 @@ impl Report {
             counts: Default::default(),
             failures: RefCell::default(),
             warnings: RefCell::default(),
+            discarded: RefCell::default(),
             bars: MultiProgress::new(),
             is_terminal: std::io::stderr().is_terminal(),
         }
@@ -130,6 +133,20 @@ impl Report {
     /// does not make the import fail.
     pub(super) fn warn(&self, subject: &dyn Display, cause: &str) {
         self.name(&self.warnings, &format!("warning: {subject}: {cause}"), cause);
+    }
+
+    pub(super) fn has_warned(&self, cause: &str) -> bool {
+        self.warnings.borrow().counts.contains_key(cause)
+    }
+
+    pub(super) fn note_discarded(&self, name: &[u8]) {
+        self.discarded.borrow_mut().insert(crc64(0, name));
+    }
+
+    /// Returns whether the cluster may lack a key of this name because it was not copied.
+    pub(super) fn was_discarded(&self, name: &[u8]) -> bool {
+        let discarded = self.discarded.borrow();
+        !discarded.is_empty() && discarded.contains(&crc64(0, name))
     }
 
     fn name(&self, causes: &RefCell<Causes>, line: &str, cause: &str) {

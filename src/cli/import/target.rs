@@ -244,19 +244,33 @@ impl<'a> Target<'a> {
                 }
                 continue;
             }
-            let Self { report, counts_keys, .. } = *self;
-            let mut count = |write: Write<'_>, result: Settled| match (write.purpose, result) {
-                (Purpose::Library, Ok(_)) => report.add(Count::Libraries, 1),
-                (Purpose::Library, Err(why)) => {
-                    report.fail(&format_args!("library {}", printable(write.name)), &why);
-                }
-                (Purpose::Value(kind), Ok(_)) if counts_keys => report.add_key(kind),
-                (_, Ok(_)) => {}
-                (_, Err(why)) => report.fail(&write.key(), &why),
-            };
-            self.settle(run.to_vec(), &mut count).await?;
+            self.store_whole(run.to_vec()).await?;
         }
         Ok(())
+    }
+
+    /// Stores writes that are not pieces, and deletes the keys whose values are refused.
+    async fn store_whole(&mut self, writes: Vec<Write<'_>>) -> Result<(), Failure> {
+        let Self { report, counts_keys, .. } = *self;
+        let mut refused = Batch::default();
+        let mut count = |write: Write<'_>, result: Settled| match (write.purpose, result) {
+            (Purpose::Library, Ok(_)) => report.add(Count::Libraries, 1),
+            (Purpose::Library, Err(why)) => {
+                report.fail(&format_args!("library {}", printable(write.name)), &why);
+            }
+            (Purpose::Discard, result) => report_discard(report, write, result.err()),
+            (Purpose::Value(kind), Ok(_)) if counts_keys => report.add_key(kind),
+            (_, Ok(_)) => {}
+            (purpose, Err(why)) => {
+                report.fail(&write.key(), &why);
+                if matches!(purpose, Purpose::Value(_)) {
+                    refused.push_one(write.db, write.name, Purpose::Discard, &[b"DEL", write.name]);
+                }
+            }
+        };
+        self.settle(writes, &mut count).await?;
+        self.settle(refused.writes(), &mut |write, it| report_discard(report, write, it.err()))
+            .await
     }
 
     /// Stores one piece of a value that is too large for one write. If that fails, the key is
@@ -282,9 +296,8 @@ impl<'a> Target<'a> {
             Err(why) => {
                 self.is_value_broken = true;
                 self.report.fail(&key, &why);
-                if let Err(why) = self.run(piece.db, &[b"DEL", piece.name]).await? {
-                    self.report.warn(&key, &format!("a part of its value may remain: {why}"));
-                }
+                let deleted = self.run(piece.db, &[b"DEL", piece.name]).await?;
+                report_discard(self.report, piece, deleted.err());
             }
         }
         Ok(())
@@ -335,6 +348,14 @@ impl<'a> Target<'a> {
 
 /// The replies to a write, or the reason why it has failed permanently.
 type Settled = Result<SmallVec<[Reply; 1]>, String>;
+
+/// Records the deletion of a key that is not copied.
+fn report_discard(report: &Report, write: Write<'_>, refusal: Option<String>) {
+    report.note_discarded(write.name);
+    if let Some(why) = refusal {
+        report.warn(&write.key(), &format!("an outdated or partial value may remain: {why}"));
+    }
+}
 
 /// Adds the setting that causes a refusal, if there is one.
 fn with_setting(why: String) -> String {

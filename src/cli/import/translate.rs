@@ -27,6 +27,9 @@ pub(super) enum Action {
     /// It cannot be replayed in the cluster, for example because Chickadee does not know it. Its
     /// keys are fetched from the source instead.
     Unknown,
+    /// It is an idempotent `XADD` that the source has recognized as a repeat. It neither adds nor
+    /// trims.
+    Repeat(SourceKey),
     /// It empties one database, or all.
     Flush(Option<u64>),
     Swap([u64; 2]),
@@ -101,7 +104,11 @@ pub(super) fn translate(command: &mut Command, db: u64, report: &Report) -> Acti
             check = Check::FieldsHadExpiry;
         }
         (b"HPEXPIREAT" | b"HPERSIST", _) => check = Check::FieldsHadExpiry,
-        (b"XADD" | b"XTRIM", _) => drop_stream_options(command, db, report),
+        (b"XADD" | b"XTRIM", _) => {
+            if let Some(action) = rewrite_stream_options(command, db, report) {
+                return action;
+            }
+        }
         (b"XCFGSET" | b"XIDMPRECORD", [key, ..]) => {
             report.warn(&SourceKey { db, name: key.clone() }, NO_PRODUCERS);
             return Action::Ignore;
@@ -127,13 +134,18 @@ pub(super) fn translate(command: &mut Command, db: u64, report: &Report) -> Acti
 }
 
 /// Removes the options of `XADD` or `XTRIM` that only a replica accepts, or that Chickadee lacks.
-fn drop_stream_options(command: &mut Command, db: u64, report: &Report) {
+/// Returns an action if the rest would not have the effect that the command had at the source.
+fn rewrite_stream_options(command: &mut Command, db: u64, report: &Report) -> Option<Action> {
+    let mut is_idempotent = false;
+    let mut may_be_first_id = false;
+    let mut leaves_gaps = false;
     let mut is_exact = true;
     let mut limit = None;
     let mut at = 2;
     while let Some([option, rest @ ..]) = command.get(at..) {
         at += match (option.to_ascii_uppercase().as_slice(), rest) {
-            (b"MAXLEN" | b"MINID", [mode, ..]) => {
+            (name @ (b"MAXLEN" | b"MINID"), [mode, ..]) => {
+                may_be_first_id = name == b"MINID" && mode == b"=";
                 is_exact = mode != b"~";
                 2 + usize::from(!is_exact || mode == b"=")
             }
@@ -141,19 +153,33 @@ fn drop_stream_options(command: &mut Command, db: u64, report: &Report) {
                 limit = Some(at..at + 2);
                 2
             }
-            (b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED", _) => 1,
+            (b"NOMKSTREAM" | b"KEEPREF" | b"DELREF", _) => 1,
+            (b"ACKED", _) => {
+                leaves_gaps = true;
+                1
+            }
             (name @ (b"IDMP" | b"IDMPAUTO"), [_, _, ..]) => {
-                report.warn(&SourceKey { db, name: command[1].clone() }, NO_PRODUCERS);
+                is_idempotent = true;
                 command.drain(at..at + 2 + usize::from(name == b"IDMP"));
                 0
             }
             _ => break,
         };
     }
+    if is_idempotent {
+        let key = SourceKey { db, name: command[1].clone() };
+        // The source fills in the id of each entry that it adds.
+        if command.get(at).is_some_and(|id| id == b"*") {
+            return Some(Action::Repeat(key));
+        }
+        report.warn(&key, NO_PRODUCERS);
+    }
     // The source has replaced an approximate trim by its exact result, but has kept the limit.
     if let Some(limit) = limit.filter(|_| is_exact) {
         command.drain(limit);
     }
+    // For `MINID`, that result is the first id that remains, which says nothing about later gaps.
+    (may_be_first_id && leaves_gaps).then_some(Action::Unknown)
 }
 
 /// Returns which of the `count` keys of a translated command affect its other keys.
@@ -164,6 +190,16 @@ pub(super) fn inputs(command: &Command, count: usize) -> Range<usize> {
         b"LMOVE" | b"RPOPLPUSH" | b"SMOVE" | b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE"
         | b"SORT" => 0..1,
         name if name.ends_with(b"STORE") || name == b"BITOP" => 1..count,
+        _ => 0..count,
+    }
+}
+
+/// Returns which of the `count` keys of a translated command it may change.
+pub(super) fn outputs(command: &Command, count: usize) -> Range<usize> {
+    match command[0].as_slice() {
+        _ if count < 2 => 0..count,
+        b"COPY" | b"SORT" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => count - 1..count,
+        name if name.ends_with(b"STORE") || name == b"BITOP" || name == b"PFMERGE" => 0..1,
         _ => 0..count,
     }
 }

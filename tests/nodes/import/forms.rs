@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use super::real_server::{RealServer, run};
 use super::workload::{Writer, fill, library};
 use super::{Import, Summary, assert_copied, import_file};
-use crate::support::resp::{Reply, bulk};
+use crate::support::resp::{Client, Reply, bulk};
 use crate::support::servers::Server;
 use crate::support::{Cluster, program, wait_for};
 
@@ -105,4 +105,48 @@ fn an_appendonlydir_is_replayed_as_its_server_would() {
         run(&mut client, "SELECT 5; SET other 1");
         assert_copied(&source, &cluster);
     }
+}
+
+#[test]
+fn stream_options_have_the_effect_that_they_had_at_the_source() {
+    let options = ["--appendonly", "yes", "--stream-node-max-entries", "2"];
+    let Some(source) = RealServer::start(Server::Redis8, &options, None) else { return };
+    let mut client = source.client();
+    let cluster = Cluster::started(1, &[]);
+    let entries = |mut client: Client, key| client.run(&["XRANGE", key, "-", "+"]);
+    let mut import = Import::start(&cluster, &[&source.url(), "--follow"]);
+    import.wait_following(1);
+    run(&mut client, "XADD s IDMP p 1 * a 1; XADD s IDMPAUTO p * a 2");
+    run(&mut client, "XADD s IDMPAUTO p * a 2; XADD s MAXLEN 1 IDMP p 1 * a 1");
+    (1..=7).for_each(|id| run(&mut client, &format!("XADD t {id} a 1")));
+    run(&mut client, "XGROUP CREATE t g 0; XREADGROUP GROUP g c STREAMS t >; XACK t g 2 3 4");
+    run(&mut client, "XTRIM t MINID ~ 7 ACKED");
+    import.interrupt();
+    for key in ["s", "t"] {
+        assert_eq!(entries(cluster.client(0), key), entries(source.client(), key));
+    }
+    let summary = import_file(&cluster, &source.save().with_file_name("appendonlydir"));
+    assert_eq!(summary.code, Some(0), "{summary:?}");
+    assert_eq!(entries(cluster.client(0), "s"), entries(source.client(), "s"));
+}
+
+#[test]
+fn a_key_that_is_not_copied_is_absent() {
+    let options = ["--appendonly", "yes"];
+    let Some(source) = RealServer::start(Server::Redis8, &options, None) else { return };
+    let cluster = Cluster::started(1, &["client.max_value_size=64KiB"]);
+    run(&mut cluster.client(0), "MSET long old array old");
+    run(&mut source.client(), "SETRANGE long 70000 x; ARSET array 0 x; SET grown 1");
+    let mut import = Import::start(&cluster, &[&source.url(), "--follow"]);
+    import.wait_following(1);
+    run(&mut source.client(), "APPEND long x; SETRANGE grown 70000 x");
+    import.signal("INT");
+    import.finish().assert_failed(1, "3 not copied");
+    assert_eq!(cluster.client(0).run(&["EXISTS", "long", "array", "grown"]), Reply::Int(0));
+
+    run(&mut cluster.client(0), "MSET bits old array old");
+    run(&mut source.client(), "MSET bits 1 a 2; BITOP DIFF bits a a");
+    let summary = import_file(&cluster, &source.save().with_file_name("appendonlydir"));
+    summary.assert_failed(1, "not copied: key \"bits\"");
+    assert_eq!(cluster.client(0).run(&["KEYS", "*"]), Reply::Array(Some(vec![bulk("a")])));
 }
