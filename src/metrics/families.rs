@@ -329,6 +329,10 @@ family! {
             "The limit of client connections."
             clients_limit;
         }
+        Counter "chickadee_sentinel_unordered_queries_total" {
+            "Queries for the master by StackExchange.Redis, which may reorder commands in that mode."
+            sentinel_unordered;
+        }
         Gauge "chickadee_client_buffer_bytes" {
             "Bytes of incomplete requests and unsent replies."
             buffers;

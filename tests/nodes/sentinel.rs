@@ -324,3 +324,27 @@ fn the_client_port_is_standalone_for_libraries_that_detect_a_cluster() {
         (ids.len() == 3 && shards.matches(" role ").count() == 3).then_some(())
     });
 }
+
+/// This sends the library's handshake, not the library itself.
+#[test]
+fn stack_exchange_in_sentinel_mode_is_reported_by_the_log_and_doctor() {
+    let cluster = Cluster::started(1, &[OWN_PORT]);
+    let node = &cluster.nodes[0];
+    for (which, library, is_reported) in [
+        ("client", "SE.Redis", false),
+        ("sentinel", "jedis", false),
+        ("sentinel", "SE.Redis", true),
+    ] {
+        let mut client = Client::connect(node.address(which));
+        let name = format!("CLIENT SETINFO lib-name {library}");
+        for line in ["HELLO 2", "CLIENT SETNAME web", &name, "CLIENT ID", "SENTINEL MASTERS"] {
+            ask(&mut client, line);
+        }
+        assert_eq!(ask(&mut client, "INFO replication").contains("role:master"), which == "client");
+        wait_for("the log and doctor name only that library in that mode", || {
+            let findings = String::from_utf8(node.cli(&["doctor", "--json"]).stdout).unwrap();
+            let named = [findings, node.log()].map(|it| it.contains("StackExchange.Redis"));
+            (named == [is_reported; 2]).then_some(())
+        });
+    }
+}

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use crate::command::{CommandError, CommandSpec, Flags, Id};
 use crate::resp::{Encoder, errors};
-use crate::runtime::tasks::BoxFuture;
+use crate::runtime::tasks::{BoxFuture, lock};
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext, ErrorReply};
 use crate::server::commands::help::help;
@@ -54,6 +54,27 @@ fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeAd
     (masters.view, master)
 }
 
+/// Warns of StackExchange.Redis, which keeps its former masters and takes turns among them.
+///
+/// A former master cannot pose as a replica instead. The library's handshake is the same without
+/// Sentinel, and such a client would then refuse to write to its only server.
+fn warn_of_reordering(context: &CommandContext<'_>) {
+    let server = context.server;
+    if !is_stack_exchange(&context.client.info()) {
+        return;
+    }
+    server.metrics.sentinel_unordered.increment(1);
+    let may_log = lock(&server.unordered_clients).try_log(server.clock.now());
+    if let Some(others) = may_log {
+        tracing::warn!(
+            from = %context.client.from(),
+            others,
+            "StackExchange.Redis in Sentinel mode may reorder commands once its master has \
+             restarted: give it the list of client ports, or use cluster mode"
+        );
+    }
+}
+
 /// Runs `SENTINEL`.
 ///
 /// If this node is asked for the master but knows no node that serves clients, it closes the
@@ -73,6 +94,7 @@ pub(in crate::server) fn run(
     let is_unknown = args.get(2).is_some_and(|name| *name != view.service.as_bytes());
     if names_master(row) {
         context.server.sentinel.note_use();
+        warn_of_reordering(context);
     }
     match (row.id, master) {
         (Id::SentinelHelp, _) => help("sentinel", reply),
