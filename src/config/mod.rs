@@ -6,10 +6,12 @@
 //! | [`settings`] | the table, which defines every setting once |
 //! | [`load`](mod@load) | builds a [`Config`] from a file, the environment and flags |
 //! | `relations` | checks the rules between settings |
+//! | `facts` | compares the settings with those of the cluster |
 //! | [`describe`] | generates the example file and the manual pages |
 //! | [`keys`], [`log_filter`] | names of settings for other modules; the parser of `log.level` |
 
 pub mod describe;
+mod facts;
 pub mod keys;
 pub mod load;
 pub mod log_filter;
@@ -24,10 +26,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use keys::CLUSTER_NAME;
 use load::{ConfigError, Loaded, Machine, Sources, load};
-use setting::{Change, Setting};
-use settings::{SETTINGS, find};
+use setting::Change;
+use settings::SETTINGS;
 use value::{Raw, Value};
 
 use crate::types::{ByteSize, ClusterFacts, ClusterName, NodeName, Notices, Weight, Zone};
@@ -145,10 +146,8 @@ impl Config {
         name: &str,
         text: &str,
     ) -> Result<ClusterFacts, String> {
-        let is_fact = |row: &&Setting| row.change == Change::Forming && row.key != CLUSTER_NAME;
-        let Some(row) = find(&format!("cluster.{name}")).filter(is_fact) else {
-            let rows = SETTINGS.iter().filter(is_fact);
-            let names: Vec<&str> = rows.map(|row| row.parts().1).collect();
+        let Some(row) = facts::changeable().find(|row| row.parts().1 == name) else {
+            let names: Vec<&str> = facts::changeable().map(|row| row.parts().1).collect();
             return Err(format!("{name:?} cannot be set: facts are {}", names.join(", ")));
         };
         let fault = |why: String| format!("{name}: {why}");
@@ -156,11 +155,7 @@ impl Config {
         if value == Value::Nothing {
             return Err(fault(format!("takes {}", row.kind.describe())));
         }
-        let mut changed = self.clone();
-        changed.cluster.replicas = facts.replicas;
-        changed.cluster.virtual_nodes = facts.virtual_nodes;
-        changed.cluster.ring_grace = facts.ring_grace;
-        changed.cluster.tombstone_grace = facts.tombstone_grace;
+        let mut changed = self.following(facts);
         (row.put)(&mut changed, value);
         Ok(ClusterFacts {
             replicas: changed.cluster.replicas,

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::runtime::clock::within;
-use crate::types::{Identity, MemberState, Phase};
+use crate::types::{ClusterFacts, Identity, MemberState, Phase};
 
 use super::NodeState;
 
@@ -29,11 +29,15 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
     let mut tables = inner.members.subscribe();
     let mut stop = inner.tasks.stop_signal();
     let mut has_had_peer = inner.node_file.names_a_member();
+    let mut compared_facts = None;
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
         if !has_had_peer && table.last_known().next().is_some() {
             has_had_peer = true;
             stop.until(store_first_peer(&inner, &table)).await;
+        }
+        if table.formed && compared_facts.as_ref() != Some(&table.facts) {
+            log_ignored_facts(&inner, compared_facts.insert(table.facts.clone()));
         }
         disconnect_former(&inner, &inner.shared.view().table, &table);
         inner.shared.publish(Arc::clone(&table));
@@ -46,6 +50,20 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             biased;
             () = stop.stopped() => return,
             next = next => if next.is_none() { return },
+        }
+    }
+}
+
+/// Logs each setting that the cluster overrides.
+fn log_ignored_facts(inner: &NodeState, facts: &ClusterFacts) {
+    const MESSAGE: &str = "setting ignored: it applies only when a cluster is formed";
+    for fact in inner.config.ignored_facts(facts) {
+        let setting = fact.setting.key;
+        let to_apply = fact.command();
+        if fact.is_default() {
+            tracing::info!(setting, in_cluster = fact.actual, to_apply, "{MESSAGE}");
+        } else {
+            tracing::warn!(setting, in_cluster = fact.actual, to_apply, "{MESSAGE}");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::{Cluster, program};
+use crate::support::{Cluster, program, wait_for};
 
 /// Returns the arguments for a node that is isolated from all others on this machine.
 fn isolated_settings(folder: &Path) -> Vec<String> {
@@ -153,5 +153,20 @@ fn expiring_and_invalid_certificates_are_reported() {
         let (found_code, found) = doctor(&settings);
         assert_eq!(finding(&found, "certificates")["level"], "fail", "{found}");
         assert_eq!(found_code, 2);
+    }
+}
+
+#[test]
+fn an_ignored_cluster_fact_is_reported_with_the_command_that_applies_it() {
+    let mut cluster = Cluster::started(1, &[]);
+    cluster.add(&["cluster.replicas=3", "cluster.ring_grace=90s"]);
+    cluster.wait_settled(2);
+    let node = &cluster.nodes[1];
+    let findings = || String::from_utf8(node.cli(&["doctor", "--json"]).stdout).unwrap();
+    for command in ["cluster set ring_grace 90s", "cluster set replicas 3"] {
+        wait_for("the log names the command", || node.log().contains(command).then_some(()));
+        assert!(findings().contains(command), "{}", findings());
+        assert!(node.cli(&command.split(' ').collect::<Vec<_>>()).status.success());
+        wait_for("the finding is gone", || (!findings().contains(command)).then_some(()));
     }
 }

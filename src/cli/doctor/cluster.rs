@@ -168,14 +168,15 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
             ),
         ));
     }
-    if is_given(keys::REPLICAS) && configured.replicas != node.ring.replicas {
+    let ignored = node.cluster.iter().flat_map(|actual| facts.config().ignored_facts(actual));
+    for fact in ignored.filter(|fact| is_given(fact.setting.key)) {
         findings.push(Finding::warn(
             CHECK,
-            format!("{} copies, the settings say {}", node.ring.replicas, configured.replicas),
             format!(
-                "{} applies only when a cluster is formed: make the settings agree",
-                keys::REPLICAS
+                "{} is {}, the settings say {}",
+                fact.setting.key, fact.actual, fact.configured
             ),
+            format!("run `{}`, or make the settings agree", fact.command()),
         ));
     }
     if findings.is_empty() {
@@ -411,7 +412,7 @@ mod tests {
 
     #[test]
     fn settings_that_the_cluster_does_not_follow_are_named() {
-        let mut other = with(|node| node.ring.replicas = 3);
+        let mut other = with(|node| node.cluster.as_mut().unwrap().replicas = 3);
         assert_eq!(facts(&other)[0].level, Ok, "a default value is not compared");
         other.loaded.origins.insert(keys::REPLICAS, Origin::Variable("X".to_owned()));
         assert_eq!(facts(&other)[0].level, Warn);

@@ -9,7 +9,7 @@ use crate::admin::status::{LargestValue, Member, Peer, Ring, Status};
 use crate::cli::file_report::FileReport;
 use crate::config::Config;
 use crate::config::load::Loaded;
-use crate::types::{ByteSize, WallMillis};
+use crate::types::{ByteSize, ClusterFacts, WallMillis};
 
 /// All input of the checks.
 #[derive(Clone, Debug)]
@@ -188,6 +188,8 @@ pub(super) struct NodeFacts {
     pub(super) peers: Vec<Peer>,
     /// The placement.
     pub(super) ring: Ring,
+    /// The cluster facts, if the node reports them.
+    pub(super) cluster: Option<ClusterFacts>,
     /// Its largest value. Only known if it was queried over its Unix socket.
     pub(super) largest: Option<LargestValue>,
     /// Its metrics by name, with the series of each metric summed.
@@ -337,6 +339,15 @@ mod fixtures {
                 replicas: 2,
                 nodes: vec![node(1), node(2)],
             },
+            cluster: Some(ClusterFacts {
+                name: "chickadee".parse().unwrap(),
+                replicas: 2,
+                virtual_nodes: 256,
+                ring_grace: std::time::Duration::from_secs(30),
+                tombstone_grace: std::time::Duration::from_hours(1),
+                revision: 1,
+                origin: 0,
+            }),
             largest: Some(LargestValue { db: 0, key: "report".to_owned(), bytes: 5 << 20 }),
             figures: BTreeMap::from([
                 ("udp_receive_buffer_bytes".to_owned(), 4_194_304.0),

@@ -8,14 +8,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::admin::stats::samples;
-use crate::admin::status::{Member, Status};
+use crate::admin::status::{Facts, Member, Status};
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::lenient;
 use crate::config::Config;
 use crate::runtime::clock::within;
-use crate::types::MemberState;
+use crate::types::{ClusterFacts, MemberState};
 
 use super::facts::NodeFacts;
 
@@ -86,12 +86,26 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         reasons: admin_client.reasons().await?,
         peers: read(admin_client, "/v1/peers", &mut gaps).await?,
         ring: read(admin_client, "/v1/ring", &mut gaps).await?,
+        cluster: admin_client.get_if_offered("/v1/cluster").await?.and_then(cluster_facts),
         largest: lenient::read(&largest, &mut gaps)
             .map_err(|error| admin_client.unreadable(&error))?,
         figures: figures(&admin_client.text("/metrics").await?),
         others: others(&members, &mut gaps).await,
         members,
         gaps,
+    })
+}
+
+fn cluster_facts(answer: Value) -> Option<ClusterFacts> {
+    let shown: Facts = serde_json::from_value(answer).ok()?;
+    Some(ClusterFacts {
+        name: shown.name.parse().ok()?,
+        replicas: shown.replicas,
+        virtual_nodes: shown.virtual_nodes,
+        ring_grace: Duration::try_from_secs_f64(shown.ring_grace_seconds).ok()?,
+        tombstone_grace: Duration::try_from_secs_f64(shown.tombstone_grace_seconds).ok()?,
+        revision: shown.revision,
+        origin: 0,
     })
 }
 

@@ -4,7 +4,6 @@
 use crate::cli::args::DoctorArgs;
 use crate::cli::sources;
 use crate::config::load::{Flag, Loaded, Origin};
-use crate::config::setting::Change;
 use crate::config::settings::SETTINGS;
 
 use super::Finding;
@@ -19,11 +18,7 @@ const FROM_NODE: &str = "of the running node";
 pub(super) fn completed(args: &DoctorArgs, given: Loaded, node: Option<&mut NodeFacts>) -> Loaded {
     let Some(node) = node else { return given };
     let Some(running) = &node.settings else { return given };
-    // Skip the cluster-wide settings. The values with which the cluster was formed override the
-    // configured ones, and another check reports a difference between them.
-    let open = SETTINGS
-        .iter()
-        .filter(|row| row.change != Change::Forming && given.origin(row.key) == Origin::Default);
+    let open = SETTINGS.iter().filter(|row| given.origin(row.key) == Origin::Default);
     let taken = open.filter_map(|row| {
         let value = running.get(row.key).filter(|value| **value != row.show(&given.config))?;
         let values = vec![value.clone()];
