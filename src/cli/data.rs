@@ -1,20 +1,17 @@
 //! `get`, `set`, `del`, `ttl`, `scan`: a small client of the node's client port.
 
 use std::io::Read;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Data;
-use crate::cli::connection::Endpoint;
+use crate::cli::client_port::client_endpoint;
 use crate::cli::delete_pattern::{PatternArgs, delete_pattern};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
 use crate::cli::resp_client::RespClient;
-use crate::config::load::{PASSWORD_VARIABLE, USER_VARIABLE};
 use crate::resp::Reply;
 use crate::types::Db;
 
@@ -53,38 +50,11 @@ pub(super) async fn data(
 /// Asks the node for its client address, connects there, logs in, and selects the database.
 pub(super) async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespClient, Failure> {
     let status: Value = admin_client.get("/v1/status").await?;
-    let mut client = RespClient::connect(&client_endpoint(admin_client, &status)?).await?;
+    let mut client = RespClient::connect(&client_endpoint(admin_client, &status).await?).await?;
     if db.get() != 0 {
         client.run(&[b"SELECT", db.get().to_string().as_bytes()]).await?;
     }
     Ok(client)
-}
-
-/// Returns the client port of the node that has this status, with the user and password from the
-/// environment variables.
-pub(super) fn client_endpoint(
-    admin_client: &AdminClient,
-    status: &Value,
-) -> Result<Endpoint, Failure> {
-    let address = SocketAddr::deserialize(&status["addresses"]["client"]);
-    let address = address.map_err(|error| admin_client.unreadable(&error))?;
-    Ok(Endpoint {
-        host: reachable_host(address, admin_client.host()),
-        port: address.port(),
-        tls: None,
-        user: std::env::var_os(USER_VARIABLE),
-        password: std::env::var_os(PASSWORD_VARIABLE),
-    })
-}
-
-/// Returns the host to connect to. An unspecified IP address is replaced by `admin_host`, at which
-/// the admin API was reached.
-fn reachable_host(client: SocketAddr, admin_host: &str) -> String {
-    if client.ip().is_unspecified() {
-        admin_host.trim_matches(['[', ']']).to_owned()
-    } else {
-        client.ip().to_string()
-    }
 }
 
 fn value_of(argument: &str) -> Result<Vec<u8>, Failure> {

@@ -9,6 +9,7 @@
 //! | `serve`, `run_node`, `sources`, `logging`, `reload`, `service` | running a node |
 //! | `dev`, `dev_nodes` | running a throwaway cluster |
 //! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
+//! | `client_port` | the address of a node's client port, and the login |
 //! | `connection` | RESP over TCP or TLS, to a node or to another server |
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
 //! | `inspect`, `report`, `wait`, `top`, `usage`, `doctor` | verbs that inspect |
@@ -24,6 +25,7 @@ mod admin_client;
 mod answer;
 mod args;
 mod cert;
+mod client_port;
 mod connection;
 mod copies;
 mod data;

@@ -13,6 +13,7 @@ mod cluster_clients;
 mod cluster_ids;
 mod collections;
 mod compression;
+mod containers;
 mod delete_pattern;
 mod disk;
 mod doctor;

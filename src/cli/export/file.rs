@@ -1,8 +1,9 @@
 //! The output of an export. It is written under a temporary name beside its target, and renamed
-//! once it is complete and on disk.
+//! once it is complete and on disk. Output for stdout waits in a file without a name, because the
+//! header is written last.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -11,6 +12,7 @@ use crate::cli::output;
 use crate::rdb::crc64;
 use crate::rdb::format::{OP_END, OP_EXPIRY_MILLIS};
 use crate::rdb::write::{HEADER_LEN, header, put_string, wide_length};
+use crate::runtime::rng::Randomness;
 
 /// The number of bytes that are written or read at a time.
 const CHUNK: usize = 256 * 1024;
@@ -20,7 +22,7 @@ const CHUNK: usize = 256 * 1024;
 pub(super) struct ExportFile {
     file: File,
     target: PathBuf,
-    /// The name of the file, until it is renamed.
+    /// The name of the file, until it is renamed. Output for stdout has none.
     temporary: Option<PathBuf>,
     /// The number of bytes in the file. The buffer follows them.
     written: u64,
@@ -37,12 +39,29 @@ impl ExportFile {
         let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         // A rename would replace a device or a pipe instead of writing to it.
         let is_special = fs::metadata(&target).is_ok_and(|found| !found.is_file());
-        if is_special || path == Path::new("-") || path.file_name().is_none() {
+        if is_special || path.file_name().is_none() {
             let path = path.display();
             return Err(Failure::Usage(format!("cannot export to {path}: name a regular file")));
         }
+        Self::beside(target)
+    }
+
+    /// Starts a file that will be copied to stdout.
+    pub(super) fn for_stdout() -> Result<Self, Failure> {
+        if io::stdout().is_terminal() {
+            return Err(Failure::Usage("cannot export to a terminal: redirect stdout".to_owned()));
+        }
+        let mut file = Self::beside(std::env::temp_dir().join("chickadee-export"))?;
+        if let Some(name) = file.temporary.take() {
+            fs::remove_file(&name).map_err(|error| cannot_write(&name, &error))?;
+        }
+        Ok(file)
+    }
+
+    fn beside(target: PathBuf) -> Result<Self, Failure> {
         let mut temporary = target.clone().into_os_string();
-        temporary.push(format!(".{}.partial", std::process::id()));
+        // A process id would repeat in containers, and collide with the file of a killed export.
+        temporary.push(format!(".{:08x}.partial", Randomness::from_system().below(1 << 32)));
         let mut options = File::options();
         let opened = options.read(true).write(true).create_new(true).mode(0o600).open(&temporary);
         let file = opened.map_err(|error| cannot_write(Path::new(&temporary), &error))?;
@@ -107,7 +126,7 @@ impl ExportFile {
         Ok(())
     }
 
-    /// Completes the file and gives it its name. Returns its size.
+    /// Completes the file and gives it its name, or copies it to stdout. Returns its size.
     ///
     /// The header and some counts are written last, so the checksum needs a second pass.
     pub(super) fn commit(mut self, version: u16) -> Result<u64, Failure> {
@@ -118,7 +137,13 @@ impl ExportFile {
             file.write_all_at(&checksum(file, end)?.to_le_bytes(), end)?;
             file.sync_all()
         })?;
-        self.rename().map_err(|error| cannot_write(&self.target, &error))?;
+        if self.temporary.is_some() {
+            self.rename().map_err(|error| cannot_write(&self.target, &error))?;
+        } else {
+            let mut stdout = io::stdout().lock();
+            let copied = io::copy(&mut self.file, &mut stdout).and_then(|_| stdout.flush());
+            copied.map_err(|error| cannot_write(Path::new("to stdout"), &error))?;
+        }
         Ok(end + size_of::<u64>() as u64)
     }
 

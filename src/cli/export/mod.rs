@@ -49,7 +49,8 @@ const VERSION_COMPACT_SIZES: u16 = 14;
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ExportArgs {
-    /// The file to write, readable by its owner only; an existing one is replaced at the end
+    /// The file to write, readable by its owner only; an existing one is replaced at the end.
+    /// `-` is stdout, by way of a temporary file in `$TMPDIR`
     #[arg(value_name = "FILE.rdb")]
     file: PathBuf,
     /// How to write hash fields that have an expiry
@@ -62,6 +63,12 @@ pub(super) struct ExportArgs {
     /// How long to wait for keys that no node serves
     #[arg(long, default_value = "20s", value_parser = args::span)]
     timeout: Duration,
+}
+
+impl ExportArgs {
+    fn is_for_stdout(&self) -> bool {
+        self.file.as_os_str() == "-"
+    }
 }
 
 /// The ways to write the expiry of a hash field. Redis and Valkey cannot read each other's
@@ -123,7 +130,12 @@ pub(super) async fn export(
         page = write_file(admin_client, args, &progress) => page,
     };
     progress.finish_and_clear();
-    output.page(&page?)
+    let page = page?;
+    if args.is_for_stdout() {
+        output::note(&format!("Keys exported: {}.", page.json["keys"]));
+        return Ok(());
+    }
+    output.page(&page)
 }
 
 async fn write_file(
@@ -131,7 +143,11 @@ async fn write_file(
     args: &ExportArgs,
     progress: &ProgressBar,
 ) -> Result<Page, Failure> {
-    let file = ExportFile::create(&args.file)?;
+    let file = if args.is_for_stdout() {
+        ExportFile::for_stdout()?
+    } else {
+        ExportFile::create(&args.file)?
+    };
     let members = RingMembers::fetch(admin_client).await?;
     let source = Source::new(data::connect(admin_client, Db::default()).await?, args.timeout);
     let dialect = match args.field_expiry {

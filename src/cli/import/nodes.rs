@@ -14,9 +14,9 @@ use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
+use crate::cli::client_port::client_endpoint;
 use crate::cli::connection::{Connection, Endpoint, error_text};
 use crate::cli::copies::{RingMembers, WriteSafety};
-use crate::cli::data::client_endpoint;
 use crate::cli::failure::Failure;
 use crate::cli::import::replies::{info_field, info_text, is_chickadee, map_entry, slot_ranges};
 use crate::cli::import::report::{Count, Report};
@@ -112,7 +112,7 @@ impl Nodes {
     pub(super) async fn discover(admin: &AdminClient, report: &Report) -> Result<Self, Failure> {
         let status: Value = admin.get("/v1/status").await?;
         let members: Value = admin.get("/v1/members").await?;
-        let endpoint = client_endpoint(admin, &status)?;
+        let endpoint = client_endpoint(admin, &status).await?;
         let status = Field(&status);
         let mut connection =
             connect(&endpoint).await.map_err(|error| connect_failure(&endpoint, &error))?;
