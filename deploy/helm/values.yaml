@@ -18,9 +18,13 @@ resources:
     cpu: 500m
   limits:
     memory: 1Gi
+# Accepts a settings.memory.limit or a persistence.size that does not fit.
+skipSizeChecks: false
 
 # Settings of the nodes, by section; see src/manual/settings.md.
 # cluster.on_stop is `pause` with persistence, and `leave` without.
+# cluster.replicas, virtual_nodes, ring_grace and tombstone_grace apply only when the cluster is formed.
+# To change one later, also run `kubectl exec POD -- chickadee cluster set replicas 3`.
 settings:
   node:
     threads: 1
@@ -37,13 +41,29 @@ password: ""
 # All its keys are files in /run/secrets, so it can also hold certificates and an ACL file.
 existingSecret: ""
 
+# TLS for clients, on the ports 6380 and 16380. The traffic between nodes is always encrypted.
+tls:
+  # A Secret with tls.crt and tls.key, as cert-manager writes it. The nodes notice a renewal.
+  existingSecret: ""
+  # Requires a client certificate that is signed by the Secret's ca.crt.
+  authClients: false
+  # Removes 6379 and 16379 from the service and from what networkPolicy allows to clients.
+  hidePlainPorts: false
+
+# Limits incoming traffic. Each list has NetworkPolicy peers; an empty one means this namespace.
+networkPolicy:
+  enabled: false
+  clients: []
+  # For the admin port, such as {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}.
+  monitoring: []
+
 # Set this if the pods' primary addresses are IPv6.
 ipv6: false
 
 service:
   type: ClusterIP
   annotations: {}
-  # For listeners in `settings`, such as {name: tls, port: 6380}.
+  # For listeners in `settings`, such as {name: sentinel, port: 26379}.
   extraPorts: []
 
 # A volume for each node's identity and snapshot. It cannot be changed after the installation.
@@ -52,6 +72,33 @@ persistence:
   # At least twice memory.limit.
   size: 2Gi
   storageClass: ""
+
+# A CronJob that runs `chickadee export`.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  timeoutSeconds: 21600
+  # Each run replaces this file, even if the cluster is empty. "$(POD_NAME).rdb" keeps every backup.
+  file: backup.rdb
+  # Without it, the chart creates a claim that outlives the release. That may be pending until the first
+  # run, and block `helm --wait`.
+  existingClaim: ""
+  # At least twice one backup.
+  size: 8Gi
+  storageClass: ""
+  resources: {}
+  # For example CHICKADEE_USER and CHICKADEE_PASSWORD.
+  extraEnv: []
+
+# For the nodes' pods and their container.
+extraVolumes: []
+extraVolumeMounts: []
+
+# The pods do not use the Kubernetes API, and get no token.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
 
 podDisruptionBudget:
   enabled: true
@@ -69,6 +116,8 @@ tolerations: []
 # The default prefers hosts that run no other node of this cluster.
 affinity: {}
 priorityClassName: ""
+# true, false or auto. OpenShift assigns the user and group ids, so the defaults below are left out there.
+openShift: auto
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -82,6 +131,8 @@ podSecurityContext:
 serviceMonitor:
   enabled: false
   interval: 10s
+  # The label `cluster`, which must be unique in a Prometheus. The default is NAMESPACE/CLUSTER.
+  clusterLabel: ""
   labels: {}
 # The rules and the dashboards cover all clusters, so enable them in one release only.
 prometheusRule:

@@ -17,6 +17,12 @@ app.kubernetes.io/name: chickadee
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end -}}
 
+{{/* The labels of a backup's pod. The services and the disruption budget must not select it. */}}
+{{- define "chickadee.backupSelector" -}}
+app.kubernetes.io/name: chickadee-backup
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end -}}
+
 {{/* The namespace and the labels of an object. Further labels may follow. */}}
 {{- define "chickadee.metadata" -}}
 namespace: {{ quote .Release.Namespace }}

@@ -1,18 +1,3 @@
-{{/*
-The largest memory.limit that fits into the container. A node needs 1.25 times that limit, 150 MiB for
-the process, and client.buffers_limit: by default a quarter of the limit, and at least 128 MiB.
-*/}}
-{{- define "chickadee.memoryLimit" -}}
-{{- $quantity := .Values.resources.limits.memory | toJson | trimAll "\"" -}}
-{{- $number := regexFind "^[0-9]+(\\.[0-9]+)?" $quantity -}}
-{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
-{{- $mebibytes := divf (mulf $number (get $units (trimPrefix $number $quantity))) 1048576 | int -}}
-{{- if lt $mebibytes 320 -}}
-  {{- fail (printf "resources.limits.memory is %s: give at least 320Mi, in a form such as 512Mi or 4Gi" $quantity) -}}
-{{- end -}}
-{{- min (divf (sub $mebibytes 150) 1.5) (divf (sub $mebibytes 278) 1.25) }}MiB
-{{- end -}}
-
 {{/* All settings of a node by key, as YAML. Kubernetes expands $(VARIABLE) in the values. */}}
 {{- define "chickadee.settings" -}}
 {{- $name := include "chickadee.name" . -}}
@@ -43,8 +28,21 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
   "cluster.on_stop" (ternary "pause" "leave" .Values.persistence.enabled)
   "client.advertise" (print $own ":6379")
   "client.cluster_advertise" (print $own ":16379")
-  "memory.limit" (include "chickadee.memoryLimit" .)
+  "memory.limit" (printf "%dMiB" (include "chickadee.sizes" . | fromYaml | dig "limit" 0 | int))
 -}}
+{{- if (.Values.tls).existingSecret -}}
+  {{- $fixed = merge $fixed (dict
+    "client.tls_listen" (print $any ":6380")
+    "client.cluster_tls_listen" (print $any ":16380")
+    "client.tls_cert_file" "/run/tls/tls.crt"
+    "client.tls_key_file" "/run/tls/tls.key"
+  ) -}}
+  {{- if .Values.tls.authClients -}}
+    {{- $_ := set $fixed "client.tls_client_ca_file" "/run/tls/ca.crt" -}}
+  {{- end -}}
+{{- else if or (.Values.tls).authClients (.Values.tls).hidePlainPorts -}}
+  {{- fail "the options of tls need tls.existingSecret" -}}
+{{- end -}}
 {{- range $section, $values := .Values.settings -}}
   {{- range $key, $value := $values -}}
     {{- $key = print $section "." $key -}}

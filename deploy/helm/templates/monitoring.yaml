@@ -20,7 +20,8 @@ spec:
         - targetLabel: job
           replacement: chickadee
         - targetLabel: cluster
-          replacement: {{ get (include "chickadee.settings" . | fromYaml) "cluster.name" | quote }}
+          {{- $cluster := get (include "chickadee.settings" . | fromYaml) "cluster.name" }}
+          replacement: {{ .Values.serviceMonitor.clusterLabel | default (print .Release.Namespace "/" $cluster) | quote }}
         - targetLabel: node
           sourceLabels: [__meta_kubernetes_pod_name]
 {{- end }}

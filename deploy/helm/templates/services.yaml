@@ -9,11 +9,7 @@ spec:
   selector:
     {{- include "chickadee.selector" . | nindent 4 }}
   ports:
-    - {name: client, port: 6379, targetPort: client}
-    - {name: cluster, port: 16379, targetPort: cluster}
-    {{- range .Values.service.extraPorts }}
-    - {{ toJson . }}
-    {{- end }}
+    {{- include "chickadee.clientPorts" . | trim | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service

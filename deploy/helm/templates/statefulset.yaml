@@ -1,4 +1,8 @@
 {{- $name := include "chickadee.name" . -}}
+{{- /* An upgrade cannot change the claim template, so it gets a warning in the notes instead. */ -}}
+{{- with and .Release.IsInstall (include "chickadee.volumeShortfall" .) -}}
+  {{- fail (print . ": raise it, or expand the existing claims and set skipSizeChecks") -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,19 +28,12 @@ spec:
       {{- end }}
       annotations: {{ toJson $annotations }}
     spec:
-      automountServiceAccountToken: false
-      # A service's variables, such as CHICKADEE_PORT, would look like settings.
-      enableServiceLinks: false
+      {{- include "chickadee.pod" . | nindent 6 }}
       # At worst, a leave, a pause and the snapshot each take the whole timeout.
       terminationGracePeriodSeconds: {{ add .Values.preStopSeconds (mul 3 .Values.leaveTimeoutSeconds) 20 }}
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
-      {{- with get $.Values $key }}
-      {{ $key }}: {{ toJson . }}
-      {{- end }}
-      {{- end }}
-      {{- if and (not .Values.affinity) (ne .Values.spread.hosts "Ignore") }}
+      {{- if .Values.affinity }}
+      affinity: {{ toJson .Values.affinity }}
+      {{- else if ne .Values.spread.hosts "Ignore" }}
       # The spread constraints skip hosts that have no zone label.
       affinity:
         podAntiAffinity:
@@ -61,8 +58,7 @@ spec:
         {{- end }}
       containers:
         - name: chickadee
-          image: {{ include "chickadee.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "chickadee.container" . | nindent 10 }}
           command: [/usr/bin/chickadee, serve]
           env:
             - name: POD_NAME
@@ -79,6 +75,10 @@ spec:
           ports:
             - {name: client, containerPort: 6379}
             - {name: cluster, containerPort: 16379}
+            {{- if (.Values.tls).existingSecret }}
+            - {name: client-tls, containerPort: 6380}
+            - {name: cluster-tls, containerPort: 16380}
+            {{- end }}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: peer, containerPort: 7401, protocol: UDP}
             - {name: admin, containerPort: 9400}
@@ -101,30 +101,44 @@ spec:
           lifecycle:
             preStop:
               sleep: {seconds: {{ .Values.preStopSeconds }}}
-          terminationMessagePolicy: FallbackToLogsOnError
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/chickadee}
             - {name: secrets, mountPath: /run/secrets, readOnly: true}
+            # For `chickadee export -`.
+            - {name: tmp, mountPath: /tmp}
+            {{- if (.Values.tls).existingSecret }}
+            - {name: tls, mountPath: /run/tls, readOnly: true}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: secrets
           secret:
             secretName: {{ include "chickadee.secretName" . | quote }}
             # 0440: a node refuses a secret that all users can read.
             defaultMode: 288
+        - {name: tmp, emptyDir: {}}
+        {{- with (.Values.tls).existingSecret }}
+        - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 288}}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   {{- if not .Values.persistence.enabled }}
         - name: data
           emptyDir: {}
   {{- else }}
   volumeClaimTemplates:
-    - metadata:
+    # The API server adds these defaults, and Argo CD would show them as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
+        volumeMode: Filesystem
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}
         storageClassName: {{ quote . }}
