@@ -247,8 +247,10 @@ impl<'c> Messenger<'c> {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 self.transactor.roles.hints().set(slot, hint.node, hint.term);
                 // The named node is asked next even if it seems unresponsive, but not if it is
-                // gone.
-                if self.transactor.context.view().standing(hint.node) != Liveness::Gone {
+                // gone or excluded.
+                if self.transactor.context.view().standing(hint.node) != Liveness::Gone
+                    && !self.transactor.links.is_excluded(hint.node)
+                {
                     self.redirects.insert(slot, hint.node);
                 }
             }
