@@ -545,9 +545,12 @@ impl ProxiedCommand {
         }
     }
 
-    /// Backs off before the next attempt, unless the deadline has passed.
+    /// Backs off before the next attempt, unless the deadline has passed. Ends the wait if no copy
+    /// of the slot is left to answer.
     async fn back_off(&mut self) {
-        if !self.has_timed_out() {
+        if self.coordinator.roles.has_no_live_copy(self.slot) {
+            self.deadline = Instant::ORIGIN;
+        } else if !self.has_timed_out() {
             tokio::time::sleep(self.pause).await;
             self.pause = (self.pause * 2).min(BACKOFF_MAX);
         }

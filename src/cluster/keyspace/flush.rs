@@ -61,7 +61,8 @@ impl KeyspaceCommands {
             tokio::time::sleep(FLUSH_PAUSE).await;
             // The deadline is checked just before each retry: if this node has stalled past it, a
             // late flush would delete keys that were written after the command timed out.
-            if clock.now() >= deadline {
+            if clock.now() >= deadline || left.iter().all(|slot| self.roles.has_no_live_copy(slot))
+            {
                 let why = format!("{} slots are not known to be flushed", left.len());
                 self.context.metrics.cluster.outcome_unknown.increment(1);
                 return Err(errors::outcome_unknown(&why));

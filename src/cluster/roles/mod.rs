@@ -4,6 +4,7 @@
 //!
 //! - `reports`, `hints`, `role`, `route`: who is the primary, and where a command goes.
 //! - `reachability`, `failover`: members that do not answer, and the wait for their successor.
+//! - `outage`: the slots for which no successor can be expected.
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
 //! - `electorate`, `standing`, `provisional`: whether a majority answers, and the work without one.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
@@ -19,6 +20,7 @@ mod failover;
 pub(super) mod fence;
 pub(super) mod figures;
 mod hints;
+mod outage;
 pub(super) mod provisional;
 mod reachability;
 mod redirects;

@@ -209,6 +209,13 @@ impl SlotReports {
         })
     }
 
+    /// Returns whether a peer last reported no copy of a slot that could become the primary.
+    pub(super) fn lacks_copy(&self, node: NodeId, slot: Slot) -> bool {
+        lock(&self.peers).get(&node).is_some_and(|PeerReport { report, .. }| {
+            !report.in_sync.contains(slot) && !report.kept_slots.contains(slot)
+        })
+    }
+
     /// Returns whether a peer last reported a slot as in sync.
     pub(in crate::cluster) fn is_in_sync(&self, node: NodeId, slot: Slot) -> bool {
         lock(&self.peers).get(&node).is_some_and(|known| known.report.in_sync.contains(slot))

@@ -27,6 +27,7 @@ use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
 use crate::peer::wire::operation::{OperationOutcome, OperationReply};
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, Proto, errors};
+use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::script::Stop;
 use crate::types::{Blocks as _, Db, Instant, Key, Slot, WallMillis};
@@ -276,6 +277,10 @@ impl<'c> Coordinator<'c> {
         matches!(self.scope, Scope::Slot(slot) if self.transactor.context.own_term(slot) == 0)
     }
 
+    fn needs_dead_slot(&self) -> bool {
+        self.wanted.keys().any(|key| self.transactor.roles.has_no_live_copy(slot_of(key.name())))
+    }
+
     /// Makes attempts until one commits, one fails without permitting a retry, or the time for
     /// retries ends. Returns the result of the committed attempt's last run, and whether that run
     /// wrote anything.
@@ -305,6 +310,7 @@ impl<'c> Coordinator<'c> {
             match result {
                 // The slot has a primary, so this wait may last as long as one for a lock.
                 Err(Interruption::Busy) => retries_until = None,
+                Err(Interruption::Retry(_)) if self.needs_dead_slot() => return result,
                 // One attempt with many keys can outlast the operation timeout.
                 Err(Interruption::Retry(_)) if self.wanted.len() > WIDE_ROUND_KEYS => {
                     retries_until = None;

@@ -375,7 +375,8 @@ impl<'a> KeyScan<'a> {
                 self.deadline = clock.now() + self.keyspace.context.options.op_timeout;
                 return Ok(pages);
             }
-            if clock.now() >= self.deadline {
+            let is_dead = |slot| self.keyspace.roles.has_no_live_copy(slot);
+            if clock.now() >= self.deadline || self.remaining.iter().next().is_some_and(is_dead) {
                 let slot = self.remaining.iter().next().map_or(0, Slot::get);
                 return Err(errors::try_again(&format!("no node serves slot {slot}")));
             }

@@ -390,6 +390,7 @@ macro_rules! scenarios {
 // Declared after the macro that it uses.
 mod forwarding;
 mod groups;
+mod outages;
 mod receipts;
 mod strings;
 mod unchanged;
