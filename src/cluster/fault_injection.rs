@@ -1,5 +1,7 @@
 //! A test switch that disables one protocol rule at a time. It validates the simulation, which must
 //! detect each broken rule. Without the `simulation` feature no rule is ever broken.
+//!
+//! That feature also lets a test make a command panic or hang.
 
 /// A protocol rule that tests can break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,6 +207,34 @@ thread_local! {
     /// The broken rule. All nodes of a simulation run on one thread.
     static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
+
+/// Panics or hangs if a command's last argument asks for it, and the environment allows it.
+#[cfg(feature = "simulation")]
+#[expect(clippy::panic, reason = "the panic is the injected fault")]
+pub(super) fn inject_into(args: &[&[u8]]) {
+    /// Ends a build that unwinds, as a panic ends a release build.
+    struct Abort;
+    impl Drop for Abort {
+        fn drop(&mut self) {
+            std::process::abort();
+        }
+    }
+    let fault = args.last().and_then(|arg| arg.strip_prefix(b"inject:"));
+    match fault.filter(|_| std::env::var_os("INJECT_COMMAND_FAULTS").is_some()) {
+        Some(b"panic") => {
+            let _abort = Abort;
+            panic!("injected fault");
+        }
+        Some(b"hang") => loop {
+            std::thread::park();
+        },
+        _ => {}
+    }
+}
+
+/// Does nothing: faults are injected only in tests.
+#[cfg(not(feature = "simulation"))]
+pub(super) const fn inject_into(_args: &[&[u8]]) {}
 
 /// Breaks a rule for all nodes on this thread. `None` restores all rules.
 #[cfg(feature = "simulation")]

@@ -927,7 +927,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "script.time_limit",
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "5s",
-        doc: "How long a script may run before it is stopped.",
+        doc: "How long a script or a slow `MULTI` may run before it is stopped.",
         more: "The writes of a stopped script are discarded, with two exceptions. A script commits \
                its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a flush. At \
                cluster level 1, a script over several slots keeps the writes that it has made. \

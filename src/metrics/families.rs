@@ -580,6 +580,10 @@ family! {
             "The longest delay of the node's timer in the last 30 seconds."
             tick_delay;
         }
+        Gauge "chickadee_quarantined_commands" {
+            "Commands that are refused because they have crashed or hung a node."
+            quarantined;
+        }
         Gauge "chickadee_shard_delay_seconds" {
             "The time for which new work waits for the slowest shard thread."
             shard_delay;

@@ -39,7 +39,7 @@ use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
 use super::shards::{Executors, Threads, shards_of};
-use super::vitals::watch_shards;
+use super::vitals::{attach_threads, watch_shards};
 use super::{Error, Node, NodeState, Seams};
 
 /// How often the node file is checked for changes to write.
@@ -91,6 +91,8 @@ async fn start(
     let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net, &gossip).await?;
     let directory = Arc::new(LateDirectory::default());
     let vitals = Vitals::new(Arc::clone(&bootstrap.seams.clock), &shards);
+    attach_threads(&vitals.quarantine, shards.iter().chain([&control]), true);
+    attach_threads(&vitals.quarantine, [&scripts, &spare_scripts], false);
     let lane_sockets = descriptors.take_lane_sockets(&bootstrap.config.client, shards.len());
     let options = bootstrap.transport(&directory, &vitals, &metrics, &tasks, lane_sockets);
     let transport = bind_peers(&port, options).await?;

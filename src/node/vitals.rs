@@ -5,8 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::limits::SHARD_STUCK;
+use crate::metrics::level;
 use crate::peer::Directory;
+use crate::peer::quarantine::{INSPECTION_INTERVAL, Quarantine, thread};
 use crate::runtime::beat;
+use crate::runtime::tasks::Executor;
 use crate::types::level::Feature;
 
 use super::NodeState;
@@ -15,8 +18,23 @@ use super::NodeState;
 const TICK: Duration = Duration::from_millis(125);
 /// The ticks for each measurement of the delay, which wakes all shard threads.
 const TICKS_PER_MEASUREMENT: usize = 2;
+const _: () =
+    assert!(TICK.as_millis() * TICKS_PER_MEASUREMENT as u128 == INSPECTION_INTERVAL.as_millis());
 /// A node is overloaded if the delay was at least this long in most of the last 32 measurements.
 const OVERLOAD_DELAY: Duration = Duration::from_millis(10);
+
+/// Puts threads that run commands under the quarantine. A thread of the caller may serve several
+/// nodes, and stays outside.
+pub(super) fn attach_threads<'e>(
+    quarantine: &Arc<Quarantine>,
+    executors: impl IntoIterator<Item = &'e Executor>,
+    can_hang: bool,
+) {
+    for executor in executors.into_iter().filter(|it| matches!(it, Executor::Thread(_))) {
+        let quarantine = Arc::clone(quarantine);
+        executor.spawn("attach", async move { thread::attach(quarantine, can_hang) });
+    }
+}
 
 /// Records that the node runs, for as long as no shard thread is stuck.
 pub(super) async fn watch_shards(inner: Arc<NodeState>) {
@@ -38,6 +56,14 @@ pub(super) async fn watch_shards(inner: Arc<NodeState>) {
         inner.is_overloaded.store(is_overloaded, Ordering::Relaxed);
         inner.metrics.cluster.overloaded.set(u8::from(is_overloaded));
         inner.metrics.cluster.shard_delay.set(delay.as_secs_f64());
+        let quarantine = &inner.vitals.quarantine;
+        // Peers can find this node stuck before the next inspection does.
+        quarantine.inspect(
+            inner.me,
+            delay + 2 * INSPECTION_INTERVAL >= SHARD_STUCK,
+            inner.clock.now(),
+        );
+        inner.metrics.cluster.quarantined.set(level(quarantine.count()));
         let is_stuck = delay >= SHARD_STUCK;
         if is_stuck && !was_stuck {
             tracing::error!(?delay, "a shard thread is stuck: other nodes take over the slots");

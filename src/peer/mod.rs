@@ -18,6 +18,7 @@
 //! From cluster level 3, `quic` waits beyond these limits for a peer that shows signs of life.
 
 pub mod memory;
+pub(crate) mod quarantine;
 pub mod quic;
 pub mod shipment;
 pub(crate) mod vitals;

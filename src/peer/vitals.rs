@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::limits::{SHARD_STUCK, TICK_LATE};
+use crate::peer::quarantine::{Quarantine, thread};
 use crate::runtime::clock::SharedClock;
 use crate::runtime::tasks::{Executor, lock};
 use crate::types::{Instant, NodeId};
@@ -69,12 +70,19 @@ pub(crate) struct Vitals {
     shards: Vec<(Executor, Arc<Mutex<ThreadDelay>>)>,
     state: Mutex<State>,
     requested: Notify,
+    pub(crate) quarantine: Arc<Quarantine>,
 }
 
 impl Vitals {
     pub(crate) fn new(clock: SharedClock, shards: &[Executor]) -> Arc<Self> {
         let shards = shards.iter().map(|shard| (shard.clone(), Arc::default())).collect();
-        Arc::new(Self { clock, shards, state: Mutex::default(), requested: Notify::new() })
+        Arc::new(Self {
+            clock,
+            shards,
+            state: Mutex::default(),
+            requested: Notify::new(),
+            quarantine: Arc::default(),
+        })
     }
 
     /// Returns how long work waits for the slowest shard thread, and starts the next measurement.
@@ -91,6 +99,7 @@ impl Vitals {
             executor.spawn("measure delay", async move {
                 // Tasks from other threads have a queue of their own. This joins the main one.
                 crate::runtime::tasks::requeue().await;
+                thread::note_yield();
                 let last = clock.now().saturating_since(now).min(TICK_LATE);
                 *lock(&shared) = ThreadDelay { waiting_since: None, last };
             });

@@ -94,6 +94,12 @@ pub(crate) const EXEC_WITH_ARGUMENTS: &str =
 pub(crate) const NOSCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 /// There is no script to stop.
 pub(crate) const NOTBUSY: &str = "NOTBUSY No scripts in execution right now.";
+/// A `MULTI` ran longer than scripts may.
+pub(crate) const TRANSACTION_TOOK_TOO_LONG: &str = "ERR the transaction took longer than \
+`script.time_limit` and was stopped; nothing that it wrote was stored";
+/// The same command has crashed or hung a node. Clients must not retry it.
+pub(crate) const QUARANTINED: &str =
+    "ERR the command is in quarantine, because it has crashed or hung a node";
 /// A script ran longer than scripts may.
 pub(crate) const SCRIPT_TOOK_TOO_LONG: &str = "ERR the script took longer than `script.time_limit` and was \
                                         stopped; nothing that it wrote was stored";

@@ -77,6 +77,8 @@ pub(crate) enum Feature {
     ClientDirections,
     /// A majority excludes silent members, and wins over the copies of a minority.
     Exclusions,
+    /// Notices about a command that has crashed or hung a node.
+    Quarantine,
 }
 
 impl Feature {
@@ -113,7 +115,7 @@ impl Feature {
             | Self::Forwarding
             | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
-            Self::Exclusions | Self::ClusterIds => 4,
+            Self::Exclusions | Self::Quarantine | Self::ClusterIds => 4,
         }
     }
 

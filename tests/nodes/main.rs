@@ -34,6 +34,7 @@ mod minority;
 mod oracle;
 mod parameters;
 mod peer_certificates;
+mod poison;
 mod queues;
 mod reads;
 mod saved_users;

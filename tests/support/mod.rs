@@ -105,6 +105,8 @@ pub(crate) struct Cluster {
     pub(crate) settings: Vec<String>,
     /// The executable that new nodes run.
     pub(crate) program: PathBuf,
+    /// The environment variables of new nodes.
+    pub(crate) variables: Vec<(String, String)>,
     folder: tempfile::TempDir,
 }
 
@@ -139,7 +141,7 @@ impl Cluster {
         let made = made.expect("keygen runs");
         assert!(made.status.success(), "keygen: {}", String::from_utf8_lossy(&made.stderr));
         let settings = settings.iter().map(|&setting| setting.to_owned()).collect();
-        Self { folder, nodes: Vec::new(), settings, program: program.into() }
+        Self { folder, nodes: Vec::new(), settings, program: program.into(), variables: Vec::new() }
     }
 
     /// Starts a cluster of `count` nodes and waits until it has settled.
@@ -198,7 +200,7 @@ impl Cluster {
             args.extend(["--set".into(), setting]);
         }
         let child = None;
-        let variables = Vec::new();
+        let variables = self.variables.clone();
         let open_files = None;
         let program = self.program.clone();
         let mut node =

@@ -16,7 +16,8 @@ pub(in crate::cluster) enum ExecutionResult {
     Waiting(PendingWrite),
     /// Not executed: this node is not the slot's primary.
     NotPrimary(Option<PrimaryHint>),
-    /// Not executed: other commands hold the transient memory that it needs.
+    /// Not executed: other commands hold the transient memory that it needs, or have occupied the
+    /// thread for too long.
     MemoryBusy,
     /// Not executed: a script that must run on a script thread. It is too slow for a shard thread,
     /// or it had to restart too often: scripts run without the shard lock, and restart if a key

@@ -2,6 +2,7 @@
 //!
 //! - `local`: the entry point of an operation; `proxied` and `bundle` take those of other nodes.
 //! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
+//! - `estimate`: tells whether a `MULTI` needs a draft too.
 //! - `participant`, `grant`: the primary's half of a transaction.
 //! - `inquiry`: tells whether an unanswered write has run.
 //! - `carry_over`: repeats the writes of a side that has lost a split.
@@ -10,6 +11,7 @@
 mod apply;
 mod bundle;
 mod carry_over;
+mod estimate;
 mod grant;
 mod inquiry;
 mod local;

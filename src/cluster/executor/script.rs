@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::{error_reply, proto_of};
+use crate::cluster::call::{error_reply, hazard, proto_of};
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::locks::table::Access;
@@ -18,6 +18,7 @@ use crate::command::{CommandSpec, Flags};
 use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::operation::OperationContext;
+use crate::resp::errors;
 use crate::types::{Key, Slot, WallMillis};
 
 use super::SlotExecutor;
@@ -130,6 +131,9 @@ impl SlotExecutor {
             }
             Ok(RunResult::Failed(error)) => return fail(error),
             Err(obstacle) => return Some(obstacle),
+        };
+        let Some(_running) = hazard::enter(row, &run.args) else {
+            return fail(errors::QUARANTINED);
         };
         let writes = writes.get(&run.slot).map(|writes| writes.view(now));
         let publishes = !messages.is_empty();

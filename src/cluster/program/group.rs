@@ -15,7 +15,7 @@ use crate::types::{Slot, WallMillis};
 use super::Programs;
 use super::draft::{Draft, Missing, SlotWrites, Source};
 use super::history::History;
-use super::runner::{BRIEF_MEMORY, BRIEF_WORK, Pace, RunOptions, Scope};
+use super::runner::{BRIEF_MEMORY, BRIEF_TIME, BRIEF_WORK, Pace, RunOptions, Scope};
 use super::steps::walked_bytes;
 
 /// The most programs in a group.
@@ -88,6 +88,7 @@ impl Programs {
         let mut first_miss = None;
         let mut work = 0;
         let mut bytes = 0;
+        let until = self.context.clock.roughly() + BRIEF_TIME;
         for (position, program) in members.iter().enumerate() {
             let options = RunOptions {
                 now,
@@ -117,7 +118,8 @@ impl Programs {
             // The values that a program reads whole may have grown in the draft.
             work += run.work + walks[position].map_or(0, |stored| stored + draft.bytes());
             bytes += run.bytes;
-            if work > GROUP_WORK || bytes + draft.bytes() > GROUP_MEMORY {
+            let is_late = self.context.clock.roughly() > until;
+            if is_late || work > GROUP_WORK || bytes + draft.bytes() > GROUP_MEMORY {
                 break;
             }
         }

@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::call::args_len;
 use crate::cluster::call::program::Program;
+use crate::cluster::call::{args_len, hazard};
+use crate::cluster::fault_injection::inject_into;
 use crate::cluster::publisher::audience::{ChannelQuery, local_audience};
 use crate::command::glob::{self, GlobMatcher};
 use crate::command::key::scan::keys_reply;
@@ -34,6 +35,7 @@ use crate::limits::{
     ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
     SLOT_REPLY_MAX,
 };
+use crate::peer::quarantine::thread::{Stage, begin_stage};
 use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
@@ -50,6 +52,9 @@ use super::{Programs, steps as program};
 
 /// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
 pub(super) const BRIEF_WORK: usize = 100_000;
+/// The time after which a run on such a thread starts no further slow command. The count of work
+/// does not cover the time that commands take.
+pub(super) const BRIEF_TIME: Duration = Duration::from_millis(100);
 /// The memory limit of a brief run, in bytes.
 pub(super) const BRIEF_MEMORY: usize = 1024 * 1024;
 /// The bytes that are charged for a published message in addition to its channel and payload.
@@ -69,8 +74,8 @@ pub(in crate::cluster) enum Pace {
     Brief,
     /// A script on one of the threads for long scripts.
     Long(ScriptLimits),
-    /// A program without scripts. It takes as long as its commands do.
-    Plain,
+    /// A program without scripts. It has a deadline on a script thread, and is brief elsewhere.
+    Plain(Option<Instant>),
 }
 
 /// The keys that a program may use.
@@ -145,6 +150,8 @@ pub(super) struct Runner<'r> {
     options: RunOptions<'r>,
     draft: Draft<'r>,
     memory: usize,
+    /// The start of the run, on the rough clock.
+    began: Duration,
     /// Bytes of the published messages, and of the commands and replies recorded for the history.
     bytes: usize,
     work: usize,
@@ -253,6 +260,7 @@ impl Programs {
         Runner {
             programs: self,
             options,
+            began: self.context.clock.roughly(),
             inherited_bytes: draft.bytes(),
             draft,
             memory: match options.pace {
@@ -260,7 +268,7 @@ impl Programs {
                 Pace::Long(limits) => {
                     limits.memory(self.context.transient_memory.limit().min(DRAFT_BYTES_MAX))
                 }
-                Pace::Plain => self.context.transient_memory.limit().min(DRAFT_BYTES_MAX),
+                Pace::Plain(_) => self.context.transient_memory.limit().min(DRAFT_BYTES_MAX),
             },
             bytes: if is_brief { 0 } else { options.history.bytes() },
             work: 0,
@@ -280,7 +288,7 @@ impl Programs {
     }
 
     /// Runs commands on one value and discards the results. As a side effect, the blocks that the
-    /// commands read are loaded into `base`.
+    /// commands read are loaded into `base`. Stops after `BRIEF_TIME`.
     pub(in crate::cluster) fn trace(
         &self,
         key: &Key,
@@ -298,12 +306,17 @@ impl Programs {
         let mut draft = Draft::new(&mut source, self.draft_options(now, 0, Scope::Cluster));
         let (args, mut reply): (Vec<&[u8]>, _) =
             (commands.iter().map(|it| &**it).collect(), vec![]);
+        let until = self.context.clock.roughly() + BRIEF_TIME;
         for step in steps(Id::Exec.row(), Db::default(), &args) {
+            let running = hazard::enter(step.row, step.args);
             if step.row.runs == Runs::Script
+                || running.is_none()
+                || self.context.clock.roughly() > until
                 || draft.bytes() > self.context.transient_memory.limit()
             {
                 break;
             }
+            begin_stage(Stage::Draft);
             draft.select(step.db);
             reply.clear();
             let mut encoder = Encoder::within(&mut reply, Proto::Resp2, SLOT_REPLY_MAX);
@@ -315,6 +328,10 @@ impl Programs {
 impl Runner<'_> {
     /// Runs the program. Returns how it has ended, and its reply unless that is too long.
     fn run_whole(&mut self, whole: Step<'_, '_>) -> (Result<(), Stop>, Option<Vec<u8>>) {
+        let Some(_running) = hazard::enter(whole.row, whole.args) else {
+            return (self.interrupt(RunResult::Failed(errors::QUARANTINED)), None);
+        };
+        begin_stage(Stage::Draft);
         let RunOptions { proto, reply_limit, context, .. } = self.options;
         self.draft.tag_events(context.writer);
         let max_value = self.programs.context.options.max_value();
@@ -419,9 +436,22 @@ impl Runner<'_> {
         }
     }
 
+    /// Checks that there is time for another slow command.
+    fn check_time(&mut self) -> Result<(), Stop> {
+        let clock = &self.programs.context.clock;
+        match self.options.pace {
+            Pace::Long(limits) => self.programs.check_script_limits(self.work, limits),
+            Pace::Plain(Some(deadline)) if clock.now() >= deadline => Err(Stop::Time),
+            Pace::Brief | Pace::Plain(None) if clock.roughly() > self.began + BRIEF_TIME => {
+                self.interrupt(RunResult::Long)
+            }
+            Pace::Brief | Pace::Plain(_) => Ok(()),
+        }
+    }
+
     fn check_memory(&self, more: usize) -> Result<(), Stop> {
         let bytes = (self.bytes + self.draft.bytes() - self.inherited_bytes).saturating_add(more);
-        let is_too_much = !matches!(self.options.pace, Pace::Plain)
+        let is_too_much = !matches!(self.options.pace, Pace::Plain(_))
             && (self.draft.key_count() + self.draft.change_count() > SCRIPT_CHANGES_MAX
                 || self.messages.len() > SCRIPT_MESSAGES_MAX);
         if bytes > self.memory || is_too_much { Err(Stop::Memory) } else { Ok(()) }
@@ -447,9 +477,16 @@ impl Runner<'_> {
                 return match self.options.pace {
                     Pace::Brief => RunResult::Long,
                     Pace::Long(limits) if limits.is_on_spare => RunResult::Long,
-                    Pace::Long(_) => RunResult::Failed(stop_error(Stop::Memory)),
-                    Pace::Plain => RunResult::Failed(errors::TRANSACTION_NEEDS_MEMORY),
+                    Pace::Long(_) if self.scripts > 0 => {
+                        RunResult::Failed(stop_error(Stop::Memory))
+                    }
+                    Pace::Long(_) | Pace::Plain(_) => {
+                        RunResult::Failed(errors::TRANSACTION_NEEDS_MEMORY)
+                    }
                 };
+            }
+            (Err(Stop::Time), None, _) if self.scripts == 0 => {
+                return RunResult::Failed(errors::TRANSACTION_TOOK_TOO_LONG);
             }
             (Err(stop), None, _) => return RunResult::Failed(stop_error(stop)),
         };
@@ -494,6 +531,13 @@ impl Runner<'_> {
             }
             Scope::NoKeys | Scope::Slot(_) => {}
         }
+        if self.position > 1 && hazard::may_be_slow(row) {
+            self.check_time()?;
+        }
+        let Some(_running) = hazard::enter(row, args) else {
+            return self.interrupt(RunResult::Failed(errors::QUARANTINED));
+        };
+        inject_into(args);
         self.lookups.add_keys(row, args, &mut self.draft);
         command::execute(row, args, &mut self.draft, reply);
         self.draft.end_command(row, args);
@@ -610,7 +654,7 @@ impl Commands for Runner<'_> {
 
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
         self.work = self.work.saturating_add(work);
-        let is_plain = matches!(self.options.pace, Pace::Plain);
+        let is_plain = matches!(self.options.pace, Pace::Plain(_));
         // After a miss, the script runs on wrong values and might never end. So it may continue
         // only while it keeps finding more misses.
         if self.draft.misses() > 0 && !is_plain && self.work - self.last_miss.0 > BRIEF_WORK {
@@ -618,7 +662,7 @@ impl Commands for Runner<'_> {
         }
         match self.options.pace {
             Pace::Brief if self.work > BRIEF_WORK => self.interrupt(RunResult::Long),
-            Pace::Brief | Pace::Plain => Ok(()),
+            Pace::Brief | Pace::Plain(_) => Ok(()),
             Pace::Long(limits) => self.programs.check_script_limits(self.work, limits),
         }
     }
@@ -643,7 +687,7 @@ impl Commands for Runner<'_> {
             // Charge the size of a command in advance only in a program with scripts, because a
             // script can pass one long string many times. With `Pace::Plain`, the size of the
             // arguments is not limited here.
-            let is_plain = matches!(self.options.pace, Pace::Plain);
+            let is_plain = matches!(self.options.pace, Pace::Plain(_));
             self.check_memory(if is_plain {
                 0
             } else {

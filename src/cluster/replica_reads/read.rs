@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::cluster::call::args_len;
+use crate::cluster::call::hazard;
 use crate::cluster::call::operation::{Operation, ReplyTo};
 use crate::cluster::locks::snapshot_read::ledger_age;
 use crate::cluster::primary::keyspace::SlotKeyspace;
@@ -109,6 +110,10 @@ impl ReplicaReader {
         mut reply: ReplyTo<'_>,
     ) -> bool {
         let Operation { row, run, context, now, .. } = operation;
+        let running = hazard::enter_operation(row, run);
+        if running.is_none() || hazard::must_wait(row) {
+            return false;
+        }
         let mut shard = self.context.store.lock(run.slot);
         let header = shard.header(run.slot);
         if !header.copy.follows(terms.primary) || header.is_guarded() {

@@ -192,7 +192,7 @@ impl<'c> Coordinator<'c> {
             program,
             scope,
             mode,
-            pace: if is_script { Pace::Brief } else { Pace::Plain },
+            pace: if is_script { Pace::Brief } else { Pace::Plain(None) },
             limits: transactor.programs.script_limits(),
             deadline,
             random_seed: transactor.programs.scripts.next_seed(),
@@ -397,7 +397,7 @@ impl<'c> Coordinator<'c> {
         let mut runs = 0;
         loop {
             self.acquire(attempt).await?;
-            if !matches!(self.pace, Pace::Plain)
+            if !matches!(self.pace, Pace::Plain(_))
                 && self.transactor.context.clock.now() >= self.limits.deadline
             {
                 return refused(stop_error(Stop::Time));
@@ -430,6 +430,7 @@ impl<'c> Coordinator<'c> {
                         if self.is_wide(attempt) { &WantedKeys::new() } else { &self.wanted };
                     attempt.fetch(missing.blocks, early, self.now).await?;
                 }
+                RunResult::Long if matches!(self.pace, Pace::Plain(_)) => self.is_heavy = true,
                 RunResult::Long => {
                     self.needs_main_thread = matches!(self.pace, Pace::Long(_));
                     self.pace = Pace::Long(self.limits);
@@ -468,7 +469,7 @@ impl<'c> Coordinator<'c> {
     /// Returns whether a program without scripts reads large values, or many, in full.
     fn walks_many_values(&self, attempt: &Attempt<'_, 'c>) -> bool {
         let bytes = || attempt.values().values().map(|base| base.bytes()).sum::<usize>();
-        matches!(self.pace, Pace::Plain)
+        matches!(self.pace, Pace::Plain(_))
             && (self.wanted.len() > WIDE_ROUND_KEYS || bytes() > HEAVY_BYTES)
             && self.program.with_step(walks_values)
     }
@@ -487,6 +488,8 @@ impl<'c> Coordinator<'c> {
         }
         if let Pace::Long(limits) = &mut self.pace {
             *limits = self.limits;
+        } else if self.is_heavy {
+            self.pace = Pace::Plain(Some(self.transactor.programs.script_limits().deadline));
         }
         let program = Arc::clone(&self.program);
         let history = Arc::clone(&self.history);
@@ -514,7 +517,7 @@ impl<'c> Coordinator<'c> {
             // Leases cannot be renewed while a program occupies this thread. So if this run of a
             // program without scripts was slow, further runs use the script thread.
             let is_slow = self.transactor.context.clock.now().saturating_since(since) > LEASE / 4;
-            self.is_heavy = is_slow && matches!(pace, Pace::Plain);
+            self.is_heavy = is_slow && matches!(pace, Pace::Plain(_));
             return Ok(result);
         };
 

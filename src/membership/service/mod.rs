@@ -40,6 +40,7 @@ mod level;
 mod lineage;
 mod peer_calls;
 mod push_pull;
+mod quarantine;
 mod strangers;
 mod task;
 #[cfg(test)]

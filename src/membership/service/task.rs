@@ -291,6 +291,10 @@ impl MembershipTask {
             tokio::select! {
                 biased;
                 () = stop.stopped() => return,
+                notices = vitals.quarantine.next_notices() => {
+                    self.send_quarantine(&notices);
+                    self.drain_core().await;
+                }
                 got = datagrams.receive(&mut buffer), if listening => {
                     self.handle_datagrams(got, &mut buffer);
                 }
@@ -333,6 +337,7 @@ impl MembershipTask {
                     if let Some(datagram) = buffer.get_mut(..length) {
                         self.core.handle_packet(now, from, datagram);
                         self.handle_heartbeat();
+                        self.handle_quarantine();
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,

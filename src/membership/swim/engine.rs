@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::heartbeat::Heartbeat;
+use super::quarantine::QuarantineNotice;
 use foca::{Foca, Notification, Timer};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -202,6 +203,8 @@ pub struct Membership {
     transmits: VecDeque<Transmit>,
     /// The last packet and its sender, if it was a heartbeat.
     heartbeat: Option<(SocketAddr, Heartbeat)>,
+    /// The last packet, if it was a notice of a quarantine.
+    quarantine: Option<QuarantineNotice>,
     health: Health,
     incarnation: u16,
     pub(super) refutations: u64,
@@ -262,6 +265,7 @@ impl Membership {
             notices: BTreeMap::new(),
             transmits: VecDeque::new(),
             heartbeat: None,
+            quarantine: None,
             health: Health::default(),
             incarnation: 0,
             refutations: 0,
@@ -296,6 +300,10 @@ impl Membership {
 
     /// Handles a decrypted packet.
     fn handle_opened(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
+        if let Some(notice) = QuarantineNotice::decode(packet) {
+            self.quarantine = Some(notice);
+            return;
+        }
         if let Some(heartbeat) = Heartbeat::decode(packet) {
             self.heartbeat = Some((from, heartbeat));
             return;
@@ -364,6 +372,15 @@ impl Membership {
 
     pub(crate) fn send_heartbeat(&mut self, to: SocketAddr, heartbeat: Heartbeat) {
         self.transmit(to, &heartbeat.encode());
+    }
+
+    /// Returns the last packet, if it was a notice of a quarantine.
+    pub(crate) const fn poll_quarantine(&mut self) -> Option<QuarantineNotice> {
+        self.quarantine.take()
+    }
+
+    pub(crate) fn send_quarantine(&mut self, to: SocketAddr, notice: QuarantineNotice) {
+        self.transmit(to, &notice.encode());
     }
 
     fn transmit(&mut self, to: SocketAddr, packet: &[u8]) {

@@ -16,6 +16,7 @@ use super::backchannel::{Backchannel, SharedBackchannel};
 use super::codec::{CodecError, PacketCodec, header_bytes};
 use super::heartbeat::{Heartbeat, HeartbeatKind};
 use super::notice::{NoticeHandler, removed_bytes};
+use super::quarantine::QuarantineNotice;
 use super::seal::Sealer;
 use super::{GossipKey, KeyRing, profile};
 
@@ -105,6 +106,12 @@ fn heartbeats_keep_their_bytes() {
         let heartbeat = Heartbeat { kind, node: receiver().node, asker: sender().node, requested };
         let pinned = golden.check(&format!("{kind:?}"), &heartbeat.encode());
         assert_eq!(Heartbeat::decode(&pinned), Some(heartbeat));
+    }
+    for (name, is_lifted) in [("Quarantine.Imposed", false), ("Quarantine.Lifted", true)] {
+        let notice =
+            QuarantineNotice { node: sender().node, fingerprint: 0xb132_3334_3536_0000, is_lifted };
+        let pinned = golden.check(name, &notice.encode());
+        assert_eq!(QuarantineNotice::decode(&pinned), Some(notice));
     }
     golden.finish();
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::types::{Instant, NodeId};
 
 /// The first byte, with which no SWIM packet begins.
-const MARKER: u8 = 0xff;
+pub(super) const MARKER: u8 = 0xff;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeartbeatKind {

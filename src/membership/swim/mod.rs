@@ -46,6 +46,7 @@ mod merge;
 mod net_sim;
 mod notice;
 mod profile;
+pub(crate) mod quarantine;
 mod rejected_packets;
 mod seal;
 mod suspicion;

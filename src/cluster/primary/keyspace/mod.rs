@@ -13,8 +13,8 @@ mod receipt;
 use std::borrow::Cow;
 
 use crate::cluster::call::operation::{Operation, ReplyTo};
-use crate::cluster::call::proto_of;
-use crate::cluster::fault_injection::Rule;
+use crate::cluster::call::{hazard, proto_of};
+use crate::cluster::fault_injection::{Rule, inject_into};
 use crate::cluster::link::group::Group;
 use crate::cluster::locks::snapshot_read::ledger_age;
 use crate::cluster::observers::field_expiry::is_visible;
@@ -28,6 +28,7 @@ use crate::command::{
     WatchedState, blocking,
 };
 use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
+use crate::peer::quarantine::thread::{Stage, begin_stage};
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::resp::Encoder;
@@ -190,6 +191,10 @@ impl<'a> SlotKeyspace<'a> {
         run: &SlotOperation<'_>,
         ReplyTo { out, grows, .. }: ReplyTo<'_>,
     ) {
+        if !hazard::is_plain(row) {
+            begin_stage(Stage::Locked);
+        }
+        inject_into(&run.args);
         let max_value = self.primary.context.options.max_value();
         let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
         let room = usize::try_from(run.reply_limit).unwrap_or(usize::MAX).min(longest);

@@ -1,0 +1,63 @@
+//! Tells which commands can be slow, and identifies a command for the quarantine.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::command::{CommandSpec, Flags, Id};
+use crate::peer::quarantine::thread::{self, CommandGuard};
+use crate::peer::wire::message::SlotOperation;
+
+/// The bytes at each end of an argument that count for a fingerprint.
+const HASHED_BYTES: usize = 128;
+
+/// Returns whether the work of a command can grow with the stored values, and not only with its
+/// arguments.
+#[inline]
+pub(in crate::cluster) fn may_be_slow(row: &CommandSpec) -> bool {
+    match row.id {
+        Id::Set | Id::SetEx | Id::PSetEx | Id::MSet | Id::MSetNx | Id::MSetEx | Id::Del => false,
+        Id::Digest | Id::Move | Id::RenameNx => true,
+        _ => !row.flags.has(Flags::FAST),
+    }
+}
+
+/// Returns whether a command is so frequent and simple that it is neither hashed nor timed.
+#[inline]
+pub(in crate::cluster) const fn is_plain(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::Get | Id::Set)
+}
+
+/// Returns whether a command has to wait until this thread has yielded. A pipeline of slow commands
+/// would otherwise get its node stuck, although none of them hangs.
+#[inline]
+pub(in crate::cluster) fn must_wait(row: &CommandSpec) -> bool {
+    may_be_slow(row) && thread::is_overdue()
+}
+
+/// Hashes a command with its key, or with all arguments if it may be slow. All nodes must agree.
+fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
+    let count = if may_be_slow(row) { args.len() } else { 1 };
+    args.iter().skip(1).take(count).fold(row.id.wire().into(), |seed, arg| {
+        let (head, rest) = arg.split_at(arg.len().min(HASHED_BYTES));
+        let hash = xxh3_64_with_seed(head, seed);
+        let tail = rest.rchunks(HASHED_BYTES).next();
+        tail.map_or(hash, |tail| xxh3_64_with_seed(tail, hash ^ arg.len() as u64))
+    })
+}
+
+/// Marks a command or a program as running. Returns `None` if it is in quarantine.
+pub(in crate::cluster) fn enter(row: &CommandSpec, args: &[&[u8]]) -> Option<CommandGuard> {
+    thread::enter(|| hash_of(row, args))
+}
+
+/// Like [`enter`]. The slot stands for the key of a plain command.
+#[inline]
+pub(in crate::cluster) fn enter_operation(
+    row: &CommandSpec,
+    run: &SlotOperation<'_>,
+) -> Option<CommandGuard> {
+    if is_plain(row) {
+        thread::enter(|| (u64::from(row.id.wire()) << 32) | (u64::from(run.slot.get()) << 16))
+    } else {
+        enter(row, &run.args)
+    }
+}
