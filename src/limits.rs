@@ -12,10 +12,10 @@ use std::time::Duration;
 pub const LANE_PAYLOAD_MAX: usize = 32 * 1024;
 
 /// Maximum calls in flight on one lane: enough for a few thousand pipelining clients. Further calls
-/// are not sent, and fail as *busy* (`CallError::Busy`).
+/// wait.
 pub(crate) const LANE_IN_FLIGHT_MAX: usize = 32 * 1024;
 
-/// Maximum unwritten bytes queued on one lane. Further calls fail as *busy*.
+/// The unwritten bytes at which a lane counts as full.
 pub(crate) const LANE_QUEUED_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum bytes of unsent responses on one lane. Above it, no more requests are read.
@@ -483,9 +483,8 @@ pub(crate) const STORE_EVICT_STEPS: usize = 16;
 
 // --- transport ----------------------------------------------------------------------------------
 
-/// Maximum large calls (those with a payload above `LANE_PAYLOAD_MAX`) in flight on one lane; each
-/// holds its whole payload. The limit is below the number of streams that a peer accepts
-/// ([`TRANSPORT_STREAMS`]).
+/// Maximum large calls (those with a payload above `LANE_PAYLOAD_MAX`) of one class in flight on
+/// one lane; the peer holds the whole payload of each. Further ones wait.
 pub(crate) const LARGE_CALLS_MAX: usize = 32;
 
 /// How long a payload on its own stream may make no progress. The total time is unbounded: 512 MiB
@@ -499,8 +498,12 @@ pub(crate) const TRANSFER_RATE_MIN: u64 = 4 * 1024 * 1024;
 /// Maximum requests of one lane whose response is deferred. Above it, the lane is not read.
 pub(crate) const DEFERRED_REQUESTS_MAX: usize = 4096;
 
-/// Maximum streams that a peer may have open on one connection, in each direction.
-pub(crate) const TRANSPORT_STREAMS: u32 = 64;
+/// Maximum two-way streams that a peer may have open on one connection: the large calls of all
+/// classes, and some for liveness checks.
+pub(crate) const TRANSPORT_STREAMS: u32 = 128;
+
+/// Maximum large answers that a peer may send at once on one connection.
+pub(crate) const LARGE_ANSWERS_MAX: u32 = 64;
 
 /// Maximum bytes that a lane writes at a time. The rest waits for the next write.
 pub(crate) const LANE_FLUSH_MAX: usize = 256 * 1024;
@@ -539,7 +542,6 @@ pub(crate) const STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 /// Maximum bytes in flight on one connection, in each direction. At most [`UDP_BUFFER`].
 pub(crate) const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-const _: () = assert!(LARGE_CALLS_MAX < TRANSPORT_STREAMS as usize);
 const _: () = assert!(BLOCKED_REMOTE_MAX * 2 <= DEFERRED_REQUESTS_MAX);
 const _: () = assert!(CONNECTION_WINDOW as usize <= UDP_BUFFER);
 const _: () = assert!(CONNECTION_WINDOW as u64 / TRANSFER_RATE_MIN < TRANSFER_STALL.as_secs());

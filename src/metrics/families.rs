@@ -696,7 +696,7 @@ family! {
             relayed;
         }
         Counter "chickadee_lane_busy_total" {
-            "Calls refused as busy because a lane was full."
+            "Calls that had to wait because a lane was full."
             busy;
         }
         Counter "chickadee_lane_stale_total" {

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX};
+use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, CALL_PAYLOAD_MAX};
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::types::{Generation, NodeId};
 
@@ -57,15 +57,10 @@ struct Request {
     payload: Bytes,
     budget: Duration,
     answer: oneshot::Sender<Answer>,
-    in_flight: OwnedSemaphorePermit,
 }
 
-/// The queue from one node to another, and the limit on its calls in flight.
-#[derive(Clone)]
-struct Lane {
-    requests: mpsc::Sender<Request>,
-    in_flight: Arc<Semaphore>,
-}
+/// The queue from one node to another. The limits of the callers bound it.
+type Lane = mpsc::Sender<Request>;
 
 impl MemoryNetwork {
     /// Creates a network without nodes.
@@ -181,9 +176,7 @@ impl NetworkInner {
         if let Some(lane) = state.lanes.get(&key) {
             return lane.clone();
         }
-        let (requests, receiver) = mpsc::channel(LANE_IN_FLIGHT_MAX);
-        let in_flight = Arc::new(Semaphore::new(LANE_IN_FLIGHT_MAX));
-        let lane = Lane { requests, in_flight };
+        let (lane, receiver) = mpsc::channel(Semaphore::MAX_PERMITS);
         state.lanes.insert(key, lane.clone());
         drop(state);
         let shared = Arc::downgrade(self);
@@ -199,7 +192,7 @@ async fn deliver(
     serve: Arc<dyn Serve>,
     mut requests: mpsc::Receiver<Request>,
 ) {
-    while let Some(Request { payload, budget, answer, in_flight }) = requests.recv().await {
+    while let Some(Request { payload, budget, answer }) = requests.recv().await {
         let Some(shared) = shared.upgrade() else { return };
         let served = match shared.link(from, to) {
             Link::Open => Some(serve.serve(from, &payload, budget)),
@@ -210,7 +203,6 @@ async fn deliver(
             continue;
         }
         tasks::spawn("memory call", async move {
-            let _in_flight = in_flight;
             let reply = async {
                 match served {
                     Some(ServerAnswer::Now(bytes)) => bytes,
@@ -249,12 +241,9 @@ impl Peers for MemoryPeers {
         };
         let (answer, receiver) = oneshot::channel();
         let lane = self.shared.lane(self.own, to, serve);
-        let Ok(in_flight) = lane.in_flight.try_acquire_owned() else {
-            return Call::ready(Err(CallError::Busy));
-        };
-        match lane.requests.try_send(Request { payload, budget, answer, in_flight }) {
+        match lane.try_send(Request { payload, budget, answer }) {
             Ok(()) => Call::new(receiver),
-            Err(_) => Call::ready(Err(CallError::Busy)),
+            Err(_) => Call::ready(Err(CallError::Lost)),
         }
     }
 

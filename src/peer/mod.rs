@@ -10,6 +10,7 @@
 //! - Calls from one thread to one peer arrive in the order in which they were started, if their
 //!   payload is at most [`crate::limits::LANE_PAYLOAD_MAX`]. Larger calls use a separate stream and
 //!   may be overtaken.
+//! - A call waits while its lane is full.
 //! - A call ends when its budget runs out, or a little later if many calls are queued before it.
 //!   For a large payload, the budget covers the time from the arrival of the request to the start
 //!   of the answer. The transfer itself fails if it stalls for [`crate::limits::TRANSFER_STALL`].
@@ -43,7 +44,7 @@ use crate::types::{Generation, Instant, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The lane is full; nothing was sent. The coordinator retries the command after a pause.
+    /// The lane stayed full for the whole budget; nothing was sent. Only below cluster level 3.
     #[error("peer is busy")]
     Busy,
     /// No connection could be made within the budget; nothing was sent.
@@ -86,6 +87,20 @@ impl CallError {
             Self::TimedOut | Self::Lost => false,
         }
     }
+}
+
+/// The class of a call. Each has its own capacity for large calls, because the answer to a command
+/// waits for its replication and its messages. With one capacity, two nodes that send each other
+/// commands would deadlock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CallClass {
+    /// A command, or any other request.
+    Command,
+    /// A batch of writes for a replica.
+    Replication,
+    /// A pub/sub message.
+    Message,
 }
 
 /// The result of a call.
@@ -210,6 +225,11 @@ pub(crate) trait Directory: Send + Sync + 'static {
 pub trait Peers: Send + Sync + 'static {
     /// Starts a call. It is enqueued before this returns.
     fn call(&self, to: NodeId, request: Bytes, budget: Duration) -> Call;
+
+    /// Like [`Self::call`], which uses [`CallClass::Command`].
+    fn call_as(&self, _class: CallClass, to: NodeId, request: Bytes, budget: Duration) -> Call {
+        self.call(to, request, budget)
+    }
 
     /// Calls the node at a peer address. Used for seeds, whose node id is not known.
     fn call_address(

@@ -12,9 +12,9 @@ use crate::cluster::link::group::{Group, is_large};
 use crate::cluster::link::quorum::UnappliedGroup;
 use crate::cluster::link::{Link, Message, OutgoingGroup, ToDrive};
 use crate::limits::REPLICATION_TIMEOUT;
-use crate::peer::CallError;
 use crate::peer::wire::message::{ApplyOutcome, Response};
 use crate::peer::wire::replication::{self, Item, ReplicationOp};
+use crate::peer::{CallClass, CallError};
 use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::store::{EntryRef, Shard};
 use crate::types::{ChangeRef, NodeId, PartRef, Phase, RecordRef, Slot};
@@ -121,7 +121,9 @@ impl Replicator {
         // The terms of one side of a split must not depose the primaries of the other.
         let is_across_split = || link.health.exclusion.is_set() || self.roles.is_defeated();
         while !is_across_split() {
-            let answer = self.calls.peers.call(link.node, request.clone(), budget).await;
+            let peers = &self.calls.peers;
+            let answer =
+                peers.call_as(CallClass::Replication, link.node, request.clone(), budget).await;
             self.roles.note_answer(link.node, &answer);
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Excluded(notice))) => {

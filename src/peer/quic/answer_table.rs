@@ -41,6 +41,11 @@ impl AnswerTable {
         Waiter(place)
     }
 
+    /// Returns whether the caller still waits for the answer.
+    pub(super) fn is_awaited(&self, waiter: &Waiter) -> bool {
+        matches!(self.places[waiter.place()], Place::Awaited(_))
+    }
+
     /// Ends a call, and wakes its caller.
     pub(super) fn fill(&mut self, Waiter(place): Waiter, answer: Answer) {
         let Place::Awaited(waker) = &mut self.places[place] else { return self.free.push(place) };

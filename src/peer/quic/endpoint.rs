@@ -15,8 +15,8 @@ use quinn_proto::HashedConnectionIdGenerator;
 use tokio::sync::Semaphore;
 
 use crate::limits::{
-    CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, STREAM_WINDOW, TRANSPORT_STREAMS,
-    UDP_BUFFER,
+    CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, LARGE_ANSWERS_MAX, STREAM_WINDOW,
+    TRANSPORT_STREAMS, UDP_BUFFER,
 };
 use crate::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 use crate::peer::{CallError, Caller};
@@ -119,7 +119,7 @@ pub(super) fn transport_config(
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(LANE_IDLE_TIMEOUT_MILLIS))))
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(TRANSPORT_STREAMS))
-        .max_concurrent_uni_streams(VarInt::from_u32(TRANSPORT_STREAMS))
+        .max_concurrent_uni_streams(VarInt::from_u32(LARGE_ANSWERS_MAX))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))

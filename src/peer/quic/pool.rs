@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::limits::CALL_PAYLOAD_MAX;
 use crate::peer::wire::hello::Purpose;
-use crate::peer::{BulkStream, Call, CallError, Caller, Peers};
+use crate::peer::{BulkStream, Call, CallClass, CallError, Caller, Peers};
 use crate::runtime::tasks::BoxFuture;
 use crate::types::NodeId;
 
@@ -77,7 +77,11 @@ impl Pool {
 
 impl Peers for Pool {
     fn call(&self, to: NodeId, request: Bytes, budget: Duration) -> Call {
-        self.lane(to).call(request, budget)
+        self.call_as(CallClass::Command, to, request, budget)
+    }
+
+    fn call_as(&self, class: CallClass, to: NodeId, request: Bytes, budget: Duration) -> Call {
+        self.lane(to).call(class, request, budget)
     }
 
     fn call_address(

@@ -1,6 +1,7 @@
 //! Calls and answers that are too large for a lane's shared stream. Each uses a dedicated stream.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -11,7 +12,6 @@ use crate::peer::quic::liveness::PeerTimer;
 use crate::peer::quic::stream::{self, ReadError};
 use crate::peer::wire::frame::FrameHeader;
 use crate::peer::{Answer, CallError};
-use crate::types::Instant;
 
 use super::{Lane, QueuedCall, unsent};
 
@@ -42,22 +42,19 @@ impl Drop for DetachedCall {
 impl Lane {
     /// Starts a call on a dedicated stream.
     pub(super) fn start_large_call(self: &Arc<Self>, connection: &Connection, call: QueuedCall) {
-        let QueuedCall { payload, deadline, waiter } = call;
+        let QueuedCall { payload, class, budget, waiter, .. } = call;
         let mut call = DetachedCall::new(self, waiter);
         let connection = connection.clone();
         self.context.tasks.spawn("large call", async move {
-            let answer = call.lane.large_call(connection, payload, deadline).await;
+            let answer = call.lane.large_call(connection, payload, budget).await;
             call.end(answer);
+            let mut state = call.lane.lock();
+            state.waiting.end_large(class);
+            state.note_capacity();
         });
     }
 
-    async fn large_call(
-        &self,
-        connection: Connection,
-        payload: Bytes,
-        deadline: Instant,
-    ) -> Answer {
-        let budget = deadline.saturating_since(self.context.clock.now());
+    async fn large_call(&self, connection: Connection, payload: Bytes, budget: Duration) -> Answer {
         let sent = stamp(self.context.clock.now());
         let timer = self.timer(&connection);
         let exchange = async {
@@ -69,7 +66,6 @@ impl Lane {
             stream::exchange(&timer, &mut send, &mut recv, budget, sent, payload).await
         };
         let outcome = exchange.await;
-        self.lock().large -= 1;
         if matches!(outcome, Err(CallError::TimedOut | CallError::Unreachable(_))) {
             self.context.metrics.timeouts.increment(1);
         }
@@ -108,6 +104,7 @@ impl Lane {
             let mut state = self.lock();
             let waiter = state.in_flight.remove(header.id);
             state.arriving += usize::from(waiter.is_some());
+            state.note_capacity();
             waiter
         };
         // The call has already timed out or failed. Dropping the stream stops the transfer.

@@ -16,10 +16,10 @@
 
 mod answers;
 mod large;
+mod queue;
 mod route;
 mod timeouts;
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,11 +31,11 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::limits::{
     BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
-    LANE_QUEUED_MAX, LARGE_CALLS_MAX, REQUEST_STALE,
+    REQUEST_STALE,
 };
 use crate::peer::wire::frame::{FrameHeader, HEADER_LEN, encode_frame};
 use crate::peer::wire::hello::Purpose;
-use crate::peer::{Answer, AnswerPlaces, AnswerSource, Call, CallError};
+use crate::peer::{Answer, AnswerPlaces, AnswerSource, Call, CallClass, CallError};
 use crate::runtime::clock::{Alarm, sleep_until};
 use crate::runtime::wake::when_woken;
 use crate::types::{Instant, NodeId};
@@ -48,6 +48,7 @@ use super::freshness::stamp;
 use super::in_flight::InFlight;
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::stream::ReadError;
+use queue::{CallQueue, QueuedCall};
 
 /// A lane without a call for this long is closed. The time is long because the rounds of a large,
 /// idle cluster call each member only rarely, and a failover must not wait for handshakes with all
@@ -97,16 +98,12 @@ struct State {
     successor: Option<OutgoingConnection>,
     /// The time until which the peer relies on the answer to its last roll call.
     promised_until: Instant,
-    waiting: VecDeque<QueuedCall>,
-    /// The queued payload bytes, excluding large calls.
-    waiting_bytes: usize,
+    waiting: CallQueue,
     in_flight: InFlight,
     answers: AnswerTable,
     confirmations: answers::Confirmations,
     /// The waker of the lane's task, while the lane is up.
     writer: Option<Waker>,
-    /// The number of large calls that are queued or in flight.
-    large: usize,
     /// The number of large answers being received.
     arriving: usize,
     /// The time of the next sweep.
@@ -131,12 +128,6 @@ enum Phase {
     },
 }
 
-struct QueuedCall {
-    payload: Bytes,
-    deadline: Instant,
-    waiter: Waiter,
-}
-
 /// The load of a lane, for statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Load {
@@ -153,13 +144,11 @@ impl Lane {
             relay: None,
             successor: None,
             promised_until: Instant::default(),
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            waiting: CallQueue::default(),
             in_flight: InFlight::default(),
             answers: AnswerTable::default(),
             confirmations: answers::Confirmations::default(),
             writer: None,
-            large: 0,
             arriving: 0,
             armed: None,
             last_call: context.clock.now(),
@@ -181,11 +170,16 @@ impl Lane {
     }
 
     /// Starts a call. On return, the call is either queued or has already failed.
-    pub(super) fn call(self: Arc<Self>, payload: Bytes, budget: Duration) -> Call {
+    pub(super) fn call(
+        self: Arc<Self>,
+        class: CallClass,
+        payload: Bytes,
+        budget: Duration,
+    ) -> Call {
         if payload.len() > CALL_PAYLOAD_MAX {
             return Call::ready(Err(CallError::TooLarge));
         }
-        match self.enqueue(payload, budget) {
+        match self.enqueue(class, payload, budget) {
             Ok(place) => self.call_at(place),
             Err(error) => Call::ready(Err(error)),
         }
@@ -196,16 +190,17 @@ impl Lane {
     }
 
     /// Queues a call, and returns the place of its answer.
-    fn enqueue(self: &Arc<Self>, payload: Bytes, budget: Duration) -> Result<usize, CallError> {
+    fn enqueue(
+        self: &Arc<Self>,
+        class: CallClass,
+        payload: Bytes,
+        budget: Duration,
+    ) -> Result<usize, CallError> {
         let now = self.context.clock.now();
         let mut state = self.lock();
-        let deadline = now
-            + budget
-            + BUDGET_PER_PENDING_CALL * u32::try_from(state.pending()).unwrap_or(u32::MAX);
-        if let Err(busy) = state.admit(payload.len()) {
-            self.context.metrics.busy.increment(1);
-            return Err(busy);
-        }
+        let ahead = u32::try_from(state.pending().min(LANE_IN_FLIGHT_MAX)).unwrap_or(u32::MAX);
+        let budget = budget + BUDGET_PER_PENDING_CALL * ahead;
+        let deadline = now + budget;
         let start = match &state.phase {
             Phase::Backoff { until, error } if *until >= deadline => {
                 return Err(error.clone());
@@ -227,12 +222,16 @@ impl Lane {
             state.armed = Some(deadline);
         }
         state.last_call = now;
-        if state.waiting.is_empty() {
+        if !state.can_send() {
             state.wake_writer();
         }
         let waiter = state.answers.reserve();
         let place = waiter.place();
-        state.push(QueuedCall { payload, deadline, waiter });
+        let call = QueuedCall { payload, class, budget, deadline, waiter };
+        if state.waiting.is_full_for(&call, state.in_flight.len()) {
+            self.context.metrics.busy.increment(1);
+        }
+        state.waiting.push(call);
         drop(state);
         if start {
             let guard = AbortGuard { lane: Arc::clone(self), armed: true };
@@ -255,7 +254,11 @@ impl Lane {
 
     pub(super) fn load(&self) -> Load {
         let state = self.lock();
-        Load { in_flight: state.pending(), queued_bytes: state.waiting_bytes, relay: state.relay }
+        Load {
+            in_flight: state.pending(),
+            queued_bytes: state.waiting.small_bytes(),
+            relay: state.relay,
+        }
     }
 
     /// Returns the error of the latest dial, if it failed.
@@ -370,7 +373,7 @@ impl Lane {
     /// Returns `true` and becomes idle if no call is queued; otherwise the lane is dialled again.
     fn reset_after_disconnect(&self) -> bool {
         let mut state = self.lock();
-        let idle = state.waiting.is_empty();
+        let idle = state.waiting.calls().next().is_none();
         state.phase = if idle { Phase::Idle } else { Phase::Dialling };
         state.connection = None;
         state.writer = None;
@@ -451,7 +454,7 @@ impl Lane {
     /// more: the lane has a single call, or a full packet.
     fn poll_work(&self, context: &std::task::Context<'_>, alarm: &mut Alarm) -> Poll<bool> {
         let mut state = self.lock();
-        if state.waiting.is_empty() && !self.is_moving.load(Ordering::Relaxed) {
+        if !state.can_send() && !self.is_moving.load(Ordering::Relaxed) {
             state.writer.get_or_insert_with(|| context.waker().clone());
             match state.confirmations.due() {
                 None => return Poll::Pending,
@@ -459,7 +462,7 @@ impl Lane {
                 Some(due) => ready!(alarm.poll_until(context, self.context.clock.timer(due))),
             }
         }
-        Poll::Ready(state.pending() <= 1 || state.waiting_bytes >= GATHER_BYTES)
+        Poll::Ready(state.pending() <= 1 || state.waiting.small_bytes() >= GATHER_BYTES)
     }
 
     /// Yields while other tasks keep adding calls to the next packet. Sending a packet costs as
@@ -469,8 +472,8 @@ impl Lane {
         for _ in 0..GATHER_TURNS {
             tokio::task::yield_now().await;
             let state = self.lock();
-            let before = std::mem::replace(&mut calls, state.waiting.len());
-            if calls <= before || state.waiting_bytes >= GATHER_BYTES {
+            let before = std::mem::replace(&mut calls, state.waiting.pending());
+            if calls <= before || state.waiting.small_bytes() >= GATHER_BYTES {
                 return;
             }
         }
@@ -483,7 +486,7 @@ impl Lane {
         let mut late = Vec::new();
         let out = {
             let mut state = self.lock();
-            let calls = state.waiting_bytes + state.waiting.len() * HEADER_LEN;
+            let calls = state.waiting.small_bytes() + state.waiting.pending() * HEADER_LEN;
             let mut out =
                 state.confirmations.take(calls.min(LANE_FLUSH_MAX + HEADER_LEN + LANE_PAYLOAD_MAX));
             while out.len() < LANE_FLUSH_MAX
@@ -507,7 +510,9 @@ impl Lane {
                     encode_frame(header, &call.payload, &mut out);
                 }
             }
-            state.large -= late.iter().filter(|call| call.is_large()).count();
+            for call in late.iter().filter(|call| call.is_large()) {
+                state.waiting.end_large(call.class);
+            }
             out
         };
         for call in large {
@@ -567,54 +572,28 @@ impl State {
         self.writer.as_ref().map(Waker::wake_by_ref);
     }
 
-    /// Checks that the lane has capacity for a call of `bytes` bytes.
-    fn admit(&self, bytes: usize) -> Result<(), CallError> {
-        let has_capacity = if bytes > LANE_PAYLOAD_MAX {
-            self.large < LARGE_CALLS_MAX
-        } else {
-            self.waiting_bytes + bytes <= LANE_QUEUED_MAX
-        };
-        if has_capacity && self.pending() < LANE_IN_FLIGHT_MAX {
-            Ok(())
-        } else {
-            Err(CallError::Busy)
-        }
-    }
-
-    /// Returns the number of unfinished calls. A queued large call counts twice, which is rare
-    /// enough not to matter.
+    /// Returns the number of unfinished calls.
     fn pending(&self) -> usize {
-        self.waiting.len() + self.in_flight.len() + self.large + self.arriving
+        self.waiting.pending() + self.in_flight.len() + self.arriving
     }
 
-    fn push(&mut self, call: QueuedCall) {
-        if call.is_large() {
-            self.large += 1;
-        } else {
-            self.waiting_bytes += call.payload.len();
-        }
-        self.waiting.push_back(call);
+    fn can_send(&self) -> bool {
+        self.waiting.can_pop(self.in_flight.len())
     }
 
-    /// Dequeues the next call to write. A large call stays counted in `large`.
     fn pop(&mut self) -> Option<QueuedCall> {
-        let call = self.waiting.pop_front()?;
-        if !call.is_large() {
-            self.waiting_bytes -= call.payload.len();
-        }
-        Some(call)
+        self.waiting.pop(self.in_flight.len())
     }
 
-    /// Takes every call that was not written.
-    fn take_waiting(&mut self) -> VecDeque<QueuedCall> {
-        let waiting = std::mem::take(&mut self.waiting);
-        self.waiting_bytes = 0;
-        self.large -= waiting.iter().filter(|call| call.is_large()).count();
-        waiting
+    /// Wakes the lane's task if another task has freed the capacity that a queued call needs.
+    fn note_capacity(&self) {
+        if self.can_send() {
+            self.wake_writer();
+        }
     }
 
     fn fail_waiting(&mut self, error: &CallError) {
-        for call in self.take_waiting() {
+        for call in self.waiting.take_if(|_, _| true) {
             self.answers.fill(call.waiter, Err(error.clone()));
         }
     }
@@ -630,23 +609,21 @@ impl State {
         self.fail_in_flight();
     }
 
-    /// Takes the calls that were not written by their deadline.
-    fn take_expired(&mut self, now: Instant) -> Vec<QueuedCall> {
-        if self.waiting.iter().all(|call| call.deadline > now) {
-            return Vec::new();
+    /// Takes the unsent calls with a deadline up to `limit`. In a full lane, a call without a
+    /// caller gets no time beyond its deadline, because nothing else bounds such calls.
+    fn take_expired(&mut self, limit: Instant, now: Instant) -> Vec<QueuedCall> {
+        let Self { waiting, answers, in_flight, .. } = self;
+        let is_expired = |queue: &CallQueue, call: &QueuedCall| {
+            call.deadline <= limit
+                || call.deadline <= now
+                    && !answers.is_awaited(&call.waiter)
+                    && queue.is_full_for(call, in_flight.len())
+        };
+        if waiting.calls().any(|call| is_expired(waiting, call)) {
+            waiting.take_if(is_expired)
+        } else {
+            Vec::new()
         }
-        let (late, rest): (Vec<_>, Vec<_>) =
-            self.take_waiting().into_iter().partition(|call| call.deadline <= now);
-        for call in rest {
-            self.push(call);
-        }
-        late
-    }
-}
-
-impl QueuedCall {
-    const fn is_large(&self) -> bool {
-        self.payload.len() > LANE_PAYLOAD_MAX
     }
 }
 

@@ -63,12 +63,17 @@ impl Lane {
     fn expire(&self, limit: Instant) -> Option<Instant> {
         let mut late = Vec::new();
         let mut state = self.lock();
-        let unsent_calls = state.take_expired(limit);
+        let unsent_calls = state.take_expired(limit, self.context.clock.now());
+        // Without liveness checks, waiting for capacity is no evidence against the peer.
+        let is_busy = !self.context.checks_liveness()
+            && state.connection.is_some()
+            && unsent_calls.iter().any(|it| state.waiting.is_full_for(it, state.in_flight.len()));
+        let error = if is_busy { CallError::Busy } else { unsent() };
         let next = state.in_flight.expire(limit, &mut late);
-        let next = state.waiting.iter().map(|call| call.deadline).chain(next).min();
+        let next = state.waiting.calls().map(|call| call.deadline).chain(next).min();
         state.armed = next;
         drop(state);
-        self.expired(unsent_calls.into_iter().map(|call| call.waiter), &unsent());
+        self.expired(unsent_calls.into_iter().map(|call| call.waiter), &error);
         self.expired(late, &CallError::TimedOut);
         next
     }

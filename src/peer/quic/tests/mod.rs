@@ -12,8 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::limits::{CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX};
+use crate::limits::{
+    CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX, LARGE_CALLS_MAX,
+};
 use crate::metrics::TransportMetrics;
+use crate::peer::CallClass;
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::vitals::Vitals;
 use crate::peer::wire::hello::Protocols;
@@ -271,7 +274,8 @@ contract! {
     calls_arrive_in_the_order_in_which_they_were_started
     a_deferred_answer_does_not_block_the_lane
     a_call_ends_at_its_budget
-    a_full_lane_is_busy_at_once_and_recovers
+    calls_wait_while_a_lane_is_full
+    unanswered_large_commands_delay_no_other_call
     large_payloads_pass_both_ways
     an_unknown_node_is_unreachable_at_once
     a_crashed_peer_fails_calls_and_is_found_again_at_its_port
@@ -320,21 +324,34 @@ async fn a_call_ends_at_its_budget(flock: &mut dyn Flock) {
     assert_eq!(patient.await.unwrap(), "later");
 }
 
-async fn a_full_lane_is_busy_at_once_and_recovers(flock: &mut dyn Flock) {
+async fn calls_wait_while_a_lane_is_full(flock: &mut dyn Flock) {
     flock.start(Arc::new(ScriptedServer::default()));
     let caller = flock.caller();
-    caller.call(PEER, Bytes::from_static(b"echo"), LONG_BUDGET).await.unwrap();
-    let budget = Duration::from_millis(1500);
-    let never = || caller.call(PEER, Bytes::from_static(b"never"), budget);
-    let calls: Vec<_> = (0..LANE_IN_FLIGHT_MAX).map(|_| never()).collect();
-    let busy = never().await.unwrap_err();
-    assert_eq!(busy, CallError::Busy);
-    assert!(busy.is_not_executed());
-    for call in calls {
-        assert_eq!(call.await, Err(CallError::TimedOut));
+    for (count, length) in [
+        (LANE_IN_FLIGHT_MAX + 10, 1),
+        (LANE_QUEUED_MAX / LANE_PAYLOAD_MAX + 10, LANE_PAYLOAD_MAX),
+        (3 * LARGE_CALLS_MAX, LANE_PAYLOAD_MAX + 1),
+    ] {
+        let request = Bytes::from(vec![b'e'; length]);
+        let calls: Vec<_> =
+            (0..count).map(|_| caller.call(PEER, request.clone(), LONG_BUDGET)).collect();
+        for call in calls {
+            assert_eq!(call.await.unwrap().len(), length);
+        }
     }
-    let after = caller.call(PEER, Bytes::from(vec![b'e'; LANE_PAYLOAD_MAX + 1]), LONG_BUDGET);
-    assert_eq!(after.await.unwrap().len(), LANE_PAYLOAD_MAX + 1);
+}
+
+async fn unanswered_large_commands_delay_no_other_call(flock: &mut dyn Flock) {
+    flock.start(Arc::new(ScriptedServer::default()));
+    let caller = flock.caller();
+    let large = |byte| Bytes::from(vec![byte; LANE_PAYLOAD_MAX + 1]);
+    let commands: Vec<_> =
+        (0..=LARGE_CALLS_MAX).map(|_| caller.call(PEER, large(b'n'), LONG_BUDGET)).collect();
+    assert_eq!(caller.call(PEER, "echo".into(), LONG_BUDGET).await.unwrap(), "echo");
+    for class in [CallClass::Replication, CallClass::Message] {
+        caller.call_as(class, PEER, large(b'e'), LONG_BUDGET).await.unwrap();
+    }
+    assert!(commands.into_iter().all(|call| futures_util::FutureExt::now_or_never(call).is_none()));
 }
 
 async fn large_payloads_pass_both_ways(flock: &mut dyn Flock) {
@@ -582,7 +599,7 @@ async fn a_port_that_is_taken_and_an_mtu_out_of_range_are_named() {
 }
 
 #[tokio::test]
-async fn calls_queued_for_a_connection_are_bounded_in_bytes() {
+async fn calls_that_wait_for_a_dead_peer_end_as_not_executed() {
     let flock = QuicFlock::new();
     let nobody = Net::Os.bind_udp(PEER_LOOPBACK, 1 << 16).unwrap();
     flock.directory.set(PEER, nobody.local_addr().unwrap());
@@ -590,9 +607,7 @@ async fn calls_queued_for_a_connection_are_bounded_in_bytes() {
     let budget = Duration::from_millis(100);
     let fits = LANE_QUEUED_MAX / LANE_PAYLOAD_MAX;
     let calls: Vec<_> =
-        (0..fits).map(|_| flock.caller().call(PEER, payload.clone(), budget)).collect();
-    let busy = flock.caller().call(PEER, payload.clone(), LONG_BUDGET).await;
-    assert_eq!(busy, Err(CallError::Busy));
+        (0..=fits).map(|_| flock.caller().call(PEER, payload.clone(), budget)).collect();
     for call in calls {
         assert!(call.await.unwrap_err().is_not_executed());
     }
