@@ -256,9 +256,16 @@ pub(crate) const FIELD_EXPIRY_INDEX_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum bytes of a channel name.
 pub(crate) const CHANNEL_MAX: usize = 1024;
 
-/// Maximum total bytes of the patterns to which one client subscribes. Each message is matched
-/// against them under a lock, which takes a few milliseconds at worst.
-pub(crate) const PATTERNS_MAX: usize = 16 * 1024;
+/// Maximum total bytes of the patterns to which one client subscribes: 20,000 patterns of 200
+/// bytes. An index finds the few that a message must be matched against.
+pub(crate) const PATTERNS_MAX: usize = 4 * 1024 * 1024;
+
+/// The part of that for *costly* patterns: those without literal text, or with more than
+/// [`PATTERN_TAIL_MAX`] bytes after a `*`. Matching them takes a few milliseconds at worst.
+pub(crate) const COSTLY_PATTERNS_MAX: usize = 16 * 1024;
+
+/// Maximum bytes after the first `*` of a pattern that is not costly.
+pub(crate) const PATTERN_TAIL_MAX: usize = 128;
 
 /// Maximum bytes of messages queued for one client, even if `client.output_buffer_limit` allows
 /// more; as in Redis (`client-output-buffer-limit pubsub`).

@@ -2,7 +2,10 @@
 
 use thiserror::Error;
 
-use crate::limits::{CHANNEL_MAX, PATTERN_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
+use crate::limits::{
+    CHANNEL_MAX, COSTLY_PATTERNS_MAX, PATTERN_MAX, PATTERN_TAIL_MAX, PATTERNS_MAX,
+    SUBSCRIPTIONS_MAX,
+};
 use crate::resp::{Encoder, errors};
 
 /// The reason that a command was refused, sent as an error reply. Nothing was changed.
@@ -78,7 +81,9 @@ pub enum CommandError {
     /// The client's patterns together exceed the length limit, which bounds the cost of matching
     /// each message against all of them.
     #[error(
-        "ERR the patterns of a client may have {PATTERNS_MAX} bytes together: use another client"
+        "ERR the patterns of a client may have {PATTERNS_MAX} bytes together, and \
+         {COSTLY_PATTERNS_MAX} in patterns of only wildcards or with over {PATTERN_TAIL_MAX} bytes \
+         after a *: use another client"
     )]
     TooManyPatterns,
     /// The keys of a command that must be atomic lie in several slots.

@@ -27,6 +27,24 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
+/// Returns the texts between the wildcards of a pattern, without escapes. A matching text begins
+/// with the first, and contains all others. Any of them may be empty.
+pub(crate) fn literals(mut pattern: &[u8]) -> Vec<Vec<u8>> {
+    let mut literals = Vec::new();
+    let mut text = Vec::new();
+    loop {
+        match pattern {
+            [] => break,
+            [b'*' | b'?' | b'[', ..] => literals.push(std::mem::take(&mut text)),
+            [b'\\', byte, ..] | [byte, ..] => text.push(*byte),
+        }
+        let (_, length) = match_token(pattern, 0);
+        pattern = pattern.get(length..).unwrap_or_default();
+    }
+    literals.push(text);
+    literals
+}
+
 /// A pattern match that can be paused and resumed.
 ///
 /// On a mismatch, only the last `*` consumes one more byte. Full backtracking, as in a naive

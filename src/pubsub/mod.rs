@@ -10,6 +10,7 @@
 
 mod key_events;
 mod mailbox;
+mod patterns;
 mod replies;
 pub(crate) mod summary;
 mod tracking;
@@ -24,6 +25,8 @@ use tokio::sync::{Notify, watch};
 use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
 pub use mailbox::{Mail, Mailbox};
+use patterns::PatternIndex;
+pub(crate) use patterns::is_costly_pattern;
 pub use replies::PubSubResult;
 use summary::SharedSummary;
 pub use tracking::InvalidationTarget;
@@ -39,10 +42,39 @@ use crate::types::{Db, Event, Notices, WriterTag};
 /// The subscribers of one channel or pattern, by client id.
 type Subscribers = BTreeMap<u64, Arc<Mailbox>>;
 
+/// The subscribers of all channels and patterns.
+#[derive(Debug, Default)]
+struct SubscriberTable {
+    by_name: ByKind<BTreeMap<Bytes, Subscribers>>,
+    patterns: PatternIndex,
+}
+
+impl SubscriberTable {
+    const fn of(&self, kind: ChannelKind) -> &BTreeMap<Bytes, Subscribers> {
+        self.by_name.of(kind)
+    }
+
+    /// Iterates over the subscribers that a message reaches: those of the channel itself, and then
+    /// those of each matching pattern, with that pattern.
+    fn receivers(
+        &self,
+        kind: ChannelKind,
+        channel: &[u8],
+    ) -> impl Iterator<Item = (Option<&Bytes>, &Subscribers)> {
+        let direct = self.of(kind).get(channel).map(|to| (None, to));
+        let patterns =
+            if kind == ChannelKind::Plain { self.patterns.matching(channel) } else { Vec::new() };
+        let by_pattern = patterns.into_iter().filter_map(move |pattern| {
+            Some((Some(pattern), self.of(ChannelKind::Pattern).get(pattern)?))
+        });
+        direct.into_iter().chain(by_pattern)
+    }
+}
+
 /// The subscriptions of this node's clients.
 #[derive(Debug, Default)]
 pub struct Channels {
-    names: Mutex<ByKind<BTreeMap<Bytes, Subscribers>>>,
+    names: Mutex<SubscriberTable>,
     /// The summary of `names` for other nodes.
     summary: SharedSummary,
     /// The keys that clients cache.
@@ -60,23 +92,29 @@ pub struct Channels {
 impl Channels {
     /// Subscribes the owner of `mailbox` to a channel or pattern.
     pub fn listen(&self, kind: ChannelKind, name: &Bytes, mailbox: &Arc<Mailbox>) {
-        let mut channels = lock(&self.names);
-        let listeners = channels.of_mut(kind).entry(name.clone()).or_default();
+        let SubscriberTable { by_name, patterns } = &mut *lock(&self.names);
+        let listeners = by_name.of_mut(kind).entry(name.clone()).or_default();
         if listeners.is_empty() {
             self.summary.add(kind, name);
+            if kind == ChannelKind::Pattern {
+                patterns.insert(name);
+            }
         }
         listeners.insert(mailbox.client(), Arc::clone(mailbox));
     }
 
     /// Unsubscribes the owner of `mailbox` from a channel or pattern.
     pub fn leave(&self, kind: ChannelKind, name: &[u8], mailbox: &Mailbox) {
-        let mut channels = lock(&self.names);
-        let channels = channels.of_mut(kind);
+        let SubscriberTable { by_name, patterns } = &mut *lock(&self.names);
+        let channels = by_name.of_mut(kind);
         if let Some(listeners) = channels.get_mut(name) {
             listeners.remove(&mailbox.client());
             if listeners.is_empty() {
                 channels.remove(name);
                 self.summary.note_removal();
+                if kind == ChannelKind::Pattern {
+                    patterns.remove(name);
+                }
             }
         }
     }
@@ -96,28 +134,19 @@ impl Channels {
     ) -> usize {
         let channels = lock(&self.names);
         let word: &[u8] = if kind == ChannelKind::Shard { b"smessage" } else { b"message" };
-        let listeners = channels.of(kind).get(channel);
-        let mut delivered =
-            listeners.map_or(0, |to| send_to_all(to, &[word, channel, message], wants));
-        if kind == ChannelKind::Plain {
-            let patterns = channels.of(ChannelKind::Pattern).iter();
-            for (pattern, to) in patterns.filter(|(pattern, _)| glob::matches(pattern, channel)) {
-                delivered += send_to_all(to, &[b"pmessage", pattern, channel, message], wants);
-            }
+        let mut delivered = 0;
+        for (pattern, to) in channels.receivers(kind, channel) {
+            delivered += match pattern {
+                None => send_to_all(to, &[word, channel, message], wants),
+                Some(pattern) => send_to_all(to, &[b"pmessage", pattern, channel, message], wants),
+            };
         }
         delivered
     }
 
     /// Returns the number of deliveries that a message on `channel` would cause.
     pub fn hearers(&self, kind: ChannelKind, channel: &[u8]) -> usize {
-        let channels = lock(&self.names);
-        let direct = channels.of(kind).get(channel).map_or(0, BTreeMap::len);
-        if kind == ChannelKind::Shard {
-            return direct;
-        }
-        let patterns = channels.of(ChannelKind::Pattern).iter();
-        let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
-        direct + matching.map(|(_, to)| to.len()).sum::<usize>()
+        lock(&self.names).receivers(kind, channel).map(|(_, to)| to.len()).sum()
     }
 
     /// Returns the channels or patterns of this kind that have subscribers and match `pattern`, if

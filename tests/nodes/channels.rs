@@ -104,6 +104,28 @@ fn a_publisher_that_skips_a_node_reaches_its_new_subscribers() {
 }
 
 #[test]
+fn one_client_subscribes_to_twenty_thousand_patterns() {
+    let cluster = Cluster::started(2, &[]);
+    let mut listener = cluster.client(0);
+    let pattern = |number: usize| format!("socket.io#/tenant-{number:032x}#*");
+    let mut command = vec!["PSUBSCRIBE".to_owned()];
+    command.extend((0..20_000).map(pattern));
+    listener.send(&command).unwrap();
+    for (count, name) in (1..).zip(&command[1..]) {
+        assert_eq!(listener.receive().unwrap(), confirmation("psubscribe", name, count));
+    }
+    let mut publisher = cluster.client(1);
+    for name in command[1..].iter().step_by(199) {
+        let channel = name.replace('*', "lobby#");
+        assert_eq!(publisher.run(&["PUBLISH", &channel, "hi"]), Reply::Int(1));
+        assert_eq!(listener.receive().unwrap(), array(&["pmessage", name, &channel, "hi"]));
+    }
+    command.truncate(1);
+    command.extend((0..20).map(|number| format!("*{number:01000}")));
+    assert!(listener.run(&command).is_error(), "costly patterns have a lower limit");
+}
+
+#[test]
 fn subscriptions_are_visible_at_every_node() {
     let cluster = Cluster::started(2, &[]);
     let mut one = cluster.client(0);

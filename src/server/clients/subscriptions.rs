@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::pubsub::{Channels, Mailbox};
+use crate::limits::{COSTLY_PATTERNS_MAX, PATTERNS_MAX};
+use crate::pubsub::{Channels, Mailbox, is_costly_pattern};
 use crate::server::auth::acl::User;
 use crate::types::channel::{ByKind, ChannelKind};
 
@@ -21,9 +22,24 @@ pub(in crate::server) struct Subscriptions {
     pub(in crate::server) names: ByKind<BTreeSet<Bytes>>,
     /// The memory used by the subscriptions, in bytes.
     bytes: usize,
+    pattern_bytes: usize,
+    costly_pattern_bytes: usize,
+}
+
+fn costly_bytes(pattern: &[u8]) -> usize {
+    if is_costly_pattern(pattern) { pattern.len() } else { 0 }
 }
 
 impl Subscriptions {
+    /// Returns whether these patterns can be added within the limits on their bytes.
+    pub(in crate::server) fn has_capacity_for(&self, patterns: &[&[u8]]) -> bool {
+        let known = self.names.of(ChannelKind::Pattern);
+        let added = patterns.iter().copied().filter(|pattern| !known.contains(*pattern));
+        self.pattern_bytes + added.clone().map(<[u8]>::len).sum::<usize>() <= PATTERNS_MAX
+            && self.costly_pattern_bytes + added.map(costly_bytes).sum::<usize>()
+                <= COSTLY_PATTERNS_MAX
+    }
+
     /// Returns the numbers of channels, patterns and shard channels.
     pub(in crate::server) fn counts(&self) -> [usize; 3] {
         [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]
@@ -56,6 +72,10 @@ impl Subscriptions {
             && self.names.of_mut(kind).insert(name.clone())
         {
             self.bytes += name.len() + SUBSCRIPTION_OVERHEAD;
+            if kind == ChannelKind::Pattern {
+                self.pattern_bytes += name.len();
+                self.costly_pattern_bytes += costly_bytes(&name);
+            }
             channels.listen(kind, &name, mailbox);
         }
     }
@@ -65,6 +85,10 @@ impl Subscriptions {
             && self.names.of_mut(kind).remove(name)
         {
             self.bytes -= name.len() + SUBSCRIPTION_OVERHEAD;
+            if kind == ChannelKind::Pattern {
+                self.pattern_bytes -= name.len();
+                self.costly_pattern_bytes -= costly_bytes(name);
+            }
             channels.leave(kind, name, mailbox);
         }
     }

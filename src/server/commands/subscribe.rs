@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::command::pubsub::{check_name, subscribes};
 use crate::command::{CommandError, CommandSpec, Id, glob};
 use crate::config::ClusterEvents;
-use crate::limits::{MAILBOX_MAX, PATTERNS_MAX, SUBSCRIPTIONS_MAX};
+use crate::limits::{MAILBOX_MAX, SUBSCRIPTIONS_MAX};
 use crate::pubsub::{Mail, Mailbox};
 use crate::resp::{Encoder, errors};
 use crate::server::clients::{Client, Subscriptions};
@@ -121,12 +121,8 @@ fn check(kind: ChannelKind, names: &[&[u8]], listening: &Subscriptions) -> Resul
     for name in names {
         if kind == ChannelKind::Pattern { glob::check_length(&[name]) } else { check_name(name) }?;
     }
-    if kind == ChannelKind::Pattern {
-        let known = listening.names.of(kind).iter().map(Bytes::len);
-        let bytes = known.chain(names.iter().map(|name| name.len())).fold(0, usize::saturating_add);
-        if bytes > PATTERNS_MAX {
-            return Err(CommandError::TooManyPatterns.into());
-        }
+    if kind == ChannelKind::Pattern && !listening.has_capacity_for(names) {
+        return Err(CommandError::TooManyPatterns.into());
     }
     let count: usize = listening.counts().iter().sum();
     if count.saturating_add(names.len()) > SUBSCRIPTIONS_MAX {
