@@ -271,6 +271,32 @@ pub(crate) const PATTERN_TAIL_MAX: usize = 128;
 /// more; as in Redis (`client-output-buffer-limit pubsub`).
 pub(crate) const MAILBOX_MAX: usize = 32 * 1024 * 1024;
 
+/// The largest message that is in flight together with others of its publisher. All nodes must
+/// agree on it, because a larger one may wait at its receiver.
+pub(crate) const SMALL_MESSAGE_MAX: usize = LANE_PAYLOAD_MAX / 8;
+
+/// Maximum messages or queries of one script, `MULTI` or spool that are in flight.
+pub(crate) const MESSAGES_IN_FLIGHT_MAX: usize = 256;
+
+/// How long a large message waits for a subscriber's mailbox to drain from half to a quarter of its
+/// capacity. So one subscriber cannot slow the publishers below 16 MiB a second.
+pub(crate) const SUBSCRIBER_WAIT: Duration = Duration::from_millis(500);
+
+/// How long publishers wait for a peer without signs of life: as long as writers do in a failover.
+pub(crate) const SILENT_PEER_WAIT: Duration = Duration::from_millis(800);
+
+/// How long publishers wait for a peer that shows signs of life, but answers no message.
+pub(crate) const BUSY_PEER_WAIT: Duration = Duration::from_secs(2);
+
+/// How long messages are kept for a peer without signs of life.
+pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum bytes of messages that are kept for a stalled peer while their publishers go on.
+pub(crate) const SPOOL_MAX: usize = MAILBOX_MAX / 2;
+
+const _: () = assert!(SUBSCRIBER_WAIT.as_millis() < SILENT_PEER_WAIT.as_millis());
+const _: () = assert!(MESSAGE_TIMEOUT.as_millis() < REQUEST_STALE.as_millis());
+
 /// Maximum channels and patterns to which one client subscribes. Redis has no such limit. A
 /// WebSocket server with one channel per user needs some tens of thousands.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 100_000;

@@ -22,6 +22,7 @@ use crate::cluster::primary::{Evictor, Primary};
 use crate::cluster::program::Programs;
 use crate::cluster::program::scripts::Scripts;
 use crate::cluster::publisher::Publisher;
+use crate::cluster::publisher::sender::AnswerTimes;
 use crate::cluster::publisher::summaries::Summaries;
 use crate::cluster::recovery::{CopyTransfer, Recovery};
 use crate::cluster::registry::Registry;
@@ -117,6 +118,7 @@ impl ClusterState {
             usage,
             summaries,
             outbox: Arc::default(),
+            destinations: Arc::default(),
             snapshot_requests,
             key_locks,
             primary,
@@ -150,6 +152,8 @@ impl ClusterHandle {
             calls: Arc::clone(&calls),
             summaries: Arc::clone(&shared.summaries),
             outbox: Arc::clone(&shared.outbox),
+            destinations: Arc::clone(&shared.destinations),
+            answer_times: AnswerTimes::default(),
         });
         let snapshot_requester = Arc::new(SnapshotRequester {
             context: Arc::clone(&shared.context),

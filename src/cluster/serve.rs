@@ -271,11 +271,13 @@ impl Serve for PeerService {
                 }))
             }
             Request::Present => respond_now(&Response::Present(true)),
-            Request::Publish { .. }
-            | Request::ChannelNames { .. }
+            Request::Publish { kind, channel, message } => {
+                services.publisher.serve_message(kind, channel.0, message.0)
+            }
+            Request::ChannelNames { .. }
             | Request::Listeners { .. }
             | Request::Receivers { .. } => {
-                ServerAnswer::Now(serve_channels(&context.metrics, &observers.channels, &decoded))
+                ServerAnswer::Now(serve_channels(&observers.channels, &decoded))
             }
             Request::Summary { known } => {
                 respond_now(&services.publisher.serve_summary(from.node, known))

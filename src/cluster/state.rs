@@ -17,6 +17,7 @@ use crate::cluster::maintenance::Maintenance;
 use crate::cluster::observers::Observers;
 use crate::cluster::ownership::{Ownership, Reconciler};
 use crate::cluster::publisher::outbox::MessageOutbox;
+use crate::cluster::publisher::sender::Destinations;
 
 use crate::cluster::primary::{Evictor, Primary};
 use crate::cluster::program::Programs;
@@ -46,6 +47,7 @@ pub struct ClusterState {
     pub(super) usage: Arc<Usage>,
     pub(super) summaries: Arc<Summaries>,
     pub(super) outbox: Arc<MessageOutbox>,
+    pub(super) destinations: Arc<Destinations>,
     pub(super) snapshot_requests: Arc<SnapshotRequests>,
     pub(super) key_locks: Arc<KeyLocks>,
     pub(super) primary: Arc<Primary>,

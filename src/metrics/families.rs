@@ -410,8 +410,12 @@ family! {
             messages_skipped;
         }
         Counter "chickadee_messages_unanswered_total" {
-            "Pub/sub requests and messages that a node did not answer; its clients may have missed messages."
+            "Pub/sub messages dropped because a node did not answer; its subscribers may have missed them."
             channels_unanswered;
+        }
+        Counter "chickadee_subscriber_queries_unanswered_total" {
+            "Queries about subscribers that a node did not answer; the reply lacks its subscribers."
+            channel_queries_unanswered;
         }
         Gauge "chickadee_tracked_keys" {
             "Keys tracked for client-side caching by clients of this node."

@@ -24,6 +24,7 @@ pub struct Mailbox {
     must_disconnect: AtomicBool,
     queue: Mutex<MessageQueue>,
     filled: Notify,
+    drained: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -31,6 +32,8 @@ struct MessageQueue {
     messages: VecDeque<Bytes>,
     bytes: usize,
     has_overflowed: bool,
+    /// Whether a publisher has waited in vain since the queue was last empty.
+    is_slow: bool,
 }
 
 /// The result of [`Mailbox::take`].
@@ -58,6 +61,7 @@ impl Mailbox {
             must_disconnect: AtomicBool::new(false),
             queue: Mutex::default(),
             filled,
+            drained: Notify::new(),
         }
     }
 
@@ -88,6 +92,7 @@ impl Mailbox {
     /// Records that the client's connection takes no more messages.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
+        self.drained.notify_waiters();
     }
 
     /// Returns whether the client's connection has ended, or is ending.
@@ -148,7 +153,33 @@ impl Mailbox {
             messages.push(message);
         }
         waiting.bytes -= taken;
+        waiting.is_slow &= waiting.bytes > 0;
+        if taken > 0 && waiting.bytes <= self.limit / 4 {
+            self.drained.notify_waiters();
+        }
         Mail::Messages(messages)
+    }
+
+    /// Returns whether a message of `bytes` bytes should wait for [`Self::drained`].
+    pub(super) fn is_crowded(&self, bytes: usize) -> bool {
+        let waiting = lock(&self.queue);
+        let is_filled = waiting.bytes > 0 && waiting.bytes.saturating_add(bytes) > self.limit / 2;
+        is_filled && !waiting.is_slow && !self.is_closed()
+    }
+
+    /// Waits until the queue is down to a quarter of its capacity, if it is crowded for a message
+    /// of `bytes` bytes.
+    pub(crate) async fn drained(&self, bytes: usize) {
+        let drained = self.drained.notified();
+        if self.is_crowded(bytes) {
+            drained.await;
+        }
+    }
+
+    /// Stops messages from waiting for this client, until it has taken all that are queued.
+    pub(crate) fn mark_slow(&self) {
+        lock(&self.queue).is_slow = true;
+        self.drained.notify_waiters();
     }
 
     /// Discards the messages and returns to RESP2, for `RESET`.

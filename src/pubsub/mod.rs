@@ -1,8 +1,8 @@
 //! Pub/sub at one node: the subscriptions of its clients, and the delivery of messages to them.
 //!
 //! A message is put into the mailbox of each subscriber (`mailbox`), and the subscriber's
-//! connection takes it from there. So a publisher never waits. `replies` answers `PUBLISH` and
-//! `PUBSUB`. `summary` tells other nodes which messages this node needs.
+//! connection takes it from there. `patterns` finds the patterns that match. `replies` answers
+//! `PUBLISH` and `PUBSUB`. `summary` tells other nodes which messages this node needs.
 //!
 //! A *key event* reports a change to a key, such as a write or an expiry. Key events also reach
 //! clients through their mailboxes: as keyspace notifications, and as invalidations for client-side
@@ -147,6 +147,18 @@ impl Channels {
     /// Returns the number of deliveries that a message on `channel` would cause.
     pub fn hearers(&self, kind: ChannelKind, channel: &[u8]) -> usize {
         lock(&self.names).receivers(kind, channel).map(|(_, to)| to.len()).sum()
+    }
+
+    /// Returns the mailboxes that should drain before a message of `bytes` bytes is delivered.
+    pub(crate) fn crowded(
+        &self,
+        kind: ChannelKind,
+        channel: &[u8],
+        bytes: usize,
+    ) -> Vec<Arc<Mailbox>> {
+        let channels = lock(&self.names);
+        let mailboxes = channels.receivers(kind, channel).flat_map(|(_, to)| to.values());
+        mailboxes.filter(|mailbox| mailbox.is_crowded(bytes)).cloned().collect()
     }
 
     /// Returns the channels or patterns of this kind that have subscribers and match `pattern`, if

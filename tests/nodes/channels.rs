@@ -104,6 +104,44 @@ fn a_publisher_that_skips_a_node_reaches_its_new_subscribers() {
 }
 
 #[test]
+fn a_burst_of_large_messages_arrives_completely() {
+    let cluster = Cluster::started(2, &[]);
+    let mut listener = cluster.client(1);
+    listener.run(&["SUBSCRIBE", "news"]);
+    let text = "x".repeat(40_000);
+    let publish = ["PUBLISH", "news", &text];
+    let script = ["EVAL", "redis.call('PUBLISH', 'news', ARGV[1])", "0", &text];
+    let forms: [&[&[&str]]; 3] = [&[&publish], &[&["MULTI"], &publish, &["EXEC"]], &[&script]];
+    let mut publishers: Vec<Client> = (0..100).map(|_| cluster.client(0)).collect();
+    for commands in forms {
+        for command in commands {
+            for publisher in &mut publishers {
+                publisher.send(command).unwrap();
+            }
+            for publisher in &mut publishers {
+                assert!(!publisher.receive().unwrap().is_error());
+            }
+        }
+        for _ in &publishers {
+            assert_eq!(listener.receive().unwrap(), array(&["message", "news", &text]));
+        }
+    }
+}
+
+#[test]
+fn messages_for_a_dead_node_are_counted() {
+    let mut cluster = Cluster::started(2, &[]);
+    let mut publisher = cluster.client(0);
+    cluster.nodes[1].kill();
+    assert_eq!(publisher.run(&words("PUBLISH news text")), Reply::Int(0));
+    let node = &cluster.nodes[0];
+    wait_for("the message is reported", || {
+        let is_counted = node.metric("chickadee_messages_unanswered_total", "") > 0.0;
+        (is_counted && node.log().contains("pub/sub messages dropped")).then_some(())
+    });
+}
+
+#[test]
 fn one_client_subscribes_to_twenty_thousand_patterns() {
     let cluster = Cluster::started(2, &[]);
     let mut listener = cluster.client(0);

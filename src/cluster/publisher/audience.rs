@@ -11,13 +11,14 @@ use futures_util::future::join_all;
 
 use crate::command::pubsub::is_message;
 use crate::command::{ChannelCommand, CommandSpec, table};
+use crate::limits::MESSAGES_IN_FLIGHT_MAX;
 use crate::peer::wire::message::Request;
 use crate::peer::wire::raw::{Args, Raw};
 use crate::pubsub::{Channels, PubSubResult};
 use crate::types::level::Feature;
 
 use super::Publisher;
-use super::commands::{IN_FLIGHT_MAX, request};
+use super::commands::request;
 
 /// A pub/sub command without its message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +63,7 @@ impl Publisher {
         let mut audience = Audience::new();
         while !queries.is_empty() {
             let mut batch = Vec::new();
-            while batch.len() < IN_FLIGHT_MAX
+            while batch.len() < MESSAGES_IN_FLIGHT_MAX
                 && let Some(query) = queries.pop_first()
             {
                 batch.push(self.ask(query));

@@ -2,8 +2,7 @@
 //! subscribers of every node.
 //!
 //! The messages of one connection arrive in order, because small ones share a lane, and a large
-//! one is in flight alone. A message is never resent. If a node misses it, so do its clients, as
-//! with a disconnected replica in Redis.
+//! one is in flight alone.
 
 use std::sync::Arc;
 
@@ -14,24 +13,22 @@ use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
 use crate::cluster::context::transfer_time;
 use crate::command::pubsub::check_name;
 use crate::command::{ChannelCommand, OwnedCommand};
-use crate::limits::{CHANNEL_NAMES_BYTES, LANE_PAYLOAD_MAX};
-use crate::metrics::Metrics;
-use crate::peer::Call;
+use crate::limits::{CHANNEL_NAMES_BYTES, MESSAGES_IN_FLIGHT_MAX, SMALL_MESSAGE_MAX};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::{Call, ServerAnswer};
 use crate::pubsub::{Channels, PubSubResult};
 use crate::resp::{Encoder, errors};
 use crate::types::NodeId;
 use crate::types::channel::ChannelKind;
 
 use super::Publisher;
-
-/// The most messages or queries of one sequence that are in flight, so that they fit in a lane.
-pub(super) const IN_FLIGHT_MAX: usize = 256;
+use super::local::LocalDelivery;
+use super::sender::SentMessage;
 
 /// Returns whether a message is small enough to be in flight together with others.
 pub(in crate::cluster) fn keeps_order(args: &[&[u8]]) -> bool {
-    args_len(args) <= LANE_PAYLOAD_MAX / 8
+    args_len(args) <= SMALL_MESSAGE_MAX
 }
 
 impl Publisher {
@@ -39,18 +36,88 @@ impl Publisher {
     pub(in crate::cluster) async fn publish_all(self: &Arc<Self>, messages: &[OwnedCommand]) {
         let is_small = |message: &OwnedCommand| keeps_order(&message.borrowed_args());
         let runs = messages.chunk_by(|first, second| is_small(first) && is_small(second));
-        let batches: Vec<_> = runs.flat_map(|run| run.chunks(IN_FLIGHT_MAX)).collect();
+        let batches: Vec<_> = runs.flat_map(|run| run.chunks(MESSAGES_IN_FLIGHT_MAX)).collect();
         for batch in batches {
-            let mut calls = Vec::new();
+            let mut own = Vec::new();
+            let mut sent = Vec::new();
             for message in batch {
                 let args = message.borrowed_args();
                 // The program that published the message has checked its arguments.
-                if let Ok(command) = ChannelCommand::parse(message.row, &args) {
-                    answer_locally(&self.context.metrics, &self.observers.channels, &command);
-                    calls.extend(self.ask_peers(&command, &request(&command)));
+                if let Ok(ChannelCommand::Publish { kind, channel, message }) =
+                    ChannelCommand::parse(message.row, &args)
+                {
+                    own.push(self.deliver_locally(kind, channel, message));
+                    sent.extend(self.send_to_peers(kind, channel, message));
                 }
             }
-            self.gather(PubSubResult::default(), calls).await;
+            for delivery in own {
+                delivery.receivers().await;
+            }
+            self.await_messages(sent).await;
+        }
+    }
+
+    /// Sends a message to the peers that may have a subscriber.
+    fn send_to_peers(
+        self: &Arc<Self>,
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
+    ) -> Vec<SentMessage> {
+        let view = self.context.view();
+        let peers = self.recipients(&view, channel);
+        if peers.is_empty() {
+            return Vec::new();
+        }
+        let request = request(&ChannelCommand::Publish { kind, channel, message }).encode();
+        peers.into_iter().filter_map(|node| self.send_to(&view, node, request.clone())).collect()
+    }
+
+    /// Answers a `PUBLISH` once its message is delivered.
+    fn reply_to_message(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        own: LocalDelivery,
+        sent: Vec<SentMessage>,
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        let proto = call.proto;
+        let write = move |receivers: u64, out: &mut Vec<u8>| {
+            Encoder::new(out, proto).integer(i64::try_from(receivers).unwrap_or(i64::MAX));
+        };
+        if let (LocalDelivery::Done(receivers), []) = (&own, &*sent) {
+            write(*receivers, out);
+            return StartResult::Done;
+        }
+        let publisher = Arc::clone(self);
+        // The message occupies this memory until it is delivered.
+        let permit = self.context.transient_memory.charge(args_len(call.args));
+        StartResult::Waiting(Box::pin(async move {
+            let own = own.receivers().await;
+            let others = publisher.await_messages(sent).await;
+            drop(permit);
+            let mut out = Vec::new();
+            write(own.saturating_add(others), &mut out);
+            out.into()
+        }))
+    }
+
+    /// Delivers a peer's message.
+    pub(in crate::cluster) fn serve_message(
+        self: &Arc<Self>,
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
+    ) -> ServerAnswer {
+        if check_name(channel).is_err() {
+            return ServerAnswer::Now(Response::Unsupported.encode());
+        }
+        let answer = |receivers: u64| Response::Listeners(vec![receivers]).encode();
+        match self.deliver_locally(kind, channel, message) {
+            LocalDelivery::Done(receivers) => ServerAnswer::Now(answer(receivers)),
+            LocalDelivery::Waiting(delivery) => {
+                ServerAnswer::Later(Box::pin(async move { answer(delivery.await) }))
+            }
         }
     }
 
@@ -69,11 +136,15 @@ impl Publisher {
                 return StartResult::Done;
             }
         };
-        let own = answer_locally(&self.context.metrics, &self.observers.channels, &command);
+        if let ChannelCommand::Publish { kind, channel, message } = command {
+            let own = self.deliver_locally(kind, channel, message);
+            let sent = self.send_to_peers(kind, channel, message);
+            return self.reply_to_message(call, own, sent, out);
+        }
+        let own = self.observers.channels.answer(&command);
         // A query on the cluster port covers this node only, as in Redis: cluster clients ask every
         // node themselves.
-        let is_publish = matches!(command, ChannelCommand::Publish { .. });
-        let calls = if is_publish || call.port == Port::Client {
+        let calls = if call.port == Port::Client {
             self.ask_peers(&command, &request(&command))
         } else {
             Vec::new()
@@ -87,12 +158,7 @@ impl Publisher {
         let room = call.reply_limit;
         // The request occupies this memory until it is answered.
         let permit = self.context.transient_memory.charge(args_len(call.args));
-        let args: Vec<Bytes> = match command {
-            // The reply needs only the number of receivers, so the message is not copied. Three
-            // empty arguments suffice to parse the command again below.
-            ChannelCommand::Publish { .. } => vec![Bytes::new(); 3],
-            _ => call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
-        };
+        let args: Vec<Bytes> = call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         StartResult::Waiting(Box::pin(async move {
             let all = publisher.gather(own, calls).await;
             drop(permit);
@@ -107,8 +173,7 @@ impl Publisher {
         }))
     }
 
-    /// Sends a command to the peers that it concerns. Returns only the calls to the responsive
-    /// peers: the others get the command too, but their answers are not awaited.
+    /// Sends a query about a command to the responsive peers that the command concerns.
     pub(super) fn ask_peers(
         self: &Arc<Self>,
         command: &ChannelCommand<'_, '_>,
@@ -127,8 +192,8 @@ impl Publisher {
         }
         let request = request.encode();
         let timeout = self.context.options.call_timeout + transfer_time(request.len());
-        let calls = self.calls.call_each(peers.into_iter(), &request, timeout);
-        calls.into_iter().filter(|(node, _)| self.links.is_answering(&view, *node)).collect()
+        let peers = peers.into_iter().filter(|node| self.links.is_answering(&view, *node));
+        self.calls.call_each(peers, &request, timeout)
     }
 
     pub(super) async fn gather(
@@ -148,38 +213,16 @@ impl Publisher {
                 Ok(Some(Response::Names(names))) => {
                     all.names.extend(names.iter().copied().map(Bytes::copy_from_slice));
                 }
-                _ => self.context.metrics.cluster.channels_unanswered.increment(1),
+                _ => self.context.metrics.cluster.channel_queries_unanswered.increment(1),
             }
         }
         all
     }
 }
 
-/// Executes this node's part of a pub/sub command.
-fn answer_locally(
-    metrics: &Metrics,
-    channels: &Channels,
-    command: &ChannelCommand<'_, '_>,
-) -> PubSubResult {
-    let answers = channels.answer(command);
-    if let (ChannelCommand::Publish { .. }, [receivers]) = (command, &*answers.counts) {
-        metrics.cluster.messages_delivered.increment(*receivers);
-    }
-    answers
-}
-
-/// Answers a peer's pub/sub request.
-pub(in crate::cluster) fn serve_channels(
-    metrics: &Metrics,
-    channels: &Channels,
-    request: &Request<'_>,
-) -> Bytes {
+/// Answers a peer's query about subscribers.
+pub(in crate::cluster) fn serve_channels(channels: &Channels, request: &Request<'_>) -> Bytes {
     let command = &match request {
-        Request::Publish { kind, channel, message } => {
-            let channel = channel.0;
-            let message = message.0;
-            ChannelCommand::Publish { kind: *kind, channel, message }
-        }
         Request::ChannelNames { kind, pattern } => {
             ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }
         }
@@ -192,8 +235,8 @@ pub(in crate::cluster) fn serve_channels(
     if !command.is_bounded() {
         return Response::Unsupported.encode();
     }
-    let PubSubResult { counts, names } = answer_locally(metrics, channels, command);
-    if matches!(command, ChannelCommand::Publish { .. } | ChannelCommand::Listeners { .. }) {
+    let PubSubResult { counts, names } = channels.answer(command);
+    if matches!(command, ChannelCommand::Listeners { .. }) {
         return Response::Listeners(counts).encode();
     }
     if names.iter().map(Bytes::len).sum::<usize>() > CHANNEL_NAMES_BYTES {

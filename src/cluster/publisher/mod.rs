@@ -1,10 +1,14 @@
 //! Pub/sub between nodes: `commands` sends messages and queries, and `summaries` tells which nodes
 //! have subscribers. For scripts and transactions, `outbox` keeps messages in the order of their
-//! commits, and `audience` counts subscribers in advance.
+//! commits, and `audience` counts subscribers in advance. `local` delivers a message at this node,
+//! `sender` carries it to one peer, and `spool` keeps it while that peer is stalled.
 
 pub(super) mod audience;
 pub(super) mod commands;
+mod local;
 pub(super) mod outbox;
+pub(super) mod sender;
+mod spool;
 pub(super) mod summaries;
 
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use crate::cluster::peer_calls::PeerCalls;
 use crate::cluster::roles::Roles;
 
 use outbox::MessageOutbox;
+use sender::{AnswerTimes, Destinations};
 use summaries::Summaries;
 
 /// Carries messages and subscriptions between this node and the others.
@@ -27,4 +32,6 @@ pub(super) struct Publisher {
     pub(super) calls: Arc<PeerCalls>,
     pub(super) summaries: Arc<Summaries>,
     pub(super) outbox: Arc<MessageOutbox>,
+    pub(super) destinations: Arc<Destinations>,
+    pub(super) answer_times: AnswerTimes,
 }

@@ -1,4 +1,4 @@
-//! Tests of the summaries on nodes in memory, in virtual time.
+//! Tests of summaries and of the delivery of messages, on nodes in memory, in virtual time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,9 +10,10 @@ use crate::cluster::serve::PeerService;
 use crate::cluster::state::ClusterHandle;
 use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, node_with, table_of};
 use crate::command::table::parse::resolve;
+use crate::limits::{MESSAGE_TIMEOUT, SILENT_PEER_WAIT, SUBSCRIBER_WAIT};
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::pubsub::Mailbox;
+use crate::pubsub::{Mail, Mailbox};
 use crate::resp::Proto;
 use crate::runtime::clock::{Clock, SimulatedClock};
 use crate::runtime::tasks::TaskGroup;
@@ -85,8 +86,12 @@ impl Cluster {
 
     /// Publishes a message, and returns the reply.
     async fn publish(&self, channel: &str) -> Bytes {
+        self.publish_text(channel, b"text").await
+    }
+
+    async fn publish_text(&self, channel: &str, text: &[u8]) -> Bytes {
         let cache = &self.nodes[PUBLISHER];
-        let args = [&b"publish"[..], channel.as_bytes(), b"text"];
+        let args = [&b"publish"[..], channel.as_bytes(), text];
         let order = Arc::default();
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, cache.shared.wall());
@@ -189,6 +194,56 @@ async fn a_restarted_node_outwaits_the_leases_that_it_has_forgotten() {
     for _ in 0..5 {
         assert_eq!(cluster.publish("news").await, ":1\r\n");
         sleep(RETRY_PAUSE).await;
+    }
+}
+
+fn take(mailbox: &Mailbox, bytes: usize) -> Vec<Bytes> {
+    let Mail::Messages(messages) = mailbox.take(bytes) else { panic!("the mailbox overflowed") };
+    messages
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_node_delays_publishers_once_and_gets_later_messages_in_order() {
+    let cluster = Cluster::publishing(2).await;
+    cluster.subscribe(ChannelKind::Plain, "news").await;
+    cluster.network.cut(NodeId(0), NodeId(1));
+    let began = cluster.clock.now();
+    let texts: Vec<_> = (0..20).map(|it| vec![it; if it % 3 == 0 { 40_000 } else { 1 }]).collect();
+    for text in &texts {
+        assert_eq!(cluster.publish_text("news", text).await, ":0\r\n");
+    }
+    assert!(cluster.clock.now() < began + SILENT_PEER_WAIT + SILENT_PEER_WAIT / 4);
+    cluster.network.heal(NodeId(0), NodeId(1));
+    sleep(MESSAGE_TIMEOUT).await;
+    // This network does not retransmit the first message, which was in flight.
+    let numbers = take(&cluster.mailbox, usize::MAX).into_iter().map(|it| it[it.len() - 3]);
+    assert_eq!(numbers.collect::<Vec<_>>(), (1..20).collect::<Vec<u8>>());
+    assert_eq!(cluster.publish("news").await, ":1\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_messages_wait_for_a_subscriber_only_while_it_reads() {
+    for node in [PUBLISHER, SUBSCRIBER] {
+        let cluster = Cluster::publishing(1).await;
+        let mailbox = Arc::new(Mailbox::new(2, 100_000));
+        let channels = &cluster.nodes[node].shared.observers.channels;
+        channels.listen(ChannelKind::Plain, &Bytes::from("news"), &mailbox);
+        let text = vec![b'x'; 10_000];
+        let reading = async {
+            for _ in 0..30 {
+                sleep(SUBSCRIBER_WAIT / 10).await;
+                assert_eq!(take(&mailbox, 1).len(), 1);
+            }
+        };
+        let burst = join_all((0..30).map(|_| cluster.publish_text("news", &text)));
+        assert_eq!(tokio::join!(burst, reading).0, [":1\r\n"; 30]);
+
+        let began = cluster.clock.now();
+        for _ in 0..30 {
+            cluster.publish_text("news", &text).await;
+        }
+        assert!(cluster.clock.now() < began + 2 * SUBSCRIBER_WAIT);
+        assert!(matches!(mailbox.take(1), Mail::Lost));
     }
 }
 
