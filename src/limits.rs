@@ -684,6 +684,12 @@ pub(crate) const CLIENT_HANDSHAKE_QUEUE_TIMEOUT: Duration = Duration::from_secs(
 /// divided by this number bounds how many displaced connections may be closing at a time.
 pub(crate) const CLOSING_CLIENTS_DIVISOR: usize = 8;
 
+/// The bytes of log lines that may wait for the log collector. Further lines are dropped.
+pub(crate) const LOG_QUEUE_BYTES: usize = 1024 * 1024;
+
+/// How long an exiting process waits for the log collector to take the queued lines.
+pub(crate) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The longest certificate file that is read, in bytes.
 pub(crate) const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
 

@@ -6,7 +6,7 @@
 //! | files | purpose |
 //! |---|---|
 //! | `args`, `output`, `failure` | arguments, output formats and exit codes |
-//! | `serve`, `run_node`, `sources`, `logging`, `reload`, `service` | running a node |
+//! | `serve`, `run_node`, `sources`, `logging`, `reload`, `service`, `notify_socket` | running a node |
 //! | `dev`, `dev_nodes` | running a throwaway cluster |
 //! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
 //! | `client_port` | the address of a node's client port, and the login |
@@ -42,6 +42,7 @@ mod inspect;
 mod keys;
 mod lenient;
 mod logging;
+mod notify_socket;
 mod output;
 mod pages;
 #[cfg(test)]
@@ -79,15 +80,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(failure::USAGE));
         }
     };
-    match dispatch(args) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if let Some(message) = failure.message() {
-                output::note(&format!("chickadee: {message}"));
-            }
-            ExitCode::from(failure.code())
-        }
-    }
+    let failure = dispatch(args).err();
+    let message = failure.as_ref().and_then(Failure::message);
+    logging::finish(message.map(|message| format!("chickadee: {message}")).as_deref());
+    failure.map_or(ExitCode::SUCCESS, |failure| ExitCode::from(failure.code()))
 }
 
 fn dispatch(args: Args) -> Result<(), Failure> {

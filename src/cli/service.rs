@@ -2,15 +2,18 @@
 //! the watchdog. Without a service manager nothing is sent.
 
 use std::future::Future;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join;
-use sd_notify::{NotifyState, notify};
+use sd_notify::NotifyState;
 use tracing::{debug, warn};
 
 use crate::admin::status::Status;
+use crate::cli::notify_socket::Outbox;
 use crate::node::Node;
+use crate::runtime::tasks::lock;
 use crate::types::Phase;
 
 /// The variable that names the service manager's socket.
@@ -171,10 +174,15 @@ impl<'a> Notifier<'a> {
     }
 }
 
+/// Sends `states`, after the earlier notifications that the manager has not taken yet.
 fn send(states: &[NotifyState<'_>]) {
-    if !states.is_empty()
-        && let Err(error) = notify(states)
-    {
+    static OUTBOX: Mutex<Outbox> = Mutex::new(Outbox::new());
+    let Some(path) = std::env::var_os(NOTIFY_VARIABLE) else { return };
+    let mut outbox = lock(&OUTBOX);
+    if !states.is_empty() {
+        outbox.post(states.iter().map(|state| state.to_string() + "\n").collect());
+    }
+    if let Err(error) = outbox.deliver(path.as_ref()) {
         debug!(%error, "the service manager could not be notified");
     }
 }

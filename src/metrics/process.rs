@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
 use crate::metrics::{Kind, Row};
+use crate::types::WallMillis;
 
 const MESSAGES: Row = Row {
     name: "chickadee_log_messages_total",
@@ -16,8 +17,27 @@ const MESSAGES: Row = Row {
     help: "Log messages of the process that passed the log filter, by level.",
 };
 
+const DROPPED: Row = Row {
+    name: "chickadee_log_lines_dropped_total",
+    kind: Kind::Counter,
+    labels: &[],
+    help: "Log lines that were lost because the log collector was too slow or was gone.",
+};
+
+const QUEUED: Row = Row {
+    name: "chickadee_log_queue_bytes",
+    kind: Kind::Gauge,
+    labels: &[],
+    help: "Size of the log lines that wait for the log collector.",
+};
+
+/// The log counts as blocked once the write of one line has taken this long.
+const WRITE_STALL_MILLIS: u64 = 5_000;
+/// The log counts as blocked for this long after a line was dropped.
+const DROP_WARNING_MILLIS: u64 = 60_000;
+
 /// This module's rows of the metric catalog.
-pub(super) const ROWS: &[Row] = &[MESSAGES];
+pub(super) const ROWS: &[Row] = &[MESSAGES, DROPPED, QUEUED];
 
 /// Counters of log messages. They are global, because logging starts before any node.
 #[derive(Debug, Default)]
@@ -25,6 +45,12 @@ pub(crate) struct LogMessages {
     errors: AtomicU64,
     warnings: AtomicU64,
     infos: AtomicU64,
+    dropped: AtomicU64,
+    queued_bytes: AtomicU64,
+    /// The wall time of the last dropped line; 0 if there was none.
+    dropped_at: AtomicU64,
+    /// The wall time of the first write since the last successful one; 0 if there was none.
+    writing_since: AtomicU64,
 }
 
 static LOG_MESSAGES: OnceLock<LogMessages> = OnceLock::new();
@@ -45,6 +71,45 @@ impl LogMessages {
         }
     }
 
+    /// Returns the global counters; `None` in a program that has a log of its own.
+    pub(crate) fn if_started() -> Option<&'static Self> {
+        LOG_MESSAGES.get()
+    }
+
+    pub(crate) fn set_queued(&self, bytes: usize) {
+        self.queued_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_dropped(&self, now: WallMillis) {
+        self.dropped.fetch_add(1, Ordering::Relaxed);
+        self.dropped_at.store(now.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+
+    /// Records that the writer, of which there is only one, begins to write a line.
+    pub(crate) fn note_writing(&self, now: WallMillis) {
+        if self.writing_since.load(Ordering::Relaxed) == 0 {
+            self.writing_since.store(now.0, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn note_written(&self) {
+        self.writing_since.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns whether the collector takes no lines, or lines were dropped recently.
+    pub(crate) fn is_blocked(&self, now: WallMillis) -> bool {
+        let age = |time: &AtomicU64| {
+            let time = time.load(Ordering::Relaxed);
+            (time > 0).then(|| now.0.abs_diff(time))
+        };
+        age(&self.writing_since).is_some_and(|age| age >= WRITE_STALL_MILLIS)
+            || age(&self.dropped_at).is_some_and(|age| age < DROP_WARNING_MILLIS)
+    }
+
     fn render(&self) -> String {
         let mut out = String::new();
         let Row { name, help, .. } = MESSAGES;
@@ -55,6 +120,13 @@ impl LogMessages {
         {
             let count = counter.load(Ordering::Relaxed);
             writeln!(out, "{name}{{level=\"{level}\"}} {count}")
+                .expect("writing to a string succeeds");
+        }
+        for (Row { name, help, .. }, kind, value) in
+            [(DROPPED, "counter", &self.dropped), (QUEUED, "gauge", &self.queued_bytes)]
+        {
+            let value = value.load(Ordering::Relaxed);
+            writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
                 .expect("writing to a string succeeds");
         }
         out
@@ -81,7 +153,7 @@ impl ProcessMetrics {
     pub(crate) fn render(&self) -> String {
         metrics::with_local_recorder(&*self.recorder, || self.collector.collect());
         let mut text = self.recorder.handle().render();
-        if let Some(messages) = LOG_MESSAGES.get() {
+        if let Some(messages) = LogMessages::if_started() {
             text.push_str(&messages.render());
         }
         text
@@ -97,5 +169,22 @@ impl Default for ProcessMetrics {
 impl std::fmt::Debug for ProcessMetrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ProcessMetrics").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_blocked_during_a_stalled_write_and_for_a_while_after_a_drop() {
+        let log = LogMessages::default();
+        let blocked_at = |times: [u64; 2]| times.map(|time| log.is_blocked(WallMillis(time)));
+        log.note_writing(WallMillis(1_000));
+        assert_eq!(blocked_at([5_999, 6_000]), [false, true]);
+        log.note_written();
+        assert_eq!(blocked_at([5_999, 6_000]), [false, false]);
+        log.note_dropped(WallMillis(10_000));
+        assert_eq!(blocked_at([69_999, 70_000]), [true, false]);
     }
 }

@@ -153,6 +153,22 @@ pub(crate) fn spawn(
     Executor::Caller.spawn(name, future)
 }
 
+/// Runs `work`, which may block without limit, on a thread of the runtime's pool. Returns `None` if
+/// it panicked or the runtime has shut down. It cannot be cancelled, so callers run one at a time.
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    tokio::task::spawn_blocking(work).await.ok()
+}
+
+/// Starts a thread that nothing waits for, not even the exit of the process.
+pub(crate) fn start_detached(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> std::io::Result<()> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+}
+
 async fn named(name: &'static str, future: BoxFuture<'static, ()>) {
     struct Named(&'static str);
     impl Drop for Named {

@@ -268,7 +268,7 @@ fn a_slow_subscriber_is_closed_and_others_miss_nothing() {
     let both = both.count();
     assert!((20..4000).contains(&both), "{both} messages went to both");
     let node = &cluster.nodes[0];
-    assert!(node.log().contains("does not read the messages"), "{}", node.log());
+    node.wait_logged("does not read the messages");
     assert!(slow.rest().ends_with('x') || slow.is_closed().unwrap());
 }
 

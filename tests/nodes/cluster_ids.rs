@@ -52,7 +52,7 @@ fn another_cluster_at_a_seed_is_reported_and_an_operator_merges_it() {
     });
     for node in &cluster.nodes[1..3] {
         assert!(node.metric("chickadee_foreign_clusters", "") > 0.5);
-        assert!(node.log().contains("another cluster of this name was kept out"));
+        node.wait_logged("another cluster of this name was kept out");
     }
     let merge = |id| cluster.nodes[1].cli(&["cluster", "merge", id]).status.code();
     assert_eq!([merge("no id"), merge("1234"), merge(&id)], [Some(2), Some(1), Some(0)]);

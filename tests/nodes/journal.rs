@@ -1,12 +1,13 @@
 //! Logging to systemd's journal: lines with priorities on stderr, or structured events on a journal
-//! socket that the test provides.
+//! socket that the test provides. A collector that hangs must not block the node.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -136,4 +137,68 @@ fn the_journal_gets_events_with_their_fields() {
     for part in ["MESSAGE", "PRIORITY", "TARGET", "SYSLOG_IDENTIFIER", "chickadee", "CHICKADEE_"] {
         assert!(event.contains(part), "{part}: {event:?}");
     }
+}
+
+/// Returns the two ends of a stream that takes no more bytes: the collector's, and the node's.
+fn full_stream() -> (UnixStream, OwnedFd) {
+    let (collector, mut stderr) = UnixStream::pair().unwrap();
+    stderr.set_nonblocking(true).unwrap();
+    while stderr.write(b"\n").is_ok() {}
+    stderr.set_nonblocking(false).unwrap();
+    (collector, stderr.into())
+}
+
+/// Repeats a verb on the node in `folder` until it succeeds and its output contains `text`.
+fn wait_for_output(folder: &Path, verb: &[&str], text: &str) {
+    wait_for(&format!("{verb:?} prints {text}"), || {
+        let output = program().args(verb).arg("--socket").arg(folder.join("admin.sock")).output();
+        let output = output.unwrap();
+        (output.status.success() && String::from_utf8_lossy(&output.stdout).contains(text))
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_node_serves_while_its_log_is_blocked_and_writes_the_lines_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let (collector, stderr) = full_stream();
+    let mut command = program();
+    command.stderr(stderr);
+    let _node = NodeProcess::start(command, folder.path());
+    wait_for_output(folder.path(), &["set", "key", "value"], "");
+    wait_for_output(folder.path(), &["get", "key"], "value");
+    collector.set_read_timeout(Some(crate::support::WAIT_TIMEOUT)).unwrap();
+    assert!(BufReader::new(&collector).lines().any(|line| line.unwrap().contains("node started")));
+}
+
+#[test]
+fn a_blocked_log_does_not_keep_a_failed_node_from_exiting() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("data"), "not a folder").unwrap();
+    let (_collector, stderr) = full_stream();
+    let mut command = program();
+    command.stderr(stderr);
+    let mut node = NodeProcess::start(command, folder.path());
+    assert_eq!(wait_for("the node exits", || node.0.try_wait().unwrap()).code(), Some(1));
+}
+
+#[test]
+fn a_node_serves_and_stops_while_the_journal_and_the_service_manager_hang() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("socket");
+    let _hung = UnixDatagram::bind(&path).unwrap();
+    // Each datagram has its own sender, so that the receiver's queue is the limit.
+    let has_space = || {
+        let sender = UnixDatagram::unbound().unwrap();
+        sender.set_nonblocking(true).unwrap();
+        sender.send_to(b"\n", &path).is_ok()
+    };
+    while has_space() {}
+    let Some(mut command) = with_journal(folder.path()) else { return };
+    command.env("CHICKADEE_LOG_FORMAT", "journald").env("NOTIFY_SOCKET", &path);
+    let mut node = NodeProcess::start(command, folder.path());
+    wait_for_output(folder.path(), &["set", "key", "value"], "");
+    wait_for_output(folder.path(), &["get", "key"], "value");
+    assert!(Command::new("kill").arg(node.0.id().to_string()).status().unwrap().success());
+    assert!(wait_for("the node exits", || node.0.try_wait().unwrap()).success());
 }

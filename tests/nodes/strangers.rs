@@ -35,7 +35,7 @@ fn a_node_has_as_many_clients_as_its_open_files_allow() {
     node.start();
     cluster.wait_settled(1);
     let node = &cluster.nodes[0];
-    assert!(node.log().contains("fewer clients than set"), "{}", node.log());
+    node.wait_logged("fewer clients than set");
     let address = node.address("client");
     let admin = node.address("admin");
     let mut served = Vec::new();

@@ -325,6 +325,13 @@ impl Node {
         fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
 
+    /// Waits until the log contains `text`. A line can appear after the effect that it reports.
+    pub(crate) fn wait_logged(&self, text: &str) {
+        wait_for(&format!("{} logs {text:?}", self.name), || {
+            self.log().contains(text).then_some(())
+        });
+    }
+
     /// Sends `GET path` to the admin socket. Returns the status code and the body.
     pub(crate) fn http(&self, path: &str) -> Option<(u16, String)> {
         get(&self.socket(), path)

@@ -5,15 +5,23 @@
 //! because the journal adds one. An event's fields are written as text in the line. They could be
 //! sent as separate journal fields (a structured event), but by default `journalctl` would then
 //! show only the message. Structured events are therefore sent only if `log.format` is `journald`.
+//!
+//! No thread waits for the log: it puts its lines into the `queue`, and the thread `log` writes
+//! them. `journal` encodes structured events.
 
+mod journal;
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::panic::PanicHookInfo;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
 use tracing::{Event, Metadata, Subscriber};
-use tracing_journald::{Priority, PriorityMappings};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Context, SubscriberExt};
@@ -21,9 +29,15 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use crate::cli::failure::Failure;
+use crate::cli::output;
 use crate::config::keys;
 use crate::config::{LogConfig, LogFormat, log_filter};
+use crate::limits::{LOG_FLUSH_TIMEOUT, LOG_QUEUE_BYTES};
 use crate::metrics::LogMessages;
+use crate::runtime::tasks;
+
+use journal::{JournalLayer, JournalSocket, priority};
+use queue::{Destination, LogQueue};
 
 /// A handle that changes the log filter of the running process.
 pub(super) struct Level(reload::Handle<Targets, Registry>);
@@ -38,50 +52,95 @@ impl Level {
     }
 }
 
+/// The queue of the process, once logging has started.
+static QUEUE: OnceLock<LogQueue> = OnceLock::new();
+
 /// Starts logging for the rest of the process. A second call has no effect.
 pub(super) fn start(config: &LogConfig) -> Result<Level, Failure> {
     let filter = log_filter::parse(&config.level).map_err(Failure::Usage)?;
     let (filter, handle) = reload::Layer::new(filter);
+    if QUEUE.get().is_some() {
+        return Ok(Level(handle));
+    }
+    let journal = (config.format == LogFormat::Journald).then(open_journal).transpose()?;
+    tasks::start_detached("log", move || write_lines(QUEUE.wait(), journal.as_ref()))
+        .map_err(|error| Failure::Failed(format!("cannot start the log's thread: {error}")))?;
+    let queue = QUEUE.get_or_init(|| LogQueue::new(LOG_QUEUE_BYTES, LogMessages::of_process()));
+    std::panic::set_hook(Box::new(report_panic));
     let counted = EventCounter(LogMessages::of_process());
-    let layer = format_layer(config.format)?.and_then(counted).with_filter(filter);
+    let layer = format_layer(config.format, queue).and_then(counted).with_filter(filter);
     if let Err(error) = tracing_subscriber::registry().with(layer).try_init() {
         tracing::debug!(%error, "logging was already started");
     }
     Ok(Level(handle))
 }
 
-fn format_layer(format: LogFormat) -> Result<Box<dyn Layer<Registry> + Send + Sync>, Failure> {
-    let terminal = io::stderr().is_terminal();
-    let colour = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let text = || fmt::layer().with_writer(io::stderr).with_ansi(colour);
-    Ok(match format {
-        LogFormat::Json => text().json().flatten_event(true).boxed(),
-        LogFormat::Auto if leads_to_journal() => {
-            let to_journal = PriorityPrefix(io::stderr);
-            fmt::layer().with_writer(to_journal).with_ansi(false).without_time().boxed()
-        }
-        LogFormat::Auto | LogFormat::Text => text().boxed(),
-        LogFormat::Journald => journal()?.boxed(),
-    })
+/// Writes the queued lines, and then `message` to stderr, before the process ends. If logging has
+/// started, this takes at most [`LOG_FLUSH_TIMEOUT`].
+pub(super) fn finish(message: Option<&str>) {
+    match (QUEUE.get(), message) {
+        (Some(queue), Some(message)) => queue.enqueue_fatal(message),
+        (None, Some(message)) => output::note(message),
+        (_, None) => {}
+    }
+    if let Some(queue) = QUEUE.get() {
+        queue.wait_drained(LOG_FLUSH_TIMEOUT);
+    }
 }
 
-/// Returns a layer that sends structured events to the journal, with fields like
-/// `CHICKADEE_NODE=…`.
-fn journal() -> Result<tracing_journald::Layer, Failure> {
-    let missing = |error: io::Error| {
+/// Reports a panic. The default hook would lose the queued lines, and a hung collector would keep
+/// it from ending the process.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("<unnamed>");
+    let backtrace = Backtrace::capture();
+    finish(Some(&match backtrace.status() {
+        BacktraceStatus::Captured => format!("thread '{name}' {panic}\n{backtrace}"),
+        _ => format!("thread '{name}' {panic}"),
+    }));
+}
+
+/// Writes the queued lines for the life of the process, and marks each gap in the log.
+fn write_lines(queue: &LogQueue, journal: Option<&JournalSocket>) {
+    let mut reported = 0;
+    loop {
+        let has_caught_up = queue.write_next(|destination, line| match (destination, journal) {
+            (Destination::Journal, Some(journal)) => journal.send(line),
+            _ => io::stderr().write_all(line),
+        });
+        let dropped = LogMessages::of_process().dropped();
+        if has_caught_up && dropped > reported {
+            tracing::warn!(lines = dropped - reported, "log lines were dropped");
+            reported = dropped;
+        }
+    }
+}
+
+fn format_layer(
+    format: LogFormat,
+    queue: &'static LogQueue,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let terminal = io::stderr().is_terminal();
+    let colour = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let writer = move || queue;
+    let text = || fmt::layer().with_writer(writer).with_ansi(colour);
+    match format {
+        LogFormat::Json => text().json().flatten_event(true).boxed(),
+        LogFormat::Auto if leads_to_journal() => {
+            fmt::layer().with_writer(PriorityPrefix(writer)).with_ansi(false).without_time().boxed()
+        }
+        LogFormat::Auto | LogFormat::Text => text().boxed(),
+        LogFormat::Journald => JournalLayer::new(queue).boxed(),
+    }
+}
+
+fn open_journal() -> Result<JournalSocket, Failure> {
+    JournalSocket::open().map_err(|error| {
         Failure::Usage(format!(
             "{} is journald, but no journal takes messages here: {error}; set it to auto",
             keys::LOG_FORMAT
         ))
-    };
-    let priorities = PriorityMappings {
-        info: Priority::Informational,
-        debug: Priority::Debug,
-        trace: Priority::Debug,
-        ..PriorityMappings::new()
-    };
-    let layer = tracing_journald::layer().map_err(missing)?;
-    Ok(layer.with_field_prefix(Some("CHICKADEE".to_owned())).with_priority_mappings(priorities))
+    })
 }
 
 /// Returns whether stderr is the stream that the service manager connected to the journal. The
@@ -106,15 +165,6 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for PriorityPrefix<W> {
 
     fn make_writer_for(&'a self, meta: &Metadata<'_>) -> Self::Writer {
         Lines { priority: priority(*meta.level()), to: self.0.make_writer_for(meta) }
-    }
-}
-
-const fn priority(level: tracing::Level) -> u8 {
-    match level {
-        tracing::Level::ERROR => 3,
-        tracing::Level::WARN => 4,
-        tracing::Level::INFO => 6,
-        tracing::Level::DEBUG | tracing::Level::TRACE => 7,
     }
 }
 
@@ -175,7 +225,7 @@ mod tests {
 
     #[test]
     fn every_line_for_the_journal_has_its_priority_and_every_event_is_counted() {
-        static MESSAGES: std::sync::OnceLock<LogMessages> = std::sync::OnceLock::new();
+        static MESSAGES: OnceLock<LogMessages> = OnceLock::new();
         let messages = MESSAGES.get_or_init(LogMessages::default);
         let capture = Capture::default();
         let made = capture.clone();
