@@ -83,6 +83,7 @@ use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::server::auth::denial_log::DenialLog;
 use crate::server::auth::throttle::LoginThrottle;
+use crate::server::auth::user_files::UserFiles;
 use crate::server::buffers::Buffers;
 use crate::server::clients::Clients;
 use crate::server::monitor::Monitors;
@@ -128,6 +129,7 @@ pub struct Admission {
 /// The state that is shared by the connections of all threads.
 pub struct Server {
     live: ArcSwap<LiveSettings>,
+    user_files: Arc<UserFiles>,
     limits: live_limits::LiveLimits,
     /// The idle timeout in milliseconds. `CONFIG SET` may override the one in `live`.
     idle_millis: AtomicU64,
@@ -176,15 +178,12 @@ impl Server {
         metrics.buffers_limit.set(size(config.buffers_limit));
         let limits = live_limits::LiveLimits::default();
         limits.set(&config);
+        let users = Arc::new(users);
         Arc::new(Self {
+            user_files: Arc::new(UserFiles::new(Arc::clone(&users))),
             limits,
             idle_millis: AtomicU64::new(millis(config.idle_timeout)),
-            live: ArcSwap::from_pointee(LiveSettings {
-                config,
-                users: Arc::new(users),
-                users_version: 0,
-                tls,
-            }),
+            live: ArcSwap::from_pointee(LiveSettings { config, users, users_version: 0, tls }),
             clock,
             clients: Arc::new(Clients::new(rng.next_u64())),
             rng,
@@ -219,6 +218,7 @@ impl Server {
         self.metrics.buffers_limit.set(size(config.buffers_limit));
         self.set_idle_timeout(config.idle_timeout);
         let users = Arc::new(users);
+        self.user_files.record_read(Ok(Arc::clone(&users)));
         self.live.rcu(|live| LiveSettings {
             config: config.clone(),
             users: Arc::clone(&users),
@@ -238,9 +238,9 @@ impl Server {
         Duration::from_millis(self.idle_millis.load(Ordering::Relaxed))
     }
 
-    /// Reloads the users from the files named in the settings.
-    fn load_users(&self) -> Result<(), UsersError> {
-        let users = Arc::new(Users::read(&self.live().config)?);
+    /// Applies the users that were last read from their files.
+    fn load_users(&self) -> Result<(), String> {
+        let users = self.user_files.latest_read()?;
         self.live.rcu(|live| LiveSettings {
             config: live.config.clone(),
             users: Arc::clone(&users),

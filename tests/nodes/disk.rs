@@ -1,7 +1,12 @@
-//! A node that cannot write its snapshot reports it, and so do its peers.
+//! Faults of the disk: a snapshot that cannot be written, and a file whose read hangs.
 
 use std::fs;
+use std::io::Write;
+use std::process::Command;
 
+use rustix::fs::{Mode, OFlags};
+
+use crate::support::resp::ok;
 use crate::support::{Cluster, Node, wait_for};
 
 fn advice(node: &Node) -> Option<String> {
@@ -47,4 +52,27 @@ fn failing_snapshots_warn_at_every_node_until_one_is_written() {
     for node in &cluster.nodes {
         wait_for("the warning ends", || advice(node)?.starts_with("You may restart").then_some(()));
     }
+}
+
+#[test]
+fn a_file_that_hangs_delays_only_the_client_that_loads_it() {
+    const USERS: &str = "user default on nopass ~* &* +@all\n";
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("users");
+    fs::write(&path, USERS).unwrap();
+    let setting = format!("client.acl_file={}", path.display());
+    let cluster = Cluster::started(1, &["node.threads=1", &setting]);
+    fs::remove_file(&path).unwrap();
+    assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let mut loader = cluster.client(0);
+    loader.send(&["ACL", "LOAD"]).unwrap();
+    // This succeeds once the node has opened the pipe. Its read then blocks.
+    let open = || {
+        rustix::fs::open(&path, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())
+            .ok()
+    };
+    let pipe = wait_for("the node reads the file", open);
+    assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
+    fs::File::from(pipe).write_all(USERS.as_bytes()).unwrap();
+    assert_eq!(loader.receive().unwrap(), ok());
 }

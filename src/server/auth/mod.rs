@@ -2,6 +2,7 @@
 //!
 //! - `password` stores and compares passwords.
 //! - `acl` defines users and their rights.
+//! - `user_files` reads them again for `ACL LOAD`.
 //! - `permission` checks a request against those rights.
 //! - `throttle` counts failed logins by source address.
 //! - `refusals` logs refused clients and delays those that guess passwords.
@@ -13,3 +14,4 @@ pub(super) mod password;
 pub(super) mod permission;
 pub(super) mod refusals;
 pub(super) mod throttle;
+pub(super) mod user_files;

@@ -621,7 +621,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
-    /// available, or names other nodes or their clients, which must be checked.
+    /// available, needs a file, or names other nodes or their clients, which must be checked.
     fn prerequisite(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
         if request.row?.id == Id::ClientTracking && self.port == Port::Client {
             let args: Args<'_> = request.args(&self.io.input).collect();
@@ -632,6 +632,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             && row.runs == Runs::Node
             && self.session.authenticated
         {
+            if row.id == Id::AclLoad {
+                self.admit(request, &request.args(&self.io.input).collect::<Args<'_>>()).ok()?;
+                let config = self.server.live().config.clone();
+                config.acl_file.as_ref()?;
+                return Some(Box::pin(Arc::clone(&self.server.user_files).read_again(config)));
+            }
             return node_commands::preparation(row, &self.client, self.backend);
         }
         request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
