@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -22,6 +23,11 @@ pub(super) fn udp_socket(address: SocketAddr, buffer: usize) -> io::Result<Socke
     socket.set_send_buffer_size(buffer)?;
     socket.set_nonblocking(true)?;
     Ok(socket)
+}
+
+/// Returns whether a send failed because a datagram exceeds the MTU of the network interface.
+pub(crate) fn is_too_large(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::MSGSIZE)
 }
 
 /// A socket that the runtime watches only for reading. If it watched for writing too, every sent
@@ -75,7 +81,16 @@ impl AsyncUdpSocket for OsQuicSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.offloads.send(self.socket.get_ref().into(), transmit)
+        let socket = self.socket.get_ref();
+        match self.offloads.try_send(socket.into(), transmit) {
+            // A connected socket also reports the ICMP error of an earlier datagram, but only once.
+            Err(error) if is_too_large(&error) => self.offloads.try_send(socket.into(), transmit),
+            // `send` logs an error that persists, at a limited rate.
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                self.offloads.send(socket.into(), transmit)
+            }
+            sent => sent,
+        }
     }
 
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {

@@ -4,6 +4,7 @@
 
 mod faults;
 mod libraries;
+mod mtu;
 mod prometheus;
 mod seen;
 #[path = "../support/mod.rs"]

@@ -40,7 +40,7 @@ use super::{Context, TransportError, TransportOptions, congestion};
 pub(super) const MTU_MAX: u16 = 6500;
 
 /// The smallest MTU that QUIC allows.
-const MTU_MIN: u16 = 1200;
+pub(super) const MTU_MIN: u16 = 1200;
 
 /// The size of the IPv6 and UDP headers, which count towards a network interface's MTU.
 const PACKET_HEADERS: u16 = 48;

@@ -15,6 +15,7 @@
 
 mod connection;
 mod endpoint;
+mod mtu;
 mod reader;
 mod router;
 mod schedule;

@@ -11,6 +11,7 @@ use quinn::udp::{self, RecvMeta};
 use quinn_proto::{ConnectionHandle, DatagramEvent, EcnCodepoint, EndpointEvent, Transmit};
 use tokio::sync::Notify;
 
+use crate::runtime::quic_socket::is_too_large;
 use crate::runtime::tasks::{AbortOnDrop, lock};
 
 use super::state::SharedConnection;
@@ -30,6 +31,17 @@ pub(super) struct Routes {
     pub(super) incoming: VecDeque<quinn_proto::Incoming>,
     pub(super) is_closed: bool,
     pub(super) reader: Option<AbortOnDrop>,
+}
+
+/// The result of sending datagrams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SendOutcome {
+    /// They were sent, or lost as on any network.
+    Done,
+    /// The socket has no space. The caller may try again.
+    SocketFull,
+    /// They exceed the MTU of the network interface, and are all lost.
+    TooLarge,
 }
 
 impl Router {
@@ -71,8 +83,8 @@ impl Router {
         }
     }
 
-    /// Sends the datagrams at the start of `buffer`. Returns `false` if the socket is full.
-    pub(super) fn send(&self, transmit: &Transmit, buffer: &[u8]) -> bool {
+    /// Sends the datagrams at the start of `buffer`.
+    pub(super) fn send(&self, transmit: &Transmit, buffer: &[u8]) -> SendOutcome {
         let result = self.socket.try_send(&udp::Transmit {
             destination: transmit.destination,
             ecn: transmit.ecn.and_then(|ecn| udp::EcnCodepoint::from_bits(ecn as u8)),
@@ -81,12 +93,15 @@ impl Router {
             src_ip: transmit.src_ip,
         });
         match result {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return SendOutcome::SocketFull;
+            }
+            Err(error) if is_too_large(&error) => return SendOutcome::TooLarge,
             // QUIC detects and counts the loss.
             Err(error) => tracing::debug!(%error, "datagram was not sent"),
             Ok(()) => {}
         }
-        true
+        SendOutcome::Done
     }
 
     /// Answers a datagram that has no connection.

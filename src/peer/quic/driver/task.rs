@@ -16,7 +16,8 @@ use crate::runtime::clock::{Alarm, timer_now};
 use crate::runtime::tasks::{self, lock};
 use crate::runtime::wake::WakeFilter;
 
-use super::router::Router;
+use super::mtu::MtuGuard;
+use super::router::{Router, SendOutcome};
 use super::schedule::Schedule;
 use super::state::{ConnectionState, SharedConnection};
 
@@ -88,6 +89,7 @@ impl Driver {
             handle,
             deadline: None,
             unsent: None,
+            mtu: MtuGuard::default(),
             is_drained: false,
         });
         Some(state)
@@ -116,6 +118,7 @@ struct DrivenConnection {
     deadline: Option<Instant>,
     /// The datagrams for which the socket had no space.
     unsent: Option<Box<(Transmit, Vec<u8>)>>,
+    mtu: MtuGuard,
     is_drained: bool,
 }
 
@@ -166,9 +169,10 @@ impl DrivenConnection {
         if self.deadline.is_none() {
             state.protocol.handle_timeout(now);
         }
-        self.unsent.take_if(|unsent| self.router.send(&unsent.0, &unsent.1));
+        self.unsent
+            .take_if(|unsent| self.router.send(&unsent.0, &unsent.1) != SendOutcome::SocketFull);
         if self.unsent.is_none() {
-            self.unsent = transmit(&mut state, &self.router, now, buffer);
+            self.unsent = transmit(&mut state, &self.router, &mut self.mtu, now, buffer);
         }
         state.notify_waiters();
         let retry = self.unsent.as_ref().map(|_| now + FULL_SOCKET_PAUSE);
@@ -189,6 +193,7 @@ impl DrivenConnection {
 fn transmit(
     state: &mut ConnectionState,
     router: &Router,
+    mtu: &mut MtuGuard,
     now: Instant,
     buffer: &mut Vec<u8>,
 ) -> Option<Box<(Transmit, Vec<u8>)>> {
@@ -196,7 +201,8 @@ fn transmit(
     for _ in 0..SENDS_PER_TURN {
         buffer.clear();
         let transmit = state.protocol.poll_transmit(now, segments, buffer)?;
-        if !router.send(&transmit, buffer) {
+        if mtu.send(&mut state.protocol, router, &transmit, buffer, now) == SendOutcome::SocketFull
+        {
             return Some(Box::new((transmit, buffer.clone())));
         }
     }
