@@ -2,7 +2,8 @@
 //!
 //! | name | content | removed by |
 //! |---|---|---|
-//! | `snapshot` | the data for the next start | the node, after it was loaded completely |
+//! | `snapshot` | the data for the next start | the node, after it was loaded completely, unless snapshots are kept |
+//! | `keep-snapshots` | nothing; a client has asked for a snapshot | an operator |
 //! | `snapshot-unused-N` | data that was not loaded, and may have no other copy | an operator |
 //! | `snapshot-superseded` | older data than the cluster has | the next superseded file |
 //!
@@ -16,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::limits::UNUSED_SNAPSHOTS_MAX;
 use crate::metrics::{Metrics, level};
-use crate::persist::snapshot_file::{NAME, SUPERSEDED_NAME};
+use crate::persist::snapshot_file::{KEEP_NAME, NAME, SUPERSEDED_NAME};
 use crate::persist::{Files, SnapshotReader, Storage, StorageError, aside};
 
 use super::disk_health::DiskHealth;
@@ -29,6 +30,8 @@ pub(super) struct Disk {
     pub(super) snapshot_lock: Semaphore,
     /// Whether a snapshot file existed at startup.
     pub(super) had_snapshot: bool,
+    /// Whether a client has ever asked this node for a snapshot.
+    was_requested: AtomicBool,
     /// The number of unused files at the last count.
     unused: AtomicUsize,
     /// Whether setting the snapshot file aside failed, so that it still has its usual name.
@@ -49,6 +52,7 @@ impl Disk {
             health: DiskHealth::new(storage),
             snapshot_lock: Semaphore::new(1),
             had_snapshot: storage.contains(NAME)?,
+            was_requested: storage.contains(KEEP_NAME)?.into(),
             unused: AtomicUsize::new(0),
             is_stuck: AtomicBool::new(false),
             unused_gauge: metrics.cluster.snapshots_unused.clone(),
@@ -63,6 +67,18 @@ impl Disk {
     /// not be renamed counts too.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a client has ever asked this node for a snapshot.
+    pub(super) fn was_requested(&self) -> bool {
+        self.was_requested.load(Ordering::Relaxed)
+    }
+
+    /// Records for all later starts that a client has asked for a snapshot.
+    pub(super) async fn record_request(&self) -> Result<(), StorageError> {
+        self.files.run(|storage| storage.write(KEEP_NAME, &[])).await?;
+        self.was_requested.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Returns whether unused files prevent writing a snapshot, as of the last count.

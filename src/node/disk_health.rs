@@ -28,7 +28,7 @@ const UNBOUNDED: u64 = u64::MAX;
 pub(super) struct DiskHealth {
     available: AtomicU64,
     failed_snapshots: AtomicU64,
-    /// The wall time of the last snapshot in milliseconds; 0 if none was written since the start.
+    /// The wall time of the last snapshot in milliseconds; 0 if none was written or kept.
     snapshot_written_at: AtomicU64,
 }
 

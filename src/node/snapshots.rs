@@ -84,6 +84,18 @@ impl NodeState {
         }
     }
 
+    /// Returns whether a user has asked for snapshots, by `SAVE` or by `snapshot.interval`. A file
+    /// is then synced to disk, and stays until a newer one replaces it.
+    pub(super) fn keeps_snapshots(&self) -> bool {
+        self.disk.was_requested() || !self.config.snapshot.interval.is_zero()
+    }
+
+    /// Publishes the time of the snapshot file that is on disk.
+    pub(super) fn show_snapshot(&self, head: SnapshotHead) {
+        self.metrics.cluster.snapshot_written.set(seconds(head.taken_at));
+        self.disk.health.note_snapshot_written(head.taken_at);
+    }
+
     async fn serve_requests(self: Arc<Self>) {
         let requests = self.shared.snapshot_requests();
         let serving = async {
@@ -113,13 +125,13 @@ impl NodeState {
             return Err(SnapshotError::Blocked);
         }
         let began = self.clock.now();
-        match self.write_snapshot(clock).await {
+        let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
+        match self.write_snapshot(head).await {
             Ok(SnapshotSize { keys, bytes }) => {
                 let took = self.clock.now().saturating_since(began);
                 let metrics = &self.metrics.cluster;
-                metrics.snapshot_written.set(seconds(self.clock.wall()));
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
-                self.disk.health.note_snapshot_written(self.clock.wall());
+                self.show_snapshot(head);
                 tracing::info!(keys, bytes, ?took, "snapshot written");
                 Ok(())
             }
@@ -132,8 +144,10 @@ impl NodeState {
         }
     }
 
-    async fn write_snapshot(&self, clock: u64) -> Result<SnapshotSize, StorageError> {
-        let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
+    async fn write_snapshot(&self, head: SnapshotHead) -> Result<SnapshotSize, StorageError> {
+        if self.shared.snapshot_requests().is_pending() {
+            self.disk.record_request().await?;
+        }
         let files = &self.disk.files;
         let mut writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
         let mut keys = 0;
@@ -156,7 +170,10 @@ impl NodeState {
             }
         }
         writer = waiting.flush(files, writer).await?;
-        Ok(SnapshotSize { keys, bytes: files.run(move |_| writer.commit()).await? })
+        let is_kept = self.keeps_snapshots();
+        let commit =
+            files.run(move |_| if is_kept { writer.commit_durably() } else { writer.commit() });
+        Ok(SnapshotSize { keys, bytes: commit.await? })
     }
 
     async fn write_snapshots_periodically(self: Arc<Self>, every: Duration, mut stop: Stop) {

@@ -5,8 +5,8 @@
 //! ```
 //! All numbers are little-endian. The first body is the head: magic, node id, wall clock, hybrid
 //! clock. The cluster layer defines the contents of the other bodies. A length of 0 ends the file.
-//! The file is not synced to disk: checksums reveal damage from a power cut, and all of its data is
-//! compared with the other copies before use.
+//! Checksums reveal the damage that a power cut does to a file that was not synced to disk. All of
+//! its data is compared with the other copies before use.
 
 use std::io::Read;
 
@@ -22,6 +22,8 @@ pub(crate) const NAME: &str = "snapshot";
 /// The name to which a snapshot is renamed if it is not used because the cluster has newer data.
 /// Only the latest such file is kept.
 pub(crate) const SUPERSEDED_NAME: &str = "snapshot-superseded";
+/// The name of an empty file that records that a client has asked for a snapshot.
+pub(crate) const KEEP_NAME: &str = "keep-snapshots";
 
 const MAGIC: [u8; 8] = *b"CHKSNAP1";
 const HEAD_LEN: usize = MAGIC.len() + 16 + 8 + 8;
@@ -91,6 +93,13 @@ impl SnapshotWriter {
     pub fn commit(mut self) -> Result<u64, StorageError> {
         self.file.append(&0u32.to_le_bytes())?;
         self.file.commit()?;
+        Ok(self.bytes + 4)
+    }
+
+    /// Like [`commit`](Self::commit), but waits until the file would survive a power cut.
+    pub(crate) fn commit_durably(mut self) -> Result<u64, StorageError> {
+        self.file.append(&0u32.to_le_bytes())?;
+        self.file.commit_durably()?;
         Ok(self.bytes + 4)
     }
 }

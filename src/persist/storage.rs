@@ -107,6 +107,12 @@ pub trait NewFile: Send {
 
     /// Replaces the old file with this one.
     fn commit(self: Box<Self>) -> Result<(), StorageError>;
+
+    /// Like `commit`, but a power cut leaves either the old file or the complete new one. Once this
+    /// returns, it is the new one. The default is for a storage without a write cache.
+    fn commit_durably(self: Box<Self>) -> Result<(), StorageError> {
+        self.commit()
+    }
 }
 
 /// A folder of the file system, owned until this is dropped.
@@ -270,6 +276,14 @@ impl NewFile for NewDiskFile {
         let written = self.file.flush().and_then(|()| fs::rename(&self.temporary, &self.path));
         self.committed = written.is_ok();
         written.map_err(io_error("cannot write", &self.path))
+    }
+
+    fn commit_durably(mut self: Box<Self>) -> Result<(), StorageError> {
+        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
+        synced.map_err(io_error("cannot write", &self.temporary))?;
+        let folder = self.path.with_file_name(".");
+        self.commit()?;
+        File::open(&folder).and_then(|it| it.sync_all()).map_err(io_error("cannot sync", &folder))
     }
 }
 

@@ -368,7 +368,7 @@ pub struct ServerFacts {
 /// The state of a node's snapshots, for `INFO` and `LASTSAVE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotFacts {
-    /// The time at which the last snapshot was written; `None` if none was since the node started.
+    /// The time of the last snapshot; `None` if the node has neither written nor kept one.
     pub written_at: Option<WallMillis>,
     /// Whether a requested snapshot is not complete yet.
     pub is_pending: bool,

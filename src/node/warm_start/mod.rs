@@ -6,6 +6,9 @@
 //! Otherwise it is *unused*, and stays until an operator removes it. The cluster layer decides
 //! whether to use an outdated file, one whose data is at least as old as `tombstone_grace`
 //! (`cluster::recovery::outdated`).
+//!
+//! If a user has asked for snapshots, the file stays in place, even if it is superseded: after a
+//! power cut it is the last saved state. Each start judges it again, and loads it as out of sync.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +91,7 @@ impl NodeState {
         self.tasks.spawn_on(control, "snapshot", async move {
             let work = async {
                 if loads {
-                    node.load_snapshot().await;
+                    node.load_snapshot(last_write).await;
                 } else if node.disk.had_snapshot {
                     // A later start must not mistake the file for the state of this run.
                     node.disk.set_aside_superseded("snapshots are switched off").await;
@@ -106,11 +109,13 @@ impl NodeState {
     /// Loads the intact parts of the snapshot file, and notifies the cluster layer. Loading skips
     /// expired entries, which needs a correct clock, so it first waits until this node's clock was
     /// compared with those of the peers.
-    async fn load_snapshot(&self) {
+    async fn load_snapshot(&self, last_write: u64) {
         self.shared.clock_is_set().await;
         match self.disk.files.run(SnapshotReader::open).await {
             Ok(None) => {}
-            Ok(Some(reader)) if reader.head.node == self.me => return self.load_own(reader).await,
+            Ok(Some(reader)) if reader.head.node == self.me => {
+                return self.load_own(reader, last_write).await;
+            }
             Ok(Some(reader)) => {
                 let reason = format!("it belongs to node {}", reader.head.node);
                 self.disk.set_aside_unused(&reason).await;
@@ -120,13 +125,13 @@ impl NodeState {
         self.shared.loaded(0);
     }
 
-    async fn load_own(&self, reader: SnapshotReader) {
+    async fn load_own(&self, reader: SnapshotReader, last_write: u64) {
         let head = reader.head;
         let began = self.clock.now();
-        let outdated = self.as_outdated(head);
+        let outdated = self.as_outdated(head, last_write);
         if let Some(snapshot) = outdated {
             if self.shared.judge_outdated(snapshot) == Some(SnapshotFate::Superseded) {
-                self.disk.set_aside_superseded(REASON_SUPERSEDED).await;
+                self.skip_superseded(head).await;
                 return self.shared.loaded(0);
             }
             self.shared.begin_loading_outdated();
@@ -149,13 +154,26 @@ impl NodeState {
             match fate {
                 SnapshotFate::Usable => tracing::info!("outdated snapshot is used"),
                 _ if fault.is_some() => tracing::warn!("outdated snapshot is not used"),
-                SnapshotFate::Superseded => self.disk.set_aside_superseded(REASON_SUPERSEDED).await,
+                SnapshotFate::Superseded => self.skip_superseded(head).await,
                 SnapshotFate::Unproved => self.disk.set_aside_unused(REASON_UNPROVED).await,
             }
             self.shared.settle_outdated(fate);
         }
         if fault.is_none() && fate == SnapshotFate::Usable {
-            self.retire_snapshot().await;
+            if self.keeps_snapshots() {
+                self.show_snapshot(head);
+            } else {
+                self.retire_snapshot().await;
+            }
+        }
+    }
+
+    async fn skip_superseded(&self, head: SnapshotHead) {
+        if self.keeps_snapshots() {
+            self.show_snapshot(head);
+            tracing::warn!(reason = REASON_SUPERSEDED, "snapshot is kept, but was not used");
+        } else {
+            self.disk.set_aside_superseded(REASON_SUPERSEDED).await;
         }
     }
 
@@ -164,7 +182,7 @@ impl NodeState {
     /// tombstones of later deletions may already have been removed. A snapshot whose time is at
     /// least `tombstone_grace` in the future is outdated too, because this node's clock is wrong
     /// now or was wrong then.
-    fn as_outdated(&self, head: SnapshotHead) -> Option<OutdatedSnapshot> {
+    fn as_outdated(&self, head: SnapshotHead, last_write: u64) -> Option<OutdatedSnapshot> {
         // Prefer the data's clock to the time at which the file was written. The data may be older:
         // copies from an earlier snapshot may have been saved again while still unconfirmed.
         let clock = Some(head.clock).filter(|clock| *clock > UNKNOWN_CLOCK);
@@ -172,7 +190,13 @@ impl NodeState {
         let age = Duration::from_millis(self.clock.wall().0.abs_diff(taken_at.0));
         let is_outdated = age >= self.members.table().facts.tombstone_grace;
         let clock = hlc::reading_at(taken_at);
-        let interval = self.config.snapshot.interval;
+        let mut interval = self.config.snapshot.interval;
+        if self.disk.was_requested() {
+            // A node that ran no longer than this one did not go on without it, even if it has a
+            // newer file or none. It must not cost this node's slots their last saved state.
+            let served = hlc::wall_of(last_write).saturating_since(taken_at);
+            interval = interval.max(Duration::from_millis(served));
+        }
         is_outdated.then_some(OutdatedSnapshot { clock, interval })
     }
 
@@ -211,9 +235,8 @@ impl NodeState {
     }
 
     /// Removes the file once this node is active: after a crash, the file would resurrect keys that
-    /// were deleted since it was written. With `snapshot.interval` the operator accepts that risk,
-    /// and the file stays. It also stays if the node is stopping, because the stop may have written
-    /// a new snapshot under the same name.
+    /// were deleted since it was written, and no user has accepted that by asking for snapshots. It
+    /// stays if a `SAVE` or the stop may have written a new snapshot under the same name meanwhile.
     async fn retire_snapshot(&self) {
         let mut views = self.shared.view_changes();
         while self.shared.view().phase != Phase::Active {
@@ -222,7 +245,7 @@ impl NodeState {
             }
         }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
-        if self.config.snapshot.interval.is_zero() && !self.stopping.is_open() {
+        if !self.keeps_snapshots() && !self.stopping.is_open() {
             self.disk.discard().await;
         }
     }

@@ -12,6 +12,7 @@ use crate::resp::Reply;
 use crate::runtime::clock::{Clock, SimulatedClock, within};
 use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
+use crate::server::backend::{Port, SaveMode};
 use crate::types::{ByteSize, WallMillis};
 
 const KEYS: usize = 200;
@@ -158,6 +159,24 @@ impl Fleet {
         for &number in numbers {
             self.nodes[number].take().unwrap().shutdown().await;
         }
+    }
+
+    /// Has every node write a snapshot, as `SAVE` does.
+    async fn save(&self) {
+        let cluster = self.node(0).inner.control.clone();
+        cluster.save_snapshots(Port::Client, SaveMode::Foreground).await.unwrap();
+    }
+
+    /// Restarts nodes with the snapshot files that a crash would have left.
+    async fn crash_for(&mut self, millis: i64, numbers: &[usize]) {
+        for &number in numbers {
+            let file = self.file(number, "snapshot").expect("the saved file is still there");
+            self.stop(&[number]).await;
+            self.storages[number].write("snapshot", &file).unwrap();
+        }
+        self.skipped += millis;
+        self.start(numbers).await;
+        self.ready().await;
     }
 
     async fn restart_after(&mut self, millis: i64, numbers: &[usize]) {
@@ -342,6 +361,53 @@ async fn a_flush_outlives_the_snapshot_of_a_node_that_stopped_before_it() {
     fleet.start(&[0, 1]).await;
     fleet.ready().await;
     assert_eq!(fleet.keys().await, [0; 0]);
+}
+
+#[tokio::test]
+async fn a_snapshot_outlives_a_start_only_once_a_client_has_asked_for_one() {
+    let mut fleet = Fleet::new(1).await;
+    fleet.restart_after(0, &[0]).await;
+    until("the file of the stop is removed", || fleet.file(0, "snapshot").is_none()).await;
+    fleet.save().await;
+    let saved_at = fleet.node(0).inner.snapshot_facts().written_at.unwrap();
+    for skipped in [MINUTE, WEEKEND] {
+        fleet.crash_for(skipped, &[0]).await;
+        assert_eq!(fleet.keys().await, all_keys());
+        assert_eq!(fleet.node(0).inner.snapshot_facts().written_at, Some(saved_at));
+    }
+    fleet.restart_after(0, &[0]).await;
+    fleet.crash_for(0, &[0]).await;
+    assert_eq!(fleet.keys().await, all_keys());
+}
+
+#[tokio::test]
+async fn a_kept_snapshot_revives_no_key_beside_a_running_node_or_a_newer_file() {
+    let mut fleet = Fleet::new(2).await;
+    fleet.save().await;
+    let snapshot = fleet.go_on_without_the_first().await;
+    fleet.restart_after(50 * MINUTE, &[1]).await;
+    fleet.start(&[0]).await;
+    fleet.ready().await;
+    assert_eq!(fleet.keys().await, second_half());
+    assert_eq!(fleet.file(0, "snapshot"), Some(snapshot));
+    for key in second_half() {
+        command(fleet.node(0), &[b"SET", key.to_string().as_bytes(), b"later"]).await;
+    }
+    fleet.crash_for(WEEKEND, &[0, 1]).await;
+    assert_eq!(fleet.keys().await, second_half());
+}
+
+#[tokio::test]
+async fn saved_keys_survive_a_power_cut_after_one_node_has_written_a_newer_file() {
+    let mut fleet = Fleet::new(3).await;
+    fleet.save().await;
+    fleet.crash_for(WEEKEND, &[0, 1, 2]).await;
+    fleet.restart_after(0, &[2]).await;
+    for key in 0..KEYS {
+        command(fleet.node(0), &[b"SET", format!("later:{key}").as_bytes(), b"value"]).await;
+    }
+    fleet.crash_for(0, &[0, 1, 2]).await;
+    assert_eq!(fleet.keys().await, all_keys());
 }
 
 /// Writes a snapshot file again, after `change` has edited its *pieces*: the blocks of records that

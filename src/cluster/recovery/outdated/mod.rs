@@ -30,7 +30,8 @@ use super::Recovery;
 pub struct OutdatedSnapshot {
     /// The hybrid clock up to which the snapshot has all writes.
     pub clock: u64,
-    /// `snapshot.interval`: after a crash the nodes' snapshots can be this far apart.
+    /// How far apart the nodes' snapshots can be after a crash: `snapshot.interval`, or the time
+    /// for which this node itself served after a snapshot that a client has asked for.
     pub interval: Duration,
 }
 
