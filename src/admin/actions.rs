@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
+use crate::admin::status::{
+    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left, ReloadReport,
+};
 use crate::runtime::tasks::BoxFuture;
 use crate::types::ClusterId;
 
@@ -34,6 +36,11 @@ pub trait Actions: Send + Sync + 'static {
     /// default is for a node that keeps no cluster out.
     fn merge(&self, id: ClusterId) -> ActionFuture<'_, ()> {
         Box::pin(std::future::ready(Err(format!("this node has not met cluster {id}"))))
+    }
+
+    /// Reads the settings and their files again, as on SIGHUP. The default refuses.
+    fn reload(&self) -> ActionFuture<'_, ReloadReport> {
+        Box::pin(std::future::ready(Err("this node takes no reloads".to_owned())))
     }
 
     /// Returns the gossip key ring, sorted by id.

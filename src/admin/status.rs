@@ -586,6 +586,16 @@ pub struct Left {
     pub slots_remaining: u32,
 }
 
+/// The response to `POST /v1/reload`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReloadReport {
+    /// The settings whose new value is in effect.
+    pub changed: Vec<String>,
+    /// The settings whose new value takes effect at the next start.
+    pub needs_restart: Vec<String>,
+}
+
 /// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {

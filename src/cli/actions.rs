@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::admin::status::Left;
+use crate::admin::status::{Left, ReloadReport};
 use crate::cli::admin_client::{AdminClient, query_escaped};
 use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
@@ -74,6 +74,15 @@ pub(super) async fn form(admin_client: &AdminClient, output: Output) -> Result<(
     let _response: Value = admin_client.post("/v1/form", SLACK).await?;
     let json = serde_json::json!({ "formed": true });
     output.page(&Page { json, head: &[], rows: vec![vec!["formed".to_owned()]] })
+}
+
+/// Runs `reload`. Exits with 1 if the node keeps its previous settings.
+pub(super) async fn reload(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
+    let report: ReloadReport = admin_client.post("/v1/reload", SLACK).await?;
+    let mut rows = vec![vec!["reloaded".to_owned()]];
+    rows.extend(report.changed.iter().map(|key| vec![format!("{key} has changed")]));
+    rows.extend(report.needs_restart.iter().map(|key| vec![format!("{key} needs a restart")]));
+    output.page(&Page { json: serde_json::json!(report), head: &[], rows })
 }
 
 /// Runs `forget`.

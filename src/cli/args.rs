@@ -177,6 +177,8 @@ pub(super) enum Verb {
     },
     /// Form a new cluster now instead of waiting to join an existing one
     Form,
+    /// Make a node read its settings, users and certificates again, as SIGHUP does
+    Reload,
     /// Remove a dead member from the cluster now, so that its slots are reassigned
     Forget {
         /// Its name or id

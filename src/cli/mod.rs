@@ -130,6 +130,7 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         }
         Verb::Doctor(args) => doctor::doctor(&args, common, output).await,
         Verb::Form => actions::form(&AdminClient::for_action(common).await?, output).await,
+        Verb::Reload => actions::reload(&AdminClient::for_action(common).await?, output).await,
         Verb::Forget { member } => {
             actions::forget(&AdminClient::for_action(common).await?, &member, output).await
         }

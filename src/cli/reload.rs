@@ -1,11 +1,13 @@
-//! Reloads the settings on SIGHUP, and applies those that can change at run time. If the settings
-//! or a file that they name are invalid, nothing changes.
+//! Reloads the settings on SIGHUP and `chickadee reload`, and applies those that can change at run
+//! time. If the settings or a file that they name are invalid, nothing changes. Other threads read
+//! the files, so that a hung file system delays neither the watchdog nor a stop.
 
 use std::path::PathBuf;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
+use crate::admin::status::ReloadReport;
 use crate::cli::args::ServeArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::Level;
@@ -15,6 +17,7 @@ use crate::config::Config;
 use crate::config::keys;
 use crate::config::load::{Flag, Origin};
 use crate::node::Node;
+use crate::runtime::tasks::run_blocking;
 
 /// The sources of the settings, and their current values.
 pub(super) struct Reload {
@@ -41,27 +44,44 @@ impl Reload {
         })
     }
 
-    /// Reloads the settings at each SIGHUP. Never returns.
+    /// Reloads the settings at each SIGHUP and each request. Never returns.
     pub(super) async fn follow(mut self, node: &Node, manager: &ServiceManager) {
-        while self.hangups.recv().await.is_some() {
+        let mut requests = node.reload_requests();
+        loop {
+            let request = tokio::select! {
+                biased;
+                Some(request) = requests.recv() => Some(request),
+                Some(()) = self.hangups.recv() => None,
+                else => std::future::pending().await,
+            };
             manager.reloading(node);
-            let reloaded = self.reload_once(node);
+            let reloaded = Box::pin(self.reload_once(node)).await;
             node.note_reload(reloaded.is_ok());
-            if let Err(why) = reloaded {
-                error!("the settings were not applied, the previous ones stay: {why}");
-            }
+            let reloaded = reloaded
+                .map_err(|why| {
+                    format!("the settings were not applied, the previous ones stay: {why}")
+                })
+                .inspect_err(|message| error!("{message}"));
             manager.reloaded(node);
+            if let Some(request) = request {
+                let _caller_may_be_gone = request.send(reloaded);
+            }
         }
-        // Not reached in practice: the signal stream does not end.
-        std::future::pending::<()>().await;
     }
 
-    fn reload_once(&mut self, node: &Node) -> Result<(), String> {
-        let loaded = sources::settings(self.file.as_deref(), &self.flags, self.form)
+    async fn reload_once(&mut self, node: &Node) -> Result<ReloadReport, String> {
+        let file = self.file.clone();
+        let flags = self.flags.clone();
+        let form = self.form;
+        let loaded = run_blocking(move || sources::settings(file.as_deref(), &flags, form))
+            .await
+            .ok_or("the node is stopping")?
             .map_err(|failure| failure.message().unwrap_or("failed").to_owned())?;
         let (config, reloaded) =
             self.config.reloaded(&loaded).map_err(|error| error.to_string())?;
-        node.reload(&config).map_err(|error| error.to_string())?;
+        node.reload_in_background(config.clone().into())
+            .await
+            .map_err(|error| error.to_string())?;
         self.level.set(&config.log);
         self.config = config;
         info!(changed = reloaded.changed.join(" "), "settings were read again");
@@ -75,6 +95,10 @@ impl Reload {
         if let Origin::Credential(name) = loaded.origin(keys::PASSWORD_FILE) {
             warn!(%name, "a credential is read only when the service starts: the password stays as it was");
         }
-        Ok(())
+        let owned = |keys: Vec<&str>| keys.into_iter().map(str::to_owned).collect();
+        Ok(ReloadReport {
+            changed: owned(reloaded.changed),
+            needs_restart: owned(reloaded.waiting),
+        })
     }
 }

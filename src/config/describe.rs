@@ -62,7 +62,7 @@ Numbers and booleans may be bare or quoted, and quoted words are case-insensitiv
 `250ms`, `5s`, `10m`, `1h30m`, and sizes `512MiB`, `4Gi`, `4gb`, all in powers of 1024. A path may
 begin with `~/` for `HOME`, unless the working folder has a folder named `~`, which is then used.
 All settings take effect when the node starts. Those marked *reloads* also
-take effect on SIGHUP (`systemctl reload chickadee`). Those marked *cluster fact* apply only when a
+take effect on `chickadee reload` or SIGHUP (`systemctl reload`). Those marked *cluster fact* apply only when a
 cluster is formed; afterwards the cluster's own value applies.
 ";
 

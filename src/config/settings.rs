@@ -335,7 +335,7 @@ pub const SETTINGS: &[Setting] = &[
               certificates.",
         more: "Set it together with `security.key_file` and `security.ca_file`, on all nodes of \
                the cluster or on none. `chickadee cert issue` creates one; any other must have \
-               the name `peer.<cluster>.chickadee`. The files are read again on reload.",
+               the name `peer.<cluster>.chickadee`. Changed files are loaded automatically.",
         put: |c, v| c.security.cert_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.cert_file.as_ref()),
         ..BLANK

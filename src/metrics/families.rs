@@ -202,6 +202,10 @@ family! {
             "1 if the settings were valid when they were last read."
             reload_successful;
         }
+        Gauge "chickadee_tls_renewal_failing" {
+            "1 while changed certificate files cannot be used, so that the old ones stay in use."
+            renewal_failing;
+        }
         Gauge "chickadee_config_last_reload_timestamp_seconds" {
             "When the settings were last applied, in seconds since 1970."
             reload_time;

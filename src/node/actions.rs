@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::admin::status::{ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left};
+use crate::admin::status::{
+    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left, ReloadReport,
+};
 use crate::admin::{ActionFuture, Actions};
 use crate::membership::service::{FactsChange, KeyChange, KeysError, MemberInfo};
 use crate::membership::swim::GossipKey;
@@ -101,6 +103,10 @@ impl Actions for NodeSource {
 
     fn merge(&self, id: ClusterId) -> ActionFuture<'_, ()> {
         Box::pin(async move { self.0.members.merge(id).await.map_err(|error| error.to_string()) })
+    }
+
+    fn reload(&self) -> ActionFuture<'_, ReloadReport> {
+        Box::pin(self.0.request_reload())
     }
 
     fn keys(&self) -> ActionFuture<'_, Vec<KeyRow>> {

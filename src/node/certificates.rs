@@ -1,5 +1,5 @@
 //! The certificates for clients and peers. They are read before any port is bound, and again on
-//! reload. The log warns before they expire.
+//! reload and by `renewal`. The log warns before they expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +64,7 @@ fn warn_of_expiry(used_for: &'static str, end: WallMillis, now: WallMillis) -> b
         tracing::warn!(
             %ends,
             used_for,
-            "certificate expires soon: replace it and reload"
+            "certificate expires soon: replace its files"
         );
     }
     true

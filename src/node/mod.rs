@@ -15,6 +15,7 @@
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
 //! | `peer_check` | checks that a node answers before clients are sent to it |
+//! | `reload`, `renewal` | apply changed settings and certificates |
 //! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
 //! | `usage` | the usage by prefix and the hot keys of the cluster |
@@ -48,6 +49,8 @@ mod overrides;
 mod overview;
 mod peer_check;
 mod ports;
+mod reload;
+mod renewal;
 mod sentinel;
 mod shards;
 mod slot_map;
@@ -67,7 +70,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::admin::status::{Addresses, Member, Status};
 use crate::admin::{AdminSource, OverviewSnapshot};
@@ -155,6 +158,11 @@ pub(crate) struct NodeState {
     config: Config,
     /// The settings after the last reload.
     reloaded_config: ArcSwap<Config>,
+    reload_requests: Mutex<Option<mpsc::Sender<reload::ReloadRequest>>>,
+    /// Locked while certificates are read and replaced, so no serving thread may take it.
+    certificate_watch: Mutex<renewal::CertificateWatch>,
+    /// Whether changed certificate files cannot be used.
+    is_renewal_failing: AtomicBool,
     overrides: Overrides,
     me: NodeId,
     generation: Generation,
@@ -270,17 +278,7 @@ impl Node {
     ///
     /// Fails if a file that the settings name cannot be used. Nothing is changed then.
     pub fn reload(&self, config: &Config) -> Result<(), Error> {
-        let admission = bootstrap::admission(config, &self.inner.clock)?;
-        self.inner.renew_peer_credentials()?;
-        self.inner.server.reload(&self.inner.descriptors.fit(&config.client), admission);
-        self.inner.reloaded_config.store(Arc::new(config.clone()));
-        self.inner.minority.set_policy(config.cluster.minority);
-        self.inner.shared.set_minority_policy(config.cluster.minority);
-        self.inner.shared.set_sync_rate(config.peer.sync_rate);
-        let profile = self.inner.config.gossip.profile;
-        self.inner.shared.set_compression(config.peer.compression, profile);
-        self.inner.reload_overrides(config);
-        Ok(())
+        self.inner.apply_settings(config)
     }
 
     /// Records in the metrics whether the last reload of the settings succeeded.

@@ -38,6 +38,7 @@ use super::member_tables::follow_members;
 use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
+use super::renewal::CertificateWatch;
 use super::shards::{Executors, Threads, shards_of};
 use super::vitals::{attach_threads, watch_shards};
 use super::{Error, Node, NodeState, Seams};
@@ -82,6 +83,7 @@ async fn start(
     Executors { control, gossip, admin, files, scripts, spare_scripts, shards, port }: Executors,
     mut descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
+    let certificate_watch = CertificateWatch::new(&config);
     let mut bootstrap = Bootstrap::load(config, seams)?;
     let (mut metrics, recorder) = Metrics::new();
     let striped_metrics = StripedMetrics::install(&mut metrics);
@@ -150,6 +152,9 @@ async fn start(
         shared,
         metrics,
         reloaded_config: Arc::new(config.clone()).into(),
+        reload_requests: None.into(),
+        certificate_watch: certificate_watch.into(),
+        is_renewal_failing: false.into(),
         overrides: Overrides::new(&config),
         config,
     });
@@ -208,6 +213,7 @@ fn run(
     inner.begin_snapshots(control);
     inner.watch_disk(control);
     inner.watch_certificate(control);
+    inner.begin_renewals(control);
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {
         // Delivering events to many clients must not delay the control thread.

@@ -229,6 +229,16 @@ impl Server {
         self.clients.close_unauthorized(&users);
     }
 
+    /// Replaces only the TLS configuration, for new connections.
+    pub(crate) fn renew_tls(&self, tls: &ClientTls) {
+        self.live.rcu(|live| LiveSettings {
+            config: live.config.clone(),
+            users: Arc::clone(&live.users),
+            users_version: live.users_version,
+            tls: Some(tls.clone()),
+        });
+    }
+
     /// Sets how long a client may be idle, from its next request on. Zero means no limit.
     pub(crate) fn set_idle_timeout(&self, timeout: Duration) {
         self.idle_millis.store(millis(timeout), Ordering::Relaxed);

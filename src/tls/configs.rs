@@ -129,7 +129,7 @@ pub(crate) const fn describe_alert(alert: u8) -> Option<&'static str> {
         // bad_certificate
         42 => "peer is not the node that was expected at this address",
         // certificate_expired
-        45 => "a certificate is not valid now: the clocks of the nodes differ by more than a day",
+        45 => "a certificate has expired or is not valid yet: check both nodes and their clocks",
         // certificate_required
         116 => "peer presented no certificate",
         // no_application_protocol

@@ -169,7 +169,9 @@ fn a_reload_swaps_the_certificate_and_a_wrong_one_changes_nothing() {
     fs::copy(&other.key, &second.key).unwrap();
     node.signal("HUP");
     wait_for("the log reports the wrong key", || {
-        node.log().contains("is not the key of the certificate in").then_some(())
+        let log = node.log();
+        let (_, reason) = log.split_once("settings were not applied")?;
+        reason.contains("is not the key of the certificate in").then_some(())
     });
     assert_eq!(node.metric("chickadee_config_last_reload_successful", ""), 0.0);
     assert_eq!(connect(&stranger).unwrap().shown(), after);
@@ -228,14 +230,33 @@ fn stalled_handshakes_do_not_lock_clients_out() {
 }
 
 #[test]
-fn an_expired_certificate_logs_a_warning() {
+fn an_expired_certificate_is_reported_until_a_complete_pair_replaces_it() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "authority");
     let own = authority.issue("node", 2021);
     let cluster = started(1, &settings(&own, None));
-    let log = cluster.nodes[0].log();
-    assert!(log.contains("certificate has expired"), "{log}");
-    assert!(log.contains("ends=2021-01-01T00:00:00.000Z"), "{log}");
+    let node = &cluster.nodes[0];
+    node.wait_logged("certificate has expired");
+    node.wait_logged("ends=2021-01-01T00:00:00.000Z");
+
+    let renewed = authority.issue("renewed", 2099);
+    fs::copy(&renewed.certificate, &own.certificate).unwrap();
+    node.wait_logged("is not the key of the certificate");
+    let doctor = node.cli(&["doctor", "--json"]);
+    let findings = String::from_utf8_lossy(&doctor.stdout);
+    assert!(findings.contains("the client certificate in use ended at 2021"), "{findings}");
+    assert!(!doctor.status.success());
+
+    fs::copy(&renewed.key, &own.key).unwrap();
+    node.wait_logged("changed certificate files were loaded");
+    let connect =
+        || TlsClient::connect(node.address("client_tls"), &authority.file, None, &[&TLS13]);
+    let expected = CertificateDer::from_pem_file(&renewed.certificate).unwrap();
+    assert_eq!(connect().unwrap().shown(), expected);
+
+    authority.issue("node", 2022);
+    node.wait_logged("is valid only from");
+    assert_eq!(connect().unwrap().shown(), expected, "an expired one replaces no valid one");
 }
 
 /// A listener beyond loopback needs no password if it requires client certificates.

@@ -41,14 +41,40 @@ fn certificate_expiry(node: &Node) -> f64 {
 }
 
 fn reload(node: &Node) -> f64 {
-    let log = node.log().matches("settings were").count();
-    node.signal("HUP");
-    wait_for("the node has read its settings again", || {
-        let lines = node.log();
-        let told = lines.matches("settings were").count() + lines.matches("not applied").count();
-        (told > log).then_some(())
+    let done = node.cli(&["reload"]);
+    let successful = node.metric("chickadee_config_last_reload_successful", "");
+    assert_eq!(done.status.success(), successful > 0.5, "{done:?}");
+    successful
+}
+
+/// Kubernetes updates a mounted Secret in this way.
+#[test]
+fn a_certificate_behind_a_swapped_link_is_loaded_without_a_reload() {
+    let folder = tempfile::tempdir().unwrap();
+    let mounted = folder.path().join("mounted");
+    let publish = |valid: &str| {
+        let version = folder.path().join(valid);
+        let at = version.to_str().unwrap();
+        run_cert(&["ca", "--out", at]);
+        for name in ["n0", "n1"] {
+            run_cert(&["issue", name, "--ca", at, "--out", at, "--valid", valid]);
+        }
+        let link = folder.path().join("link");
+        std::os::unix::fs::symlink(&version, &link).unwrap();
+        fs::rename(link, &mounted).unwrap();
+    };
+    publish("30d");
+    let mut cluster = Cluster::new(&[]);
+    add(&mut cluster, &mounted, "n0");
+    cluster.wait_settled(1);
+    let before = certificate_expiry(&cluster.nodes[0]);
+    publish("60d");
+    wait_for("the new certificate is in use", || {
+        (certificate_expiry(&cluster.nodes[0]) > before).then_some(())
     });
-    node.metric("chickadee_config_last_reload_successful", "")
+    // This node trusts only the new authority.
+    add(&mut cluster, &mounted, "n1");
+    cluster.wait_settled(2);
 }
 
 #[test]
@@ -103,7 +129,7 @@ fn nodes_trust_an_operators_authority_and_take_renewed_certificates_while_they_r
     // An invalid file changes nothing.
     fs::write(folder.join("n0.pem"), "no certificate\n").unwrap();
     assert!(reload(&cluster.nodes[0]) < 0.5);
-    assert!(cluster.nodes[0].log().contains("security.cert_file"), "the log names the setting");
+    cluster.nodes[0].wait_logged("security.cert_file");
     cluster.wait_settled(3);
 }
 

@@ -195,3 +195,23 @@ fn a_reload_applies_valid_settings_and_ignores_invalid_ones() {
     assert!(log.contains("at the next start") && log.contains("node.weight"), "{log}");
     assert!(log.contains("settings.toml:2:1") && log.contains("client.max_clients"), "{log}");
 }
+
+#[test]
+fn the_reload_verb_reports_the_changes_or_the_error() {
+    let mut service = Service::start("", &[]);
+    service.wait_notified("READY=1\n");
+    let reload = |settings: &str| {
+        fs::write(service.settings(), settings).unwrap();
+        let socket = service.folder.path().join("admin.sock");
+        program().args(["reload", "--json", "--socket"]).arg(socket).output().unwrap()
+    };
+    let done = reload("[client]\nmax_clients = 71\n[node]\nweight = 3\n");
+    assert_eq!(
+        serde_json::from_slice::<serde_json::Value>(&done.stdout).unwrap(),
+        serde_json::json!({ "changed": ["client.max_clients"], "needs_restart": ["node.weight"] })
+    );
+    let refused = reload("[client]\nmax_clientz = 72\n");
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("settings.toml:2:1"), "{refused:?}");
+    assert_eq!(service.max_clients(), Reply::Array(Some(vec![bulk("maxclients"), bulk("71")])));
+}

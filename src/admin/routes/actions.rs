@@ -18,9 +18,10 @@ use super::{Node, Query, RouterState, refusal};
 type Action = fn() -> MethodRouter<Arc<RouterState>>;
 
 /// Every action by its path.
-pub(super) const ACTIONS: [(&str, Action); 9] = [
+pub(super) const ACTIONS: [(&str, Action); 10] = [
     ("/v1/leave", || post(leave)),
     ("/v1/form", || post(form)),
+    ("/v1/reload", || post(reload)),
     ("/v1/forget", || post(forget)),
     ("/v1/cluster", || post(set_fact)),
     ("/v1/cluster/upgrade", || post(upgrade)),
@@ -64,6 +65,10 @@ async fn leave(State(node): Node, RawQuery(query): RawQuery) -> Response {
 
 async fn form(State(node): Node) -> Response {
     action_response(node.source.form().await.map(|()| json!({})))
+}
+
+async fn reload(State(node): Node) -> Response {
+    action_response(node.source.reload().await)
 }
 
 async fn forget(State(node): Node, RawQuery(query): RawQuery) -> Response {

@@ -1,10 +1,11 @@
-//! Checks of the certificates that the settings name.
+//! Checks of the certificates that the settings name, and of those that the node has loaded.
 
 use std::time::Duration;
 
 use crate::admin::status::Stamp;
 use crate::cli::output::span;
 use crate::limits::CERTIFICATE_WARNING_PERIOD;
+use crate::types::WallMillis;
 
 use super::Finding;
 use super::facts::{CertificateFile, Facts, Validity};
@@ -16,9 +17,18 @@ pub(super) fn certificates(facts: &Facts) -> Vec<Finding> {
     facts.certificates.iter().map(|file| finding_of(file, facts)).collect()
 }
 
+/// Checks the expiry of the certificates that the node has loaded. They may differ from its files.
+pub(super) fn in_use(facts: &Facts) -> Vec<Finding> {
+    let fix = "replace its files; if they are new, `chickadee reload` says why they are not used";
+    let ends = facts.node.iter().flat_map(|node| &node.certificate_ends);
+    ends.map(|(used_for, end)| {
+        expiry(&format!("the {used_for} certificate in use"), *end, facts.now, fix)
+    })
+    .collect()
+}
+
 fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
     let named = format!("{} {}", file.key, file.path.display());
-    let exchange = "replace it, then `systemctl reload chickadee`";
     let (from, until) = match &file.validity {
         Validity::Between(from, until) => (*from, *until),
         Validity::Denied => {
@@ -30,19 +40,23 @@ fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {
             return Finding::fail(CHECK, why, fix);
         }
     };
-    let left = Duration::from_millis(until.saturating_since(facts.now));
     if facts.now < from {
         let found = format!("{named} is not valid before {}", Stamp(from));
         return Finding::fail(CHECK, found, "set the clock of this machine, or wait");
     }
+    expiry(&named, until, facts.now, "replace it; a running node loads the new file by itself")
+}
+
+fn expiry(named: &str, until: WallMillis, now: WallMillis, fix: &'static str) -> Finding {
+    let left = Duration::from_millis(until.saturating_since(now));
     if left.is_zero() {
-        return Finding::fail(CHECK, format!("{named} ended at {}", Stamp(until)), exchange);
+        return Finding::fail(CHECK, format!("{named} ended at {}", Stamp(until)), fix);
     }
     let found = format!("{named} ends at {}, in {}", Stamp(until), span(left.as_secs_f64()));
     if left > CERTIFICATE_WARNING_PERIOD {
         Finding::ok(CHECK, found)
     } else {
-        Finding::warn(CHECK, found, exchange)
+        Finding::warn(CHECK, found, fix)
     }
 }
 
@@ -52,7 +66,6 @@ mod tests {
     use crate::cli::doctor::Level::{Fail, Ok, Warn};
     use crate::cli::doctor::facts::good;
     use crate::config::keys;
-    use crate::types::WallMillis;
 
     #[test]
     fn a_certificate_is_good_ends_soon_ended_begins_later_or_cannot_be_read() {

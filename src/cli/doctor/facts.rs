@@ -194,6 +194,8 @@ pub(super) struct NodeFacts {
     pub(super) largest: Option<LargestValue>,
     /// Its metrics by name, with the series of each metric summed.
     pub(super) figures: BTreeMap<String, f64>,
+    /// The expiry of each certificate that it has loaded, by use: `client` or `peer`.
+    pub(super) certificate_ends: BTreeMap<String, WallMillis>,
     /// The status of the other members that answered, by id.
     pub(super) others: BTreeMap<String, Status>,
     /// The fields of the node's responses that this release could not read.
@@ -315,6 +317,7 @@ mod fixtures {
         NodeFacts {
             endpoint: "127.0.0.1:9400".to_owned(),
             is_here: true,
+            certificate_ends: BTreeMap::new(),
             status: status(1),
             settings: Some(BTreeMap::new()),
             reasons: Vec::new(),

@@ -89,6 +89,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     trust::secret,
     trust::password,
     certificates::certificates,
+    certificates::in_use,
     files::files,
     reach::ports,
     reach::seeds,

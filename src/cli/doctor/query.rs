@@ -15,7 +15,7 @@ use crate::cli::failure::Failure;
 use crate::cli::lenient;
 use crate::config::Config;
 use crate::runtime::clock::within;
-use crate::types::{ClusterFacts, MemberState};
+use crate::types::{ClusterFacts, MemberState, WallMillis};
 
 use super::facts::NodeFacts;
 
@@ -78,6 +78,7 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         AdminClient::Tcp(_) => Value::Null,
     };
     let status = read(admin_client, "/v1/status", &mut gaps).await?;
+    let metrics = admin_client.text("/metrics").await?;
     Ok(NodeFacts {
         endpoint: admin_client.to_string(),
         is_here: is_here(admin_client),
@@ -89,7 +90,8 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         cluster: admin_client.get_if_offered("/v1/cluster").await?.and_then(cluster_facts),
         largest: lenient::read(&largest, &mut gaps)
             .map_err(|error| admin_client.unreadable(&error))?,
-        figures: figures(&admin_client.text("/metrics").await?),
+        figures: figures(&metrics),
+        certificate_ends: certificate_ends(&metrics),
         others: others(&members, &mut gaps).await,
         members,
         gaps,
@@ -146,6 +148,18 @@ fn figures(text: &str) -> BTreeMap<String, f64> {
         *figures.entry(name.to_owned()).or_insert(0.0) += sample.value;
     }
     figures
+}
+
+/// Returns the expiry of each certificate in use, from a node's metrics.
+fn certificate_ends(text: &str) -> BTreeMap<String, WallMillis> {
+    samples(text)
+        .filter(|sample| sample.name.ends_with("_tls_certificate_not_after_timestamp_seconds"))
+        .filter_map(|sample| {
+            let (_, used_for) = *sample.labels.first()?;
+            let seconds = Duration::try_from_secs_f64(sample.value).ok()?.as_secs();
+            Some((used_for.to_owned(), WallMillis(seconds.saturating_mul(1_000))))
+        })
+        .collect()
 }
 
 /// Returns the status of each other alive member that is reachable from here.

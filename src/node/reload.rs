@@ -1,0 +1,58 @@
+//! Applies changed settings, and passes `chickadee reload` on to the program that owns the node.
+//! Only that program knows where the settings come from.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::admin::status::ReloadReport;
+use crate::config::Config;
+use crate::runtime::tasks::{lock, run_blocking};
+
+use super::{Error, Node, NodeState, bootstrap};
+
+/// A request to read the settings again. It takes the result.
+pub(crate) type ReloadRequest = oneshot::Sender<Result<ReloadReport, String>>;
+
+impl Node {
+    /// Returns the reloads that the admin socket requests from now on.
+    pub(crate) fn reload_requests(&self) -> mpsc::Receiver<ReloadRequest> {
+        let (sender, requests) = mpsc::channel(1);
+        *lock(&self.inner.reload_requests) = Some(sender);
+        requests
+    }
+
+    /// Like [`Node::reload`], but does not block the caller's thread while it reads the files.
+    pub(crate) async fn reload_in_background(&self, config: Arc<Config>) -> Result<(), Error> {
+        let inner = Arc::clone(&self.inner);
+        run_blocking(move || inner.apply_settings(&config)).await.ok_or(Error::Stopped)?
+    }
+}
+
+impl NodeState {
+    /// Asks the program to read the settings again, and waits for the result.
+    pub(super) async fn request_reload(&self) -> Result<ReloadReport, String> {
+        const STOPPING: &str = "the node is stopping";
+        let program = lock(&self.reload_requests).clone();
+        let program = program.ok_or("the node is starting, or its program takes no reloads")?;
+        let (request, result) = oneshot::channel();
+        program.send(request).await.map_err(|_| STOPPING)?;
+        result.await.map_err(|_| STOPPING)?
+    }
+
+    /// Applies the settings that can change at run time. It blocks the thread.
+    pub(super) fn apply_settings(&self, config: &Config) -> Result<(), Error> {
+        let _no_renewal = lock(&self.certificate_watch);
+        let admission = bootstrap::admission(config, &self.clock)?;
+        self.renew_peer_credentials()?;
+        self.server.reload(&self.descriptors.fit(&config.client), admission);
+        self.reloaded_config.store(Arc::new(config.clone()));
+        self.minority.set_policy(config.cluster.minority);
+        self.shared.set_minority_policy(config.cluster.minority);
+        self.shared.set_sync_rate(config.peer.sync_rate);
+        let profile = self.config.gossip.profile;
+        self.shared.set_compression(config.peer.compression, profile);
+        self.reload_overrides(config);
+        Ok(())
+    }
+}
