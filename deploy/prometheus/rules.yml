@@ -106,6 +106,63 @@ groups:
             A node is missing, or there are fewer nodes than replicas. Bring the node back or add
             one, and watch chickadee_sync_progress_ratio.
 
+      - alert: ChickadeeKeysLost
+        expr: max by (cluster) (chickadee_slots_lost) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} slots of {{ $labels.cluster }} had no copy left and began empty"
+          runbook: >-
+            `chickadee status` says when. The applications must write these keys again. Find out why
+            all nodes with a copy failed together; zones or more replicas make that less likely.
+
+      - alert: ChickadeeWritesDropped
+        expr: increase(chickadee_provisional_writes_dropped_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} dropped acknowledged writes after a network split"
+          runbook: >-
+            The node served without a majority, whose data has won. With `cluster.minority =
+            "refuse"`, such writes fail instead.
+
+      - alert: ChickadeeCommandsFailing
+        expr: chickadee_symptom{kind="failing_commands"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Commands keep failing at {{ $labels.instance }}"
+          runbook: >-
+            `chickadee status` names the cause if it is known. The error replies give the reason,
+            and chickadee_command_errors_total counts them.
+
+      - alert: ChickadeeMessagesDropped
+        expr: chickadee_symptom{kind="dropped_messages"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped pub/sub messages or key events"
+          runbook: >-
+            Subscribers may have missed them. Unless a node has just failed, check the load and
+            the links with `chickadee peers`.
+
+      - alert: ChickadeeReplicaSlow
+        expr: chickadee_symptom{kind="slow_writes"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes at {{ $labels.instance }} wait for a slow replica"
+          runbook: >-
+            `chickadee status` names the node or the link, and chickadee_replication_wait_seconds
+            has the wait for each peer. Check bandwidth, packet loss and load there.
+
+      - alert: ChickadeeCpuStarved
+        expr: chickadee_symptom{kind="stalls"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks CPU time"
+          runbook: >-
+            Check the CPU limit of its container or unit, and steal time, swapping and other
+            processes on its host.
+
       - alert: ChickadeeReplicationBacklog
         # Each store shard has its part of the limit, so that a few busy ones lose records long before
         # all of it is used.

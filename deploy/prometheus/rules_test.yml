@@ -9,6 +9,12 @@ tests:
       - {series: 'chickadee_ready{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_foreign_clusters{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_slots_lost{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_provisional_writes_dropped_total{cluster="c",instance="a"}', values: '4x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="failing_commands"}', values: '0x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="dropped_messages"}', values: '0x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="slow_writes"}', values: '0x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="stalls"}', values: '0x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="a",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="b",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_peer_state{cluster="c",instance="a",peer="b",state="suspect"}', values: '0x80'}
@@ -59,6 +65,12 @@ tests:
       - {series: 'chickadee_ready{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_foreign_clusters{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '1x80'}
+      - {series: 'chickadee_slots_lost{cluster="c",instance="a"}', values: '5461x80'}
+      - {series: 'chickadee_provisional_writes_dropped_total{cluster="c",instance="a"}', values: '0x70 9x9'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="failing_commands"}', values: '1x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="dropped_messages"}', values: '1x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="slow_writes"}', values: '1x80'}
+      - {series: 'chickadee_symptom{cluster="c",instance="a",kind="stalls"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="a",placement_id="1"}', values: '1x80'}
       - {series: 'chickadee_placement_info{cluster="c",instance="b",placement_id="2"}', values: '1x80'}
       - {series: 'chickadee_peer_state{cluster="c",instance="a",peer="b",state="suspect"}', values: '1x80'}
@@ -105,6 +117,12 @@ tests:
           - {labels: '{alertname="ChickadeePeerSuspect"}', value: 1}
           - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
           - {labels: '{alertname="ChickadeeUnderReplicated"}', value: 1}
+          - {labels: '{alertname="ChickadeeKeysLost"}', value: 1}
+          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
+          - {labels: '{alertname="ChickadeeCommandsFailing"}', value: 1}
+          - {labels: '{alertname="ChickadeeMessagesDropped"}', value: 1}
+          - {labels: '{alertname="ChickadeeReplicaSlow"}', value: 1}
+          - {labels: '{alertname="ChickadeeCpuStarved"}', value: 1}
           - {labels: '{alertname="ChickadeeReplicationBacklog"}', value: 1}
           - {labels: '{alertname="ChickadeeReplicationMissing"}', value: 1}
           - {labels: '{alertname="ChickadeeAntiEntropyStalled"}', value: 1}

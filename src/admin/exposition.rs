@@ -2,6 +2,7 @@
 //! the series labelled by member.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::time::Duration;
 
@@ -24,7 +25,9 @@ pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> 
     let status = source.status();
     let peers = one_per_name(source.peers(), &status.node.name);
     let certificates = source.certificate_ends();
-    let rendered = StatusSeries { status: &status, peers: &peers, certificates: &certificates };
+    let waits = source.replication_waits();
+    let rendered =
+        StatusSeries { status: &status, peers: &peers, waits: &waits, certificates: &certificates };
     write!(out, "{rendered}").expect("writing to a string succeeds");
     write!(out, "{}", PrefixSeries(&source.prefix_metrics()))
         .expect("writing to a string succeeds");
@@ -48,6 +51,7 @@ fn one_per_name(mut peers: Vec<Peer>, own_name: &str) -> Vec<Peer> {
 struct StatusSeries<'a> {
     status: &'a Status,
     peers: &'a [Peer],
+    waits: &'a BTreeMap<String, f64>,
     certificates: &'a [(&'static str, f64)],
 }
 
@@ -80,6 +84,9 @@ impl fmt::Display for StatusSeries<'_> {
         #[expect(clippy::cast_precision_loss, reason = "a queue is far below 2^53 bytes")]
         let queue = of(|peer| Some(peer.queue_bytes as f64));
         family(f, &rendered::QUEUE_BYTES, queue.iter().map(|(name, v)| (name, *v)))?;
+        let wait = |peer: &Peer| self.waits.get(&peer.id).copied().unwrap_or(0.0);
+        let waits: Vec<_> = self.peers.iter().map(|peer| (label(peer), wait(peer))).collect();
+        family(f, &rendered::REPLICATION_WAIT, waits.iter().map(|(name, v)| (name, *v)))?;
         let dirty = of(|peer| Some(f64::from(peer.dirty_slots)));
         family(f, &rendered::DIRTY_SLOTS, dirty.iter().map(|(name, v)| (name, *v)))?;
         let seen = of(|peer| Some(Duration::from_millis(peer.last_seen?.0.0).as_secs_f64()));
@@ -223,7 +230,13 @@ mod tests {
     fn a_peer_has_one_state_and_strange_names_are_escaped() {
         let status = FakeNode::default().status();
         let peers = [peer("a\"b\\c\nd")];
-        let text = StatusSeries { status: &status, peers: &peers, certificates: &[] }.to_string();
+        let text = StatusSeries {
+            status: &status,
+            peers: &peers,
+            waits: &BTreeMap::new(),
+            certificates: &[],
+        }
+        .to_string();
         let ones: Vec<&str> = text
             .lines()
             .filter(|line| line.starts_with("chickadee_peer_state") && line.ends_with(" 1"))
@@ -234,7 +247,13 @@ mod tests {
     #[test]
     fn without_peers_there_is_no_empty_family() {
         let status = FakeNode::default().status();
-        let text = StatusSeries { status: &status, peers: &[], certificates: &[] }.to_string();
+        let text = StatusSeries {
+            status: &status,
+            peers: &[],
+            waits: &BTreeMap::new(),
+            certificates: &[],
+        }
+        .to_string();
         assert!(!text.contains("chickadee_peer"), "{text}");
     }
 

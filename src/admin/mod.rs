@@ -122,6 +122,11 @@ pub trait AdminSource: Actions {
         Vec::new()
     }
 
+    /// Returns the seconds that each peer recently took to confirm writes, by the peer's id.
+    fn replication_waits(&self) -> BTreeMap<String, f64> {
+        BTreeMap::new()
+    }
+
     /// Returns the cluster-wide settings.
     fn facts(&self) -> Facts;
 

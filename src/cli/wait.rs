@@ -19,8 +19,8 @@ use crate::types::units::format_span;
 /// How often the node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How far the health verdict may lag behind the cluster's state. The verdict is rebuilt every
-/// second, from reports that are up to two seconds old.
+/// How far the health verdict may lag behind the cluster's state. It is made from reports that are
+/// up to two seconds old.
 const VERDICT_LAG: Duration = Duration::from_secs(3);
 
 /// Waits for `goal`, then shows the status. If the node does not answer yet, it is polled again

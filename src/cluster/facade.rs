@@ -17,6 +17,7 @@ use crate::cluster::coordinator::multi::Transaction;
 use crate::cluster::coordinator::watch::WatchedKey;
 use crate::cluster::keyspace::explain::CopyFacts;
 use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::link::waits::WaitSample;
 use crate::cluster::observers::{ClientService, SlowLogSink};
 use crate::cluster::ownership::agreement::Agreement;
 use crate::cluster::ownership::progress::Progress;
@@ -414,6 +415,16 @@ impl ClusterState {
     /// Stores this node's figures. Peers receive them in the next rounds.
     pub fn tell(&self, own: Figures) {
         self.status.tell(own);
+    }
+
+    /// Returns the waits for each replica since the last call.
+    pub(crate) fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
+        self.status.sample_waits()
+    }
+
+    /// Returns the mean wait for a replica in the last sample.
+    pub(crate) fn replica_wait(&self, node: NodeId) -> Duration {
+        self.status.replica_wait(node)
     }
 
     /// Returns the minority that this node is in, if any.

@@ -96,6 +96,7 @@ pub use coordinator::watch::WatchedKey;
 pub use keyspace::explain::CopyFacts;
 pub use link::peer_health::Liveness;
 pub use link::quorum::PendingWrite;
+pub(crate) use link::waits::WaitSample;
 
 pub use ownership::agreement::{Agreement, MemberProblem};
 pub use ownership::progress::Progress;

@@ -194,6 +194,19 @@ family! {
             "1 while one key or hash tag makes the node much busier than the others."
             hot_spot;
         }
+        Gauge "chickadee_slots_lost" {
+            "Slots of the cluster that began empty because no copy was left; 0 after ten minutes without a loss."
+            slots_lost;
+        }
+        Gauge "chickadee_symptom" {
+            "1 while the node has a symptom that the verdict reports, by kind."
+            failing_commands [kind = "failing_commands"] "Commands keep failing through no fault of their clients.";
+            refused_clients [kind = "refused_clients"] "Clients keep being refused at the connection limit.";
+            dropped_messages [kind = "dropped_messages"] "Pub/sub messages or key events were dropped in the last minute.";
+            slow_writes [kind = "slow_writes"] "A replica is slow to confirm writes.";
+            slow_commands [kind = "slow_commands"] "At least a tenth of the reads and writes are slow.";
+            stalls [kind = "stalls"] "The process lacks CPU time.";
+        }
         Gauge "chickadee_minority" {
             "1 while the node sees no more than half of its cluster."
             minority;

@@ -44,6 +44,8 @@ rows! {
     PEER_RTT = "chickadee_peer_rtt_seconds" ["peer"] "Smoothed round-trip time to a peer.";
     QUEUE_BYTES = "chickadee_replication_queue_bytes" ["peer"]
         "Bytes of records queued for a peer.";
+    REPLICATION_WAIT = "chickadee_replication_wait_seconds" ["peer"]
+        "Mean time that a peer took to confirm replicated writes in the last second, beyond their transfer at 50 MB/s.";
     CERTIFICATE_END = "chickadee_tls_certificate_not_after_timestamp_seconds" ["use"]
         "When the certificate in use expires, in seconds since 1970.";
     DIRTY_SLOTS = "chickadee_replication_dirty_slots" ["peer"]

@@ -1,4 +1,5 @@
 //! Counters of the command path, which each thread counts for itself until the next scrape.
+//! Unlike a registered counter, such a counter can also be read by the node.
 
 use std::sync::Arc;
 
@@ -8,11 +9,16 @@ use crate::runtime::stripe::StripedCounter;
 
 use super::Metrics;
 
-/// The striped counters of a node, each with the registered counter that it feeds.
-pub(crate) struct StripedMetrics(Vec<(Arc<StripedCounter>, Counter)>);
+/// The striped counters of a node.
+pub(crate) struct StripedMetrics {
+    /// Each counter with the registered one that it feeds.
+    feeds: Vec<(Arc<StripedCounter>, Counter)>,
+    dropped_messages: [Arc<StripedCounter>; 2],
+    refused_clients: Arc<StripedCounter>,
+}
 
 impl StripedMetrics {
-    /// Replaces the handles that every command or batch increments.
+    /// Replaces the handles that every command or batch increments, and those of symptoms.
     pub(crate) fn install(metrics: &mut Metrics) -> Self {
         let handles = [
             &mut metrics.server.bytes_received,
@@ -24,17 +30,37 @@ impl StripedMetrics {
             &mut metrics.cluster.shipments_confirmed,
             &mut metrics.cluster.shortfalls,
         ];
-        let replace = |handle: &mut Counter| {
+        let mut feeds = Vec::new();
+        let mut replace = |handle: &mut Counter| {
             let striped = Arc::<StripedCounter>::default();
             let registered = std::mem::replace(handle, Counter::from_arc(Arc::clone(&striped)));
-            (striped, registered)
+            feeds.push((Arc::clone(&striped), registered));
+            striped
         };
-        Self(handles.map(replace).into())
+        for handle in handles {
+            replace(handle);
+        }
+        let dropped_messages = [
+            replace(&mut metrics.cluster.channels_unanswered),
+            replace(&mut metrics.cluster.events_dropped),
+        ];
+        let refused_clients = replace(&mut metrics.server.rejected_limit);
+        Self { feeds, dropped_messages, refused_clients }
+    }
+
+    /// Returns the number of dropped pub/sub messages and key events.
+    pub(crate) fn dropped_messages(&self) -> u64 {
+        self.dropped_messages.iter().map(|counter| counter.total()).sum()
+    }
+
+    /// Returns the number of clients that were refused at the connection limit.
+    pub(crate) fn refused_clients(&self) -> u64 {
+        self.refused_clients.total()
     }
 
     /// Updates the registered counters.
     pub(crate) fn publish(&self) {
-        for (striped, registered) in &self.0 {
+        for (striped, registered) in &self.feeds {
             registered.absolute(striped.total());
         }
     }

@@ -130,7 +130,7 @@ impl AdminSource for NodeSource {
                 socket: Some(node.config.admin.socket.display().to_string()),
             },
             cluster: view.table.facts.name.to_string(),
-            verdict: node.verdict(ready),
+            verdict: node.verdict(),
             level: Some(ClusterLevel::of(&view.table.level)),
             ready,
             phase: view.phase,
@@ -414,6 +414,12 @@ impl AdminSource for NodeSource {
 
     fn hot_keys(&self, count: u8) -> BoxFuture<'_, HotKeys> {
         Box::pin(self.cluster_hot_keys(count))
+    }
+
+    fn replication_waits(&self) -> BTreeMap<String, f64> {
+        let shared = &self.0.shared;
+        let wait = |node: NodeId| (node.to_string(), shared.replica_wait(node).as_secs_f64());
+        shared.view().table.members.iter().map(|member| wait(member.identity.node)).collect()
     }
 
     fn prefix_metrics(&self) -> Vec<PrefixMetrics> {

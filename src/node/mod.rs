@@ -58,13 +58,14 @@ mod snapshots;
 mod start;
 mod stats;
 mod stop;
+mod symptoms;
 #[cfg(test)]
 mod tests;
 mod usage;
 mod vitals;
 mod warm_start;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -182,6 +183,8 @@ pub(crate) struct NodeState {
     transport: Arc<Transport>,
     vitals: Arc<Vitals>,
     is_overloaded: AtomicBool,
+    /// The milliseconds in which the process was due to run, but did not.
+    stalled_millis: AtomicU64,
     /// Whether the node has ever known an active member.
     has_joined: AtomicBool,
     shared: Arc<cluster::ClusterState>,

@@ -9,15 +9,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::admin::OverviewSnapshot;
-use crate::overview::{Level, Scene, SnapshotState, Verdict};
+use crate::overview::{Scene, SnapshotState, Verdict};
 use crate::runtime::beat;
 use crate::runtime::tasks::{Executor, lock};
-use crate::server::stats::{BUCKETS, p99_micros};
+use crate::server::stats::{BUCKETS, CommandClass, p99_micros};
 use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
 use super::NodeState;
 use super::backend::served_databases;
 use super::load::{LoadMeter, LoadSample};
+use super::symptoms::{SymptomMeter, SymptomSample};
 
 /// How often the cluster is observed. While the overview has readers, it is rebuilt each time.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,6 +95,7 @@ impl NodeState {
             let mut last = Span::default();
             let mut evictions = EvictionRun::default();
             let mut load = LoadMeter::default();
+            let mut symptoms = SymptomMeter::default();
             let (mut sample, _) = inner.count(last, &mut evictions);
             loop {
                 let (now, mut figures) = inner.count(last, &mut evictions);
@@ -107,6 +109,10 @@ impl NodeState {
                     proxied: inner.shared.operations_for_peers(),
                 });
                 load.report(&mut figures);
+                symptoms.record(inner.sample_symptoms());
+                symptoms.report(inner.me, &mut figures);
+                lock(&inner.observer).report_losses(&mut figures);
+                inner.update_symptom_gauges(&figures);
                 inner.shared.tell(figures);
                 inner.observe_cluster();
                 tokio::select! {
@@ -116,6 +122,38 @@ impl NodeState {
                 }
             }
         });
+    }
+
+    fn sample_symptoms(&self) -> SymptomSample {
+        let stats = self.server.stats();
+        let mut answered = [0; BUCKETS.len() + 1];
+        for kind in stats.durations().filter(|kind| kind.class != CommandClass::Other) {
+            answered.iter_mut().zip(kind.buckets).for_each(|(all, count)| *all += count);
+        }
+        SymptomSample {
+            at: self.clock.now(),
+            failures: stats.failures(),
+            refused_clients: self.striped_metrics.refused_clients(),
+            dropped_messages: self.striped_metrics.dropped_messages(),
+            stalled: Duration::from_millis(self.stalled_millis.load(Ordering::Relaxed)),
+            answered,
+            waits: self.shared.sample_waits(),
+            relayed_peer: self.transport.relayed_peers().first().copied(),
+        }
+    }
+
+    fn update_symptom_gauges(&self, figures: &Figures) {
+        let gauges = &self.metrics.view;
+        for (gauge, id) in [
+            (&gauges.failing_commands, FigureId::FAILING_COMMANDS),
+            (&gauges.refused_clients, FigureId::REFUSED_CLIENTS),
+            (&gauges.dropped_messages, FigureId::DROPPED_MESSAGES),
+            (&gauges.slow_writes, FigureId::SLOW_PEER),
+            (&gauges.slow_commands, FigureId::SLOW_COMMANDS_MILLIS),
+            (&gauges.stalls, FigureId::STALLED_PERCENT),
+        ] {
+            gauge.set(u8::from(figures.get(id).is_some()));
+        }
     }
 
     /// Records the current scene (what this node knows about the cluster now). Builds an overview
@@ -129,6 +167,7 @@ impl NodeState {
         } else {
             self.overview.send_replace(Arc::new(OverviewSnapshot::new(observer.observe(scene))));
         }
+        self.metrics.view.slots_lost.set(observer.lost_slots());
     }
 
     /// Returns the input of the overview: the cluster layer's view, the state of this node's
@@ -178,10 +217,6 @@ impl NodeState {
         let warnings = [
             (FigureId::PERSISTENT_EVICTIONS, evicted),
             (FigureId::OVERLOADED, u64::from(self.is_overloaded.load(Ordering::Relaxed))),
-            (
-                FigureId::RELAYED_PEER,
-                self.transport.relayed_peers().first().map_or(0, |it| u64::from(it.tag()) + 1),
-            ),
             (FigureId::FOREIGN_CLUSTER, self.members.ids().foreign.first().map_or(0, |id| id.0)),
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
@@ -194,17 +229,9 @@ impl NodeState {
         (sample, figures)
     }
 
-    /// Returns the verdict of the latest overview. If the node is ready but that overview did not
-    /// show the node as healthy, the verdict may still describe the node's startup, so a new one is
-    /// computed.
-    pub(super) fn verdict(&self, is_ready: bool) -> Verdict {
-        let latest = Arc::clone(&self.overviews().borrow());
-        let present = &latest.overview.present;
-        let was_settled = present.nodes.iter().any(|row| row.is_self && row.level == Level::Well);
-        if is_ready && !was_settled {
-            return lock(&self.observer).observe(self.scene()).present.verdict;
-        }
-        present.verdict.clone()
+    /// Returns the verdict on the current scene, so that it matches the rest of a status.
+    pub(super) fn verdict(&self) -> Verdict {
+        lock(&self.observer).judge(self.scene())
     }
 
     /// Subscribes to the overview. Builds a new one first if the last is at least

@@ -147,6 +147,7 @@ async fn start(
         stopping: Latch::new(),
         is_leaving: false.into(),
         is_overloaded: false.into(),
+        stalled_millis: 0.into(),
         has_joined: false.into(),
         stopped: Latch::new(),
         shared,

@@ -22,6 +22,8 @@ const _: () =
     assert!(TICK.as_millis() * TICKS_PER_MEASUREMENT as u128 == INSPECTION_INTERVAL.as_millis());
 /// A node is overloaded if the delay was at least this long in most of the last 32 measurements.
 const OVERLOAD_DELAY: Duration = Duration::from_millis(10);
+/// The delay of a tick from which the process counts as stalled for that time.
+const STALL_MIN: Duration = Duration::from_millis(20);
 
 /// Puts threads that run commands under the quarantine. A thread of the caller may serve several
 /// nodes, and stays outside.
@@ -41,10 +43,18 @@ pub(super) async fn watch_shards(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     let mut was_stuck = false;
     let mut delayed_ticks = 0u32;
+    let mut woke = inner.clock.now();
     loop {
         for _ in 0..TICKS_PER_MEASUREMENT {
-            if !stop.sleep(beat::pause(TICK)).await {
+            let pause = beat::pause(TICK);
+            if !stop.sleep(pause).await {
                 return;
+            }
+            let due = woke + pause;
+            woke = inner.clock.now();
+            if woke >= due + STALL_MIN {
+                let late = u64::try_from(woke.saturating_since(due).as_millis()).unwrap_or(0);
+                inner.stalled_millis.fetch_add(late, Ordering::Relaxed);
             }
             if !was_stuck {
                 tick(&inner);

@@ -9,6 +9,7 @@ use crate::types::{MemberState, NodeId, Phase, WallMillis};
 
 use super::Level;
 use super::scene::{Member, Scene};
+use super::symptoms::symptoms_of;
 use super::verdict::copies;
 use super::words::{count, names};
 
@@ -91,6 +92,13 @@ impl Journal {
         for member in &scene.members {
             if let Some((kind, level, text)) = news(scene, last.members.get(&member.node), member) {
                 self.add(scene.now, kind, level, text);
+            }
+            let before = last.members.get(&member.node);
+            for symptom in symptoms_of(member) {
+                if !before.into_iter().flat_map(symptoms_of).any(|known| known == symptom) {
+                    let text = format!("{} {symptom}.", member.name);
+                    self.add(scene.now, Kind::Suspect, Level::Care, text);
+                }
             }
         }
         self.note_takeovers(scene, &last);

@@ -4,7 +4,7 @@
 //!   each second:   Scene ──► Observer ──► Overview ──► the status page, `status`, `top`
 //!                              ├ history   the activity of all nodes, in spans of five seconds
 //!                              ├ journal   events, derived by comparing two scenes
-//!                              └ verdict   situation, impact, advice: from the first matching rule
+//!                              └ verdict   situation, impact, advice: the cause and all symptoms
 //! ```
 //!
 //! The observer records every scene, but an overview is built only while someone reads overviews.
@@ -13,8 +13,9 @@
 //! asked, even about nodes that are gone. The overview is computed only from *scenes*. A scene is
 //! what this node knows about the cluster at one moment.
 //!
-//! `scene` defines the input, and `losses` adds up the data that was lost. `disk`, `upgrade` and
-//! `weights` hold rules of the verdict, and `words` formats numbers, names and times.
+//! `scene` defines the input, and `losses` adds up the data that was lost. `symptoms`, `strain`,
+//! `disk`, `upgrade` and `weights` hold rules of the verdict, and `words` formats numbers, names
+//! and times.
 
 mod disk;
 mod history;
@@ -24,6 +25,7 @@ mod losses;
 mod scene;
 mod strain;
 mod strangers;
+mod symptoms;
 mod upgrade;
 mod verdict;
 mod weights;
@@ -34,7 +36,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{FigureId, MemberState, NodeId, Phase, SPAN_SECONDS, Span, WallMillis};
+use crate::types::{
+    FigureId, Figures, MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMillis,
+};
 
 pub use history::SPANS;
 pub(crate) use hot_spot::hot_spots;
@@ -250,6 +254,23 @@ impl Observer {
         self.note(&mut scene);
     }
 
+    /// Records a scene, and returns only its verdict.
+    pub(crate) fn judge(&mut self, mut scene: Scene) -> Verdict {
+        let observations = self.note(&mut scene);
+        verdict_on(&scene, observations)
+    }
+
+    /// Returns the number of slots that the cluster has lost recently.
+    pub(crate) fn lost_slots(&self) -> u16 {
+        let (_, slots) = self.losses.slots().unwrap_or_default();
+        u16::try_from(slots).unwrap_or(SLOTS).min(SLOTS)
+    }
+
+    /// Adds the recent losses to this node's figures, for the nodes that start later.
+    pub(crate) fn report_losses(&self, figures: &mut Figures) {
+        self.losses.report(figures);
+    }
+
     /// Records a scene, and fills in those fields of its members that depend on earlier scenes.
     /// Returns the observations that the verdict needs in addition to the scene.
     fn note(&mut self, scene: &mut Scene) -> Observations {
@@ -309,7 +330,7 @@ impl Observer {
 
     /// Records lost slots, and remembers them for the length of the history.
     fn note_losses(&mut self, scene: &Scene) {
-        let news = self.losses.observe(scene, SHOWN_MILLIS);
+        let news = self.losses.observe(scene).min(SLOTS.into());
         if news > 0 {
             self.journal.lose(scene.now, news);
         }
@@ -379,7 +400,7 @@ fn row(member: &Member) -> Row {
         state: state.to_owned(),
         level,
         why,
-        since: matches!(level, Level::Care | Level::Bad)
+        since: (member.is_dead() || member.is_suspect())
             .then_some(member.silent_since.unwrap_or(member.since).0),
         page: member.page.clone(),
         is_self: member.is_self,
@@ -418,6 +439,9 @@ fn state_of(member: &Member) -> (&'static str, Level, Option<String>) {
         let part = (share.awaits > 0)
             .then(|| format!("{} % of its data", has * 100 / (has + share.awaits)));
         return (member.phase.as_str(), Level::Busy, part);
+    }
+    if let Some(symptom) = symptoms::symptoms_of(member).next() {
+        return ("alive", Level::Care, Some(symptom.to_owned()));
     }
     if member.is_fenced {
         return ("alive", Level::Busy, Some("is determining which slots it serves".to_owned()));
@@ -495,7 +519,7 @@ fn past(history: &History, now: WallMillis) -> Past {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Db, Figures};
+    use crate::types::Db;
 
     pub(super) const NOW: WallMillis = WallMillis(1_795_000_000_123);
     pub(super) const MINUTE: u64 = 60_000;
@@ -529,6 +553,10 @@ mod tests {
             members: (0..nodes).map(member).collect(),
             ..Scene::default()
         }
+    }
+
+    pub(super) fn set_figure(scene: &mut Scene, member: usize, id: FigureId, value: u64) {
+        scene.members[member].figures.as_mut().unwrap().set(id, value);
     }
 
     #[test]

@@ -1,21 +1,60 @@
-//! Verdicts on a cluster that serves all keys, but slowly: a broken link, or an overloaded node.
+//! Verdicts on a cluster that serves all keys, but slowly: a broken link, or a node that is
+//! overloaded or lacks CPU time.
 
-use crate::types::FigureId;
+use crate::types::{FigureId, Phase};
 
 use super::Level;
 use super::scene::{Member, Scene};
-use super::verdict::Verdict;
+use super::verdict::{Verdict, named};
 use super::words::names;
 
-fn reporting(scene: &Scene, figure: FigureId) -> impl Iterator<Item = &Member> {
+pub(super) fn reporting(scene: &Scene, figure: FigureId) -> impl Iterator<Item = &Member> {
     scene.members.iter().filter(move |member| member.is_well() && member.figure(figure) > 0)
+}
+
+/// Returns the peer that one of a member's figures names.
+pub(super) fn peer_in<'s>(scene: &'s Scene, member: &Member, id: FigureId) -> Option<&'s Member> {
+    scene.members.iter().find(|it| u64::from(it.node.tag()) + 1 == member.figure(id))
+}
+
+fn is_starved(member: &Member) -> bool {
+    member.figure(FigureId::STALLED_PERCENT) > 0
+        && !member.is_dead()
+        && member.phase != Phase::Paused
+}
+
+/// Returns whether a lack of CPU time explains every member that does not answer. A node without
+/// CPU time misses its deadlines, so to that node all others seem silent.
+pub(super) fn is_silence_from_stalls(scene: &Scene) -> bool {
+    let is_self_starved = scene.members.iter().any(|it| it.is_self && is_starved(it));
+    scene.members.iter().all(|it| {
+        let is_explained = it.is_suspect() && (is_self_starved || is_starved(it));
+        it.is_well() || is_explained || it.is_mended && scene.minority.is_none()
+    })
+}
+
+pub(super) fn lacks_cpu_time(scene: &Scene) -> Option<Verdict> {
+    let starved: Vec<_> = scene.members.iter().filter(|it| is_starved(it)).collect();
+    let percent = starved.iter().map(|it| it.figure(FigureId::STALLED_PERCENT)).max()?;
+    let nodes = named(&starved);
+    let verb = if starved.len() == 1 { "lacks" } else { "lack" };
+    Some(Verdict {
+        level: Level::Care,
+        said: format!("{nodes} {verb} CPU time."),
+        cost: format!("The process is stalled for {percent} % of the time, which delays commands."),
+        advice: format!(
+            "Check the CPU limit, steal time, swapping and other processes on {nodes}."
+        ),
+    })
 }
 
 pub(super) fn has_broken_links(scene: &Scene) -> Option<Verdict> {
     let mut links: Vec<String> = reporting(scene, FigureId::RELAYED_PEER)
         .filter_map(|member| {
-            let tag = member.figure(FigureId::RELAYED_PEER) - 1;
-            let peer = scene.members.iter().find(|it| u64::from(it.node.tag()) == tag)?;
+            let peer = peer_in(scene, member, FigureId::RELAYED_PEER)?;
+            if !peer.is_well() || is_starved(member) || is_starved(peer) {
+                return None;
+            }
             let mut ends = [member.name.as_str(), peer.name.as_str()];
             ends.sort_unstable();
             Some(format!("between {}", ends.join(" and ")))
@@ -49,7 +88,24 @@ pub(super) fn is_overloaded(scene: &Scene) -> Option<Verdict> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::overview::tests::scene;
+    use crate::overview::tests::{scene, set_figure};
+    use crate::overview::verdict::{Observations, verdict_on};
+
+    #[test]
+    fn a_lack_of_cpu_time_is_not_blamed_on_links_or_other_nodes() {
+        let said = |starved, silent: usize| {
+            let mut scene = scene(3);
+            set_figure(&mut scene, starved, FigureId::STALLED_PERCENT, 80);
+            let peer = u64::from(scene.members[starved].node.tag()) + 1;
+            set_figure(&mut scene, 1, FigureId::RELAYED_PEER, peer);
+            scene.members[silent].answers = false;
+            scene.slots.unserved = 5_000;
+            verdict_on(&scene, Observations { unserved: true, ..Observations::default() }).said
+        };
+        assert_eq!(said(2, 2), "node3 lacks CPU time.");
+        assert_eq!(said(0, 2), "node1 lacks CPU time.");
+        assert_eq!(said(2, 1), "30 % of the keys are not served. node3 lacks CPU time.");
+    }
 
     #[test]
     fn an_overloaded_node_is_named() {

@@ -1,5 +1,5 @@
-//! The state of the cluster in three short texts: situation, impact and advice. The rules in
-//! `verdict_on` are tried in order, and the first that matches provides the texts.
+//! The state of the cluster in three short texts: situation, impact and advice. A verdict names
+//! the most serious known cause, and all losses and symptoms. The cluster is well only without any.
 
 use std::time::Duration;
 
@@ -10,9 +10,12 @@ use crate::types::{FigureId, Figures, MemberState, Phase, SLOTS, WallMillis};
 use super::Level;
 use super::disk::has_disk_faults;
 use super::hot_spot::hot_spots;
-use super::scene::{Member, Scene};
-use super::strain::{has_broken_links, is_overloaded};
+use super::scene::{Member, Scene, SlotsShort};
+use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::strangers::with_foreign_cluster;
+use super::symptoms::{
+    has_dropped_messages, has_failing_commands, has_slow_commands, has_slow_writes, refuses_clients,
+};
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::weights::memory_advice_for;
 use super::words::{about, count, names, time};
@@ -53,14 +56,61 @@ pub(super) struct Observations {
 
 const NOT_NOW: &str = "Do not restart another node now.";
 
-/// Returns the verdict of the first rule that matches.
+/// Returns the verdict on a scene.
 pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
+    let starvation = lacks_cpu_time(scene);
+    let cause = if starvation.is_some() && is_silence_from_stalls(scene) {
+        first_cause(&without_silence(scene), Observations { unserved: false, ..observations })
+    } else {
+        first_cause(scene, observations)
+    };
+    let findings = [
+        cause,
+        starvation,
+        has_lost_data(scene, observations),
+        has_dropped_writes(scene, observations),
+        has_failing_commands(scene),
+        refuses_clients(scene),
+        has_dropped_messages(scene),
+        has_slow_writes(scene),
+    ];
+    let judged = findings.into_iter().flatten().reduce(|first, next| combine(first, &next));
+    let judged = judged.or_else(|| has_slow_commands(scene));
+    let judged = judged.unwrap_or_else(|| is_well(scene, observations));
+    with_foreign_cluster(scene, with_hot_spots(scene, judged))
+}
+
+/// Returns the scene as it would be if all suspects answered.
+fn without_silence(scene: &Scene) -> Scene {
+    let mut scene = Scene { minority: None, slots: SlotsShort::default(), ..scene.clone() };
+    for member in scene.members.iter_mut().filter(|it| it.is_suspect()) {
+        member.state = MemberState::Alive;
+        member.answers = true;
+    }
+    scene
+}
+
+/// Appends a warning to a verdict.
+fn combine(mut first: Verdict, warning: &Verdict) -> Verdict {
+    let append = |text: &mut String, more: &str| {
+        if !text.contains(more) {
+            text.push_str(if text.is_empty() { "" } else { " " });
+            text.push_str(more);
+        }
+    };
+    append(&mut first.said, &warning.said);
+    append(&mut first.cost, &warning.cost);
+    append(&mut first.advice, &warning.advice);
+    Verdict { level: if first.level == Level::Bad { Level::Bad } else { Level::Care }, ..first }
+}
+
+/// Returns the verdict of the first rule that matches.
+fn first_cause(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let rules = [
         looks_for_cluster,
         awaits_former_members,
         sees_minority,
         lacks_data,
-        has_lost_data,
         has_members_too_old,
         disagrees,
         has_lost_nodes,
@@ -69,24 +119,21 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         refuses_writes,
         |scene: &Scene, _| has_broken_links(scene),
         moves,
-        has_dropped_writes,
         has_unused_snapshots,
         meets_other_release,
         |scene: &Scene, _| is_overloaded(scene),
     ];
-    let judged = rules.iter().find_map(|rule| rule(scene, observations));
-    let judged = judged.unwrap_or_else(|| with_hot_spots(scene, is_well(scene, observations)));
-    with_foreign_cluster(scene, judged)
+    rules.iter().find_map(|rule| rule(scene, observations))
 }
 
-/// Adds to the verdict `well` the nodes that one key or hash tag makes much busier than the others.
+/// Adds to a verdict the nodes that one key or hash tag makes much busier than the others.
 /// The key's name is left out, because it may be confidential.
-fn with_hot_spots(scene: &Scene, well: Verdict) -> Verdict {
+fn with_hot_spots(scene: &Scene, other: Verdict) -> Verdict {
     let hot = hot_spots(scene);
     if hot.is_empty() {
-        return well;
+        return other;
     }
-    let Verdict { level, said, cost, advice } = well;
+    let Verdict { level, said, cost, advice } = other;
     let nodes = named(&hot);
     let cost =
         format!("{cost} One key or hash tag makes {nodes} much busier than the other nodes.");
@@ -101,7 +148,7 @@ fn of(scene: &Scene, is: impl Fn(&Member) -> bool) -> Vec<&Member> {
     scene.members.iter().filter(|member| is(member)).collect()
 }
 
-fn named(members: &[&Member]) -> String {
+pub(super) fn named(members: &[&Member]) -> String {
     names(members.iter().map(|member| member.name.as_str()))
 }
 
@@ -153,7 +200,7 @@ fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
 
 /// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
 /// data, which assume that the silent members are down. Only the first matching rule is shown, so
-/// this verdict's text also includes what those rules find about unserved or lost data.
+/// this verdict's text also includes what those rules find about unserved data.
 fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let minority = scene.minority.as_ref()?;
     let own = named(&of(scene, |it| it.is_self));
@@ -179,8 +226,6 @@ fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     if let Some(unserved) = unserved {
         said = format!("{said} {}", unserved.said);
         advice = format!("{advice} {}", unserved.advice);
-    } else if let Some(loss) = has_lost_data(scene, observations) {
-        said = format!("{said} {}", loss.said);
     }
     let level = if is_mild { Level::Care } else { Level::Bad };
     Some(verdict(level, said, format!("No answer comes from {silent}. {effect}"), advice))
@@ -273,12 +318,15 @@ fn has_lost_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let (at, slots) = observations.loss?;
     let slots = u32::try_from(slots).unwrap_or(u32::MAX).min(SLOTS.into());
     let said = format!("{} of the keys were lost at {}.", part(slots), time(at));
-    let dead = of(scene, Member::is_dead);
-    let subjects = if dead.is_empty() { "The nodes that died".to_owned() } else { named(&dead) };
-    let cost =
-        format!("{subjects} had the only copies of {} slots, which begin empty.", count(slots));
+    let dead = of(scene, |it| it.is_dead() && it.since <= at);
+    let slots = count(slots);
+    let cost = if dead.len() < usize::from(scene.replicas) {
+        format!("{slots} slots began empty: all nodes with a copy had restarted or were away.")
+    } else {
+        format!("{} had the only copies of {slots} slots, which begin empty.", named(&dead))
+    };
     let advice = match scene.slots.short {
-        0 => "The cluster works, and your applications fill it again.",
+        0 => "Your applications must write these keys again.",
         _ => NOT_NOW,
     };
     Some(verdict(Level::Care, said, cost, advice))
@@ -295,7 +343,7 @@ fn has_dropped_writes(scene: &Scene, observations: Observations) -> Option<Verdi
     let subjects = if nodes.is_empty() { "A node".to_owned() } else { named(&nodes) };
     let said = format!("{writes} dropped after a network split, at {}.", time(at));
     let cost = format!("{subjects} served without a majority, and the majority's data has won.");
-    let advice = "The cluster works. With `cluster.minority = \"refuse\"`, such writes fail.";
+    let advice = "With `cluster.minority = \"refuse\"`, such writes fail.";
     Some(verdict(Level::Care, said, cost, advice))
 }
 
@@ -435,7 +483,7 @@ fn moves(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let cost =
         if scene.slots.short > 0 { format!("{cost} {}", short(scene, observations)) } else { cost };
     let advice = if paused.is_empty() {
-        "Nothing to do. Let it finish before you restart a node."
+        "Let it finish before you restart a node."
     } else {
         "Start it again before you stop another node."
     };

@@ -112,6 +112,21 @@ impl FigureId {
     pub const CPU_PERMILLE: Self = Self(10);
     /// The operations a second that the node has recently executed for other nodes.
     pub const PROXIED_RATE: Self = Self(11);
+    /// The commands in a lasting series of failures.
+    pub const FAILING_COMMANDS: Self = Self(12);
+    /// The clients in a lasting series of refusals at the connection limit.
+    pub const REFUSED_CLIENTS: Self = Self(13);
+    /// The pub/sub messages and key events that the node has dropped recently.
+    pub const DROPPED_MESSAGES: Self = Self(14);
+    /// The percentage of the time in which the node's process cannot run, if it lacks CPU time.
+    pub const STALLED_PERCENT: Self = Self(15);
+    /// The milliseconds that a tenth of the node's commands exceed, if those are slow.
+    pub const SLOW_COMMANDS_MILLIS: Self = Self(16);
+    /// One more than the tag of the replica that is slow to confirm the node's writes. If several
+    /// are, the tag is the node's own.
+    pub const SLOW_PEER: Self = Self(17);
+    /// The milliseconds that the slowest of those replicas takes.
+    pub const SLOW_PEER_MILLIS: Self = Self(18);
     /// The operations a second that the node runs on the keys of its primary slots.
     pub const KEY_OPERATIONS: Self = Self(20);
     /// The operations a second on the node's busiest primary slot.
@@ -124,6 +139,18 @@ impl FigureId {
     pub const RECOVERED_SLOTS: Self = Self(32);
     /// Provisional writes that the node has dropped since its start.
     pub const DROPPED_WRITES: Self = Self(33);
+    /// When the node's process started, in milliseconds since 1970.
+    pub const STARTED_AT: Self = Self(34);
+    /// The slots that the cluster has lost recently, for nodes that have started since.
+    pub const RECENT_LOST_SLOTS: Self = Self(35);
+    /// When the last of those slots was lost, in milliseconds since 1970.
+    pub const SLOTS_LOST_AT: Self = Self(36);
+    /// The provisional writes that the cluster has dropped recently, for the same nodes.
+    pub const RECENT_DROPPED_WRITES: Self = Self(37);
+    /// When the last of those writes was dropped, in milliseconds since 1970.
+    pub const WRITES_DROPPED_AT: Self = Self(38);
+    /// 1 while the node recovers from a restart with the copies of its snapshot.
+    pub const HAS_SNAPSHOT: Self = Self(39);
     /// The id of another cluster of the same name that the node has recently kept out.
     pub const FOREIGN_CLUSTER: Self = Self(40);
 }

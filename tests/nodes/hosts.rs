@@ -31,6 +31,17 @@ fn a_replaced_host_is_exposed_and_discovered_once() {
 }
 
 #[test]
+fn a_good_verdict_counts_the_nodes_that_have_just_joined() {
+    let mut cluster = Cluster::started(1, &[]);
+    cluster.add(&[]);
+    wait_for("the first node has met the second", || {
+        (cluster.nodes[0].status()?["members"]["alive"] == 2).then_some(())
+    });
+    let verdict = cluster.nodes[0].status().expect("the node runs")["verdict"].to_string();
+    assert!(!verdict.contains("All well: 1 node"), "{verdict}");
+}
+
+#[test]
 fn the_verdict_after_a_wait_is_current() {
     let mut cluster = Cluster::started(2, &[]);
     assert_eq!(cluster.nodes[1].terminate(), Some(0));

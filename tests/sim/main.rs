@@ -30,6 +30,7 @@
 //! - copies with the same version have the same content;
 //! - within [`SETTLING_MAX`] after each episode, all nodes agree on one placement, every slot has
 //!   one primary, and all its copies are in sync and equal (`world`);
+//! - in the end, every verdict is true (`verdicts`);
 //! - while all running nodes are connected, no slot has two primaries.
 //!
 //! With `acks_shortfall = "error"`, every acknowledgement stands for two copies. With `accept`, one
@@ -64,6 +65,7 @@ mod stops;
 mod stories;
 mod subprocess;
 mod tracking;
+mod verdicts;
 mod workers;
 mod world;
 

@@ -16,21 +16,21 @@ const KEYS: usize = 60;
 /// The scenarios run with one in this many seeds.
 const EVERY: usize = 40;
 
-const fn defaults(_: &mut Config) {}
+pub(crate) const fn defaults(_: &mut Config) {}
 
-const fn short_grace(config: &mut Config) {
+pub(crate) const fn short_grace(config: &mut Config) {
     config.cluster.ring_grace = Duration::from_secs(2);
     config.cluster.tombstone_grace = Duration::from_secs(1);
 }
 
 impl Stage {
     /// Runs a command once for each key number, which replaces `#`.
-    fn each(&mut self, node: usize, command: &str) -> Vec<String> {
+    pub(crate) fn each(&mut self, node: usize, command: &str) -> Vec<String> {
         self.run(node, (0..KEYS).map(|key| command.replace('#', &key.to_string())).collect())
     }
 
     #[track_caller]
-    fn expect(&mut self, node: usize, command: &str, start: &str) {
+    pub(crate) fn expect(&mut self, node: usize, command: &str, start: &str) {
         let replies = self.each(node, command);
         assert!(
             replies.iter().all(|reply| reply.starts_with(start)),
@@ -48,7 +48,7 @@ impl Stage {
     }
 
     #[track_caller]
-    fn expect_verdict(&self, part: &str) {
+    pub(crate) fn expect_verdict(&self, part: &str) {
         let verdicts = self.verdicts();
         assert!(verdicts.iter().all(|it| it.contains(part)), "{verdicts:?}");
     }
@@ -214,6 +214,7 @@ fn minority_that_restarts_or_grows(seed: u64) {
         stage.settle();
         stage.expect(0, "GET key#", "majority");
         stage.expect(0, "GET idle#", "old");
+        assert!(stage.verdicts().iter().all(|it| !it.contains("lost")), "{:?}", stage.verdicts());
     }
 }
 
@@ -283,7 +284,7 @@ fn holds(scenario: fn(u64), seed: u64, broken: Option<Rule>) -> bool {
         .is_ok()
 }
 
-fn check(scenario: fn(u64)) {
+pub(crate) fn check(scenario: fn(u64)) {
     log::start();
     let failed: Vec<u64> =
         seeds().into_iter().step_by(EVERY).filter(|seed| !holds(scenario, *seed, None)).collect();

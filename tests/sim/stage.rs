@@ -103,6 +103,13 @@ impl Stage {
         }
     }
 
+    /// Sets the one-way latency of a node's links to the other nodes.
+    pub(crate) fn delay(&self, node: usize, latency: Duration) {
+        for other in (0..self.nodes).filter(|other| *other != node) {
+            self.sim.set_link_latency(name(node), name(other), latency);
+        }
+    }
+
     pub(crate) fn heal(&self) {
         for node in 0..self.nodes {
             (0..node).for_each(|other| self.sim.repair(name(node), name(other)));

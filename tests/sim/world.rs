@@ -13,6 +13,7 @@ use chickadee::config::{Acks, AcksShortfall, Config, MinorityPolicy};
 use chickadee::internals::peer::wire::hello::Protocols;
 use chickadee::net::Net;
 use chickadee::node::{Node, Seams};
+use chickadee::overview::Verdict;
 use chickadee::persist::MemoryStorage;
 use chickadee::resp::Reply;
 use chickadee::ring::slot_of;
@@ -31,7 +32,7 @@ use super::pipeline::{Model, Step};
 use super::reads::ReadHistory;
 use super::tracking::CachingClient;
 use super::workers::work;
-use super::{bank, deletions, history, members, sleepers, workers};
+use super::{bank, deletions, history, members, sleepers, verdicts, workers};
 
 /// The number of clients: two for each initial node.
 const CLIENTS: usize = 2 * INITIAL_NODES;
@@ -126,6 +127,8 @@ struct WorldState {
     checking: bool,
     /// Whether the world has settled after the clients' final checks.
     over: bool,
+    /// Each node's latest verdict, once the clients have finished.
+    verdicts: BTreeMap<usize, Verdict>,
     claims: Claims,
     reads: Arc<ReadHistory>,
     /// The keys of `deletions` that were deleted since the last inspection, and before it.
@@ -339,13 +342,34 @@ impl World {
                 Phase::Ending { since: now }
             }
             Phase::Ending { since } => {
-                if self.unsettled(now, since).is_none() && self.differing.is_empty() {
+                if self.unsettled(now, since).is_none()
+                    && self.differing.is_empty()
+                    && self.are_verdicts_true(now, since)
+                {
                     locked(&self.state).over = true;
                 }
                 phase
             }
             Phase::Quiet { .. } | Phase::Checking => phase,
         }
+    }
+
+    /// Returns whether every node's verdict is true. Panics after [`SETTLING_MAX`].
+    fn are_verdicts_true(&self, now: u64, since: u64) -> bool {
+        let state = locked(&self.state);
+        let is_true = |verdict| verdicts::is_true(verdict, &self.script, state.wanted.len());
+        let are_true = state.wanted.iter().all(|it| state.verdicts.get(it).is_some_and(is_true));
+        let events =
+            state.history.iter().filter(|(_, it)| it.starts_with("Fault") || it == "settled");
+        assert!(
+            are_true || now < since + millis(SETTLING_MAX),
+            "seed {}: a verdict is false after {now} ms\n{}\n{:?}\nevents since {EPOCH:?}: {:?}",
+            self.seed,
+            verdicts::describe(&state.verdicts, &state.running),
+            self.script,
+            events.collect::<Vec<_>>()
+        );
+        are_true
     }
 
     /// Checks that no in-sync copy has a deleted key, if the only faults are graceful stops. With
@@ -742,6 +766,7 @@ async fn run_node(
         biased;
         () = reads.check_leases(&shared), if script.readers => {}
         () = watch_forwarding(|| handle.metrics(), &state) => {}
+        () = watch_verdict(node, || handle.status().verdict, &state) => {}
         () = stop.notified() => {
             handle.shutdown().await;
             locked(&state).stopped.insert(node);
@@ -753,6 +778,18 @@ async fn run_node(
         }
     }
     Ok(())
+}
+
+/// Records a node's verdict once the clients have finished. Never returns.
+async fn watch_verdict(node: usize, verdict: impl Fn() -> Verdict, state: &SharedWorldState) {
+    while !locked(state).over {
+        tokio::time::sleep(Duration::from_millis(2 * INSPECTION_MILLIS)).await;
+        if locked(state).finished_clients == CLIENTS {
+            let latest = verdict();
+            locked(state).verdicts.insert(node, latest);
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 /// Reads a node's metrics until some node has forwarded a transaction. Never returns.

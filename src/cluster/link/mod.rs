@@ -17,6 +17,7 @@ pub(super) mod quorum;
 #[cfg(test)]
 mod tests;
 mod undelivered;
+pub(super) mod waits;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -56,6 +57,7 @@ pub(super) struct Link {
     /// The peer's health, which decides whether writes are sent to the peer, and whether they wait
     /// for its acknowledgement.
     pub(super) health: PeerHealth,
+    pub(super) waits: waits::ReplicaWaits,
     undelivered: undelivered::UndeliveredWrites,
     queued_bytes: AtomicUsize,
     /// The number of times that queued groups were dropped. A task that waits for a queue compares
@@ -122,6 +124,7 @@ impl Link {
             checkpoint: Mutex::default(),
             dirty_slots: Mutex::default(),
             health: PeerHealth::default(),
+            waits: waits::ReplicaWaits::default(),
             undelivered: undelivered::UndeliveredWrites::default(),
             queued_bytes: AtomicUsize::new(0),
             drops: AtomicU64::new(0),

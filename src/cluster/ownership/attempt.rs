@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::cluster::link::ToDrive;
 use crate::peer::wire::message::SlotEvents;
 use crate::store::Moment;
-use crate::types::Slot;
+use crate::types::{Slot, SlotSet};
 
 use super::Ownership;
 
@@ -26,6 +26,8 @@ pub(in crate::cluster) struct ClaimAttempt {
     pub(super) to_drive: ToDrive,
     /// The slots whose key events can continue where the previous primary ended them.
     pub(super) events: BTreeMap<Slot, SlotEvents>,
+    /// The claimed slots of which another node has described a copy.
+    pub(super) held_elsewhere: SlotSet,
 }
 
 /// The number of `Terms` requests that this node has received. Such a request asks for the terms of
@@ -49,6 +51,7 @@ impl Ownership {
             fences: self.roles.fence().count(),
             to_drive: ToDrive::new(),
             events: BTreeMap::new(),
+            held_elsewhere: SlotSet::new(),
         }
     }
 

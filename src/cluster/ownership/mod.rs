@@ -24,7 +24,7 @@
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
 //! - `mass_join`: the work that is delayed or omitted when many nodes start at once.
 //! - `use_counts`: the eviction state that moves with a handover.
-//! - `attempt`, `terms`, `take`: taking a slot that has no primary.
+//! - `attempt`, `terms`, `take`, `lost_slots`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `after_fence`: validating the copies after a fence.
 //! - `progress`, `agreement`: status.
@@ -37,6 +37,7 @@ mod attempt;
 mod clocks;
 mod exchange;
 pub(super) mod handover;
+mod lost_slots;
 mod mass_join;
 mod pacing;
 mod pending_handovers;
@@ -53,6 +54,7 @@ mod use_counts;
 mod vote;
 mod witnesses;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use crate::cluster::context::NodeContext;
@@ -86,6 +88,8 @@ pub(super) struct Ownership {
     /// Slots whose handover was requested and not answered yet.
     pending_handovers: PendingHandovers,
     claims: ClaimCounter,
+    /// Whether slots were lost here since this node last raised an alarm.
+    has_new_loss: AtomicBool,
     witnessed: Mutex<vote::WitnessedExclusions>,
     /// The placement at the last call of `renew_terms`, or at the start. That function compares it
     /// with the current placement, and starts a new term for each slot of which this node is the
@@ -118,6 +122,7 @@ impl Ownership {
             summaries: Arc::clone(summaries),
             pending_handovers: PendingHandovers::default(),
             claims: ClaimCounter::default(),
+            has_new_loss: AtomicBool::new(false),
             witnessed: Mutex::default(),
             term_placement: Mutex::new(Arc::clone(&context.view().placement)),
             progress: Mutex::default(),

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::group::Group;
@@ -161,15 +162,25 @@ impl Ownership {
 
     /// Declares copies in sync, and takes the primary role of their slots.
     pub(super) fn promote_all(&self, view: &View, slots: &SlotSet, attempt: &mut ClaimAttempt) {
-        let is_empty = |slot: &Slot| self.promote(view, *slot, attempt);
-        let lost = slots.iter().filter(is_empty).count();
-        if slots.is_empty() || view.table.members.len() == 1 {
+        if slots.is_empty() {
+            return;
+        }
+        let without_trace = self.slots_without_trace(view, slots, attempt);
+        let mut lost = 0;
+        for slot in slots.iter() {
+            let is_hollow = self.promote(view, slot, attempt);
+            let has_begun = || self.context.store.lock(slot).header(slot).copy.is_in_sync();
+            lost += usize::from(is_hollow || without_trace.contains(slot) && has_begun());
+        }
+        if lost == 0 && view.table.members.len() == 1 {
             return;
         }
         let slots = slots.len();
         self.context.metrics.cluster.promoted.increment(slots as u64);
         if lost > 0 {
             self.roles.count_lost(lost);
+            self.has_new_loss.store(true, Ordering::Relaxed);
+            self.roles.request_round();
             tracing::warn!(slots = lost, "slots had no copy left and begin empty");
         } else {
             tracing::info!(slots, "no copy was in sync: this node's was declared in sync");

@@ -117,6 +117,7 @@ impl Recovery {
             return Ok(loaded);
         }
         shard.header_mut(slot).copy.keep_from_before(as_of);
+        self.roles.warm_restart().note_restored();
         for _ in 0..reader.u8()? {
             let db = match reader.u8()? {
                 u8::MAX => None,

@@ -85,6 +85,7 @@ impl Replicator {
     /// Ends a message that an in-sync replica has applied from a shipment.
     pub(in crate::cluster) fn confirm(self: &Arc<Self>, link: Arc<Link>, message: &Message) {
         link.health.record_answer();
+        link.waits.record_shipment();
         let (items, _) = link.end(message, Some(&[]));
         self.context.metrics.cluster.replicated_applied.increment(items as u64);
         if let Some(next) = link.take(message.queue) {
@@ -132,6 +133,8 @@ impl Replicator {
                 }
                 Ok(_) if is_across_split() => break,
                 Ok(Some(Response::Replicated(outcomes))) => {
+                    let took = self.context.clock.now().saturating_since(started);
+                    link.waits.record(took, message.request.len());
                     self.replication.note_outcomes(link, missed, &message.items, &outcomes);
                     let (items, lacking) = link.end(message, Some(&outcomes));
                     self.resend_full_values(link, &message.items, lacking);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::view::View;
 use crate::runtime::tasks::lock;
-use crate::types::{FigureId, Figures, Instant, NodeId};
+use crate::types::{FigureId, Figures, Instant, NodeId, WallMillis};
 
 use super::Roles;
 
@@ -17,9 +17,14 @@ pub(in crate::cluster) struct MemberFigures {
     /// The number of times that this node's figures changed. Changes that occur even on an idle
     /// node, such as the growing uptime, do not count.
     own_changes: AtomicU64,
+    started: WallMillis,
 }
 
 impl MemberFigures {
+    pub(super) fn new(started: WallMillis) -> Self {
+        Self { started, ..Self::default() }
+    }
+
     /// Stores the figures that a member reported.
     pub(in crate::cluster) fn record(&self, node: NodeId, figures: Figures, now: Instant) {
         lock(&self.by_node).insert(node, ReportedFigures { figures, at: now });
@@ -62,6 +67,8 @@ impl MemberFigures {
             ..own
         };
         let optional = [
+            (FigureId::STARTED_AT, self.started.0),
+            (FigureId::HAS_SNAPSHOT, roles.warm_restart().has_snapshot().into()),
             (FigureId::CUSTODY_DECLINED, roles.custody_declined_under()),
             (FigureId::RECOVERED_SLOTS, roles.slots_recovered() as u64),
             (FigureId::DROPPED_WRITES, roles.provisional.dropped()),

@@ -117,7 +117,7 @@ impl Roles {
             syncs: ActiveSyncs::default(),
             synced: AtomicUsize::default(),
             warm_restart: WarmRestart::new(context.options.former.clone(), context.clock.now()),
-            figures: MemberFigures::default(),
+            figures: MemberFigures::new(context.wall()),
         })
     }
 }

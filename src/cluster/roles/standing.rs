@@ -215,6 +215,7 @@ impl Roles {
         };
         // Members that have kept running still have the data of the slots that started empty here.
         if let Some(outage) = state.outage.take_if(is_over)
+            && !outage.members.is_empty()
             && outage
                 .members
                 .iter()
@@ -226,7 +227,9 @@ impl Roles {
 
     fn serve_provisionally(&self, state: &mut StandingState, now: Instant) {
         self.standing.is_outvoted.store(false, Ordering::Relaxed);
-        if !state.last_majority.is_empty() {
+        // A node that has restarted apart has had no majority yet, and knows none of its members.
+        let is_first = state.confirmed_at.is_none() && state.outage.is_none();
+        if is_first || !state.last_majority.is_empty() {
             let members = std::mem::take(&mut state.last_majority);
             state.outage = Some(Outage { members, slots_lost_before: self.slots_lost() });
         }

@@ -49,6 +49,8 @@ pub(in crate::cluster) struct WarmRestart {
     /// Whether this node's clock was ahead, so that its copies may lack entries that expired too
     /// early.
     clock_was_ahead: AtomicBool,
+    /// Whether at least a part of a snapshot was loaded, and not rejected.
+    is_restored: AtomicBool,
 }
 
 impl WarmRestart {
@@ -62,6 +64,7 @@ impl WarmRestart {
             former,
             started,
             clock_was_ahead: AtomicBool::new(false),
+            is_restored: AtomicBool::new(false),
         }
     }
 
@@ -100,6 +103,15 @@ impl WarmRestart {
         }
     }
 
+    pub(in crate::cluster) fn note_restored(&self) {
+        self.is_restored.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether this node is recovering from a restart with the copies of its snapshot.
+    pub(in crate::cluster) fn has_snapshot(&self) -> bool {
+        self.is_restored.load(Ordering::SeqCst) && self.reported_clock() != 0
+    }
+
     /// Returns whether the copies are from an outdated snapshot whose use has not been decided yet.
     pub(in crate::cluster) fn is_pending(&self) -> bool {
         *lock(&self.outdated) == OutdatedState::Pending
@@ -116,6 +128,7 @@ impl WarmRestart {
 
     /// Records that the copies of the outdated snapshot were dropped.
     pub(in crate::cluster) fn reject_outdated(&self) {
+        self.is_restored.store(false, Ordering::SeqCst);
         self.until.store(0, Ordering::SeqCst);
         *lock(&self.outdated) = OutdatedState::No;
     }
@@ -204,6 +217,9 @@ impl Roles {
     pub(in crate::cluster) fn loaded(&self, clock: u64) {
         let was_ahead = self.warm_restart.clock_was_ahead.load(Ordering::SeqCst);
         let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
+        if clock != 0 {
+            self.warm_restart.note_restored();
+        }
         if clock > UNKNOWN_CLOCK {
             self.warm_restart.last_run.store(clock.min(LOADING - 1), Ordering::SeqCst);
         }

@@ -1,7 +1,11 @@
 //! Read-only information about slots and copies, for status reports and for the commands `chickadee
 //! explain` and `chickadee ring locate`.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::link::waits::WaitSample;
 use crate::cluster::ownership::progress::Progress;
 use crate::ring::slot_of;
 use crate::types::{NodeId, Phase, Slot, SlotSet, Term};
@@ -206,6 +210,16 @@ impl StatusReporter {
     /// Returns the bytes of replication data that are queued for a peer or in flight to it.
     pub(in crate::cluster) fn queued_bytes(&self, node: NodeId) -> usize {
         self.links.link(node).map_or(0, |link| link.queued_bytes())
+    }
+
+    /// Returns the waits for each replica since the last call.
+    pub(in crate::cluster) fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
+        self.links.links().iter().map(|(node, link)| (*node, link.waits.end_interval())).collect()
+    }
+
+    /// Returns the mean wait for a replica in the last sample.
+    pub(in crate::cluster) fn replica_wait(&self, node: NodeId) -> Duration {
+        self.links.link(node).map_or(Duration::ZERO, |link| link.waits.last_mean())
     }
 
     /// Returns the number of slots in which a peer has missed writes that are not yet repaired.

@@ -270,6 +270,7 @@ async fn a_cluster_that_was_off_for_a_weekend_comes_back_with_all_keys() {
     fleet.start(&[2, 0, 1]).await;
     fleet.ready().await;
     assert_eq!(fleet.keys().await, all_keys());
+    fleet.verdict(0, "All well").await;
 }
 
 #[tokio::test]
@@ -327,6 +328,7 @@ async fn an_outdated_snapshot_is_used_beside_a_node_that_crashed_at_its_time() {
     fleet.start(&[0, 1]).await;
     fleet.ready().await;
     assert_eq!(fleet.keys().await, all_keys());
+    fleet.verdict(0, "All well").await;
 }
 
 #[tokio::test]
@@ -530,4 +532,5 @@ async fn a_snapshot_from_before_a_run_without_snapshots_is_not_used_later() {
     fleet.restart_after(0, &[0]).await;
     assert_eq!(fleet.keys().await, [0; 0]);
     assert!(fleet.file(0, "snapshot-superseded").is_some());
+    fleet.verdict(0, "100 % of the keys were lost").await;
 }

@@ -6,6 +6,7 @@
 //! writer records the outcomes of its commands (`history`). In the end every key is read at every
 //! node. No acknowledged write may be missing, no deleted key may be back, counters must have
 //! possible values, and no two clients may succeed with `SET NX` on the same key (`findings`).
+//! Every node's verdict must then be true.
 //! Latencies are printed but not checked (`figures`). `proof` tests the checker itself.
 //!
 //! The scenarios take minutes, so they are ignored by default:
@@ -30,7 +31,7 @@ use std::time::Duration;
 use load::sleep;
 use scenario::{NODES, Scenario, env_number};
 
-use crate::support::{namespace, now};
+use crate::support::{namespace, now, wait_for};
 
 /// How long a killed node is down. It is less than the ring's grace period.
 const DOWN: Duration = Duration::from_secs(3);
@@ -56,6 +57,25 @@ fn kills_lose_no_acknowledged_write_where_shortfall_is_accepted() {
 #[ignore = "takes a minute or more"]
 fn kills_lose_no_acknowledged_write_where_shortfall_is_an_error() {
     kill_in_turn("error");
+}
+
+#[test]
+fn a_crash_of_two_nodes_is_a_loss_at_every_node() {
+    let mut scenario = Scenario::new("kill -9 of two nodes at once", "accept");
+    scenario.preload(100);
+    for victim in [1, 2] {
+        scenario.cluster.nodes[victim].kill();
+    }
+    for victim in [1, 2] {
+        scenario.cluster.nodes[victim].start();
+    }
+    scenario.settle(&ALL);
+    scenario.expect_verdict(&ALL, "of the keys were lost");
+    for node in &scenario.cluster.nodes {
+        wait_for("the metric has the loss", || {
+            (node.metric("chickadee_slots_lost", "") > 0.0).then_some(())
+        });
+    }
 }
 
 /// Kills each node in turn, and restarts it after a moment with the same node id but an empty

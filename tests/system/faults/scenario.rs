@@ -13,7 +13,7 @@ use super::findings::{Findings, Violation};
 use super::history::Histories;
 use super::load::{Load, LoadResult, sleep};
 use crate::support::resp::{Client, Reply};
-use crate::support::{Cluster, free_port, now, wait_for};
+use crate::support::{Cluster, WAIT_TIMEOUT, free_port, now, pause, wait_for};
 
 /// The number of nodes at the start of a scenario. All of them are seeds.
 pub(crate) const NODES: usize = 3;
@@ -200,6 +200,26 @@ impl Scenario {
             *self.findings,
         );
         self.findings.assert_none();
+        self.expect_verdict(nodes, &format!("All well: {} nodes", nodes.len()));
+    }
+
+    /// Waits until the verdict of each node is a single sentence that contains `words`.
+    pub(crate) fn expect_verdict(&self, nodes: &[usize], words: &str) {
+        let deadline = now() + WAIT_TIMEOUT;
+        for node in nodes {
+            loop {
+                let status = self.cluster.nodes[*node].status().unwrap_or_default();
+                let verdict = &status["verdict"];
+                if verdict["said"]
+                    .as_str()
+                    .is_some_and(|it| it.contains(words) && !it.contains(". "))
+                {
+                    break;
+                }
+                assert!(now() < deadline, "node {node} does not say just {words:?}: {verdict}");
+                pause();
+            }
+        }
     }
 
     /// Checks every key at every node. Returns the number of keys.

@@ -17,6 +17,7 @@ mod cluster_tests;
 pub(in crate::cluster) mod schedule;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -83,6 +84,10 @@ impl Ownership {
         let figures =
             || RoundNotice::Figures(Box::new(self.roles.figures.own_figures(&self.roles)));
         match kind {
+            // No member runs quiet rounds while slots lack a primary, so none needs this alarm.
+            RoundKind::Alarm if self.has_new_loss.swap(false, Ordering::Relaxed) => {
+                RoundScope { sample: None, notice: Some(figures()) }
+            }
             RoundKind::Alarm => RoundScope { sample: None, notice: Some(RoundNotice::Alarm) },
             RoundKind::Full { sends_figures } => {
                 RoundScope { sample: None, notice: sends_figures.then(figures) }

@@ -1,0 +1,104 @@
+//! The verdict is true: once a cluster has settled, every node reports a loss if slots have lost
+//! their data, and none otherwise. It blames no node and no link.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chickadee::cluster::ClusterState;
+use chickadee::overview::Verdict;
+
+use super::faults::Script;
+use super::splits::{check, defaults, short_grace};
+use super::stage::Stage;
+
+/// Returns whether a verdict is true of a world with `nodes` nodes that has settled. No script
+/// destroys all copies of a slot.
+pub(crate) fn is_true(verdict: &Verdict, script: &Script, nodes: usize) -> bool {
+    verdict.said.split(". ").all(|sentence| {
+        sentence.starts_with(&format!("All well: {nodes} node"))
+            || sentence.starts_with("Messages were dropped") && script.faults().next().is_some()
+            || sentence.contains("dropped after a network split") && !script.stays_connected()
+            || sentence.contains("not loaded whole") && script.forgetful
+    })
+}
+
+/// Describes each node's verdict with its input.
+pub(crate) fn describe(
+    verdicts: &BTreeMap<usize, Verdict>,
+    running: &BTreeMap<usize, Arc<ClusterState>>,
+) -> String {
+    let mut lines = Vec::new();
+    for (node, shared) in running {
+        let scene = shared.scene();
+        lines.push(format!("n{node}: {:?}\n  {:?}", verdicts.get(node), scene.slots));
+        for it in scene.members {
+            let (lost, more) = it.figures.map(|it| (it.lost, it.more.0)).unwrap_or_default();
+            lines.push(format!(
+                "  {}: {:?}, {:?}, answers {}, fenced {}, lost slots {lost}, {more:?}",
+                it.name, it.state, it.phase, it.answers, it.is_fenced
+            ));
+        }
+    }
+    lines.join("\n")
+}
+
+impl Stage {
+    /// Crashes nodes together, and restarts them after `down`. Then checks that the verdicts agree
+    /// with the keys, and returns whether any are missing.
+    fn loses_keys(&mut self, victims: &[usize], down: Duration) -> bool {
+        for node in victims {
+            self.crash(*node);
+        }
+        self.run_for(down);
+        for node in victims {
+            self.restart(*node);
+        }
+        self.settle();
+        let is_lost = self.each(0, "GET key#").iter().any(|reply| reply == "nil");
+        self.expect_verdict(if is_lost { "keys were lost" } else { "All well" });
+        assert!(self.verdicts().iter().all(|it| !it.contains(". ")), "{:?}", self.verdicts());
+        is_lost
+    }
+}
+
+#[test]
+fn a_loss_is_reported_by_every_node_through_further_restarts() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET key# value", "OK");
+        assert!(!stage.loses_keys(&[1], Duration::ZERO));
+        for victims in [&[1, 2][..], &[0], &[1], &[2]] {
+            assert!(stage.loses_keys(victims, Duration::ZERO));
+        }
+    });
+}
+
+#[test]
+fn a_loss_is_reported_after_an_outage_of_any_length_or_size() {
+    check(|seed| {
+        for (victims, seconds) in [(&[0, 1, 2][..], 0), (&[0, 2], seed % 13), (&[1, 2], 20)] {
+            let mut stage = Stage::start(seed, 3, short_grace);
+            stage.expect(0, "SET key# value", "OK");
+            assert!(stage.loses_keys(victims, Duration::from_secs(seconds)));
+        }
+    });
+}
+
+#[test]
+fn a_slow_node_is_named_until_it_recovers() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET key# value", "OK");
+        stage.delay(2, Duration::from_millis(50));
+        for _ in 0..12 {
+            stage.expect(0, "SET key# value", "OK");
+            stage.expect(1, "SET key# value", "OK");
+            stage.run_for(Duration::from_millis(300));
+        }
+        stage.expect_verdict("Writes are slow: they wait for n2.");
+        stage.delay(2, Duration::from_millis(1));
+        stage.settle();
+        stage.expect_verdict("All well");
+    });
+}
