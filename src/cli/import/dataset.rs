@@ -281,8 +281,8 @@ impl<'a> Dataset<'a> {
     }
 }
 
-/// Returns the keys of a command that Chickadee may lack. Such a command names its key first, except
-/// for those of search indexes and slots.
+/// Returns the keys of a command that Chickadee may lack. Such a command names its key first,
+/// except for those of search indexes and slots.
 fn presumed_keys(db: u64, args: &[&[u8]]) -> Vec<SourceKey> {
     let key = |name: &[u8]| SourceKey { db, name: name.to_vec() };
     let is_keyless =

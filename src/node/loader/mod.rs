@@ -54,7 +54,7 @@ impl Cache {
     /// own key, because it would wait for itself.
     ///
     /// The right to load is a key with the prefix `chickadee:loading:`. A second loader can start
-    /// during a network split, or if that key is evicted, which `memory.protect` can prevent. Each node
+    /// during a network split, or if that key is evicted, which `memory.protect` can prevent. A node
     /// loads for itself if that key cannot be written, or after two loads that stored nothing.
     ///
     /// # Examples
