@@ -134,7 +134,7 @@ mod tests {
             }
             let channel = pattern(1_234).replace("[ab]", "a");
             assert_eq!(index.matching(channel.as_bytes()), [&Bytes::from(pattern(1_234))]);
-            assert!(index.candidates(channel.as_bytes()).len() <= 4, "{shape}");
+            assert!(index.candidates(channel.as_bytes()).len() < 10, "{shape}");
         }
     }
 

@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::support::messages::Burst;
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
@@ -125,6 +126,15 @@ fn a_burst_of_large_messages_arrives_completely() {
         for _ in &publishers {
             assert_eq!(listener.receive().unwrap(), array(&["message", "news", &text]));
         }
+    }
+}
+
+#[test]
+fn many_publishers_keep_their_order_among_writers() {
+    let cluster = Cluster::started(2, &["node.threads=2"]);
+    let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.address("client")).collect();
+    for burst in [Burst { bytes: 10, each: 50 }, Burst { bytes: 40_000, each: 3 }] {
+        assert_eq!(burst.run(&nodes), [burst.total(); 2]);
     }
 }
 

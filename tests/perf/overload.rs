@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use harness::deployment::Deployment;
 use harness::load::{Load, require_generator};
-use harness::messages::Burst;
 use harness::options::Options;
 use harness::table::Table;
 use harness::{alternate, median, options, peers};
+use support::messages::Burst;
 
 /// The number of clients and their load, at each point of the curve.
 const CURVE: [(u32, Load); 5] = [

@@ -3,6 +3,7 @@
 //! - `resp`: a minimal blocking client.
 //! - `ports`: ports that are unique among test programs.
 //! - `pipeline`: random pipelines, and a model of their replies.
+//! - `messages`: bursts of pub/sub messages, and a check of their delivery.
 //! - `namespace`: a private network in which datagrams can be dropped.
 //! - `servers`: the programs of Redis and Valkey.
 //! - `skip`: reporting of skipped checks.
@@ -16,6 +17,7 @@
     reason = "each test binary uses another part of the harness; a failing test shows logs"
 )]
 
+pub(crate) mod messages;
 pub(crate) mod namespace;
 pub(crate) mod pipeline;
 mod ports;

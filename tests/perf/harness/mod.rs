@@ -7,7 +7,6 @@
 //! - `delay`: puts a delay between nodes.
 //! - `load`: sends commands, and measures their CPU time.
 //! - `pipelines`: sends commands with `WAIT`, or as a cluster client.
-//! - `messages`: publishes messages, and checks their delivery.
 //! - `comparison`: alternates between the sides, and computes ratios.
 //! - `table`: prints results as Markdown.
 //! - `chart`: draws results as SVG.
@@ -19,7 +18,6 @@ pub(crate) mod comparison;
 pub(crate) mod delay;
 pub(crate) mod deployment;
 pub(crate) mod load;
-pub(crate) mod messages;
 pub(crate) mod options;
 pub(crate) mod peers;
 pub(crate) mod pipelines;

@@ -205,6 +205,9 @@ fn take(mailbox: &Mailbox, bytes: usize) -> Vec<Bytes> {
 #[tokio::test(start_paused = true)]
 async fn a_silent_node_delays_publishers_once_and_gets_later_messages_in_order() {
     let cluster = Cluster::publishing(2).await;
+    // This creates the links, which record whether a peer answers.
+    let shared = &cluster.nodes[PUBLISHER].shared;
+    shared.publish(Arc::clone(&shared.context.view().table));
     cluster.subscribe(ChannelKind::Plain, "news").await;
     cluster.network.cut(NodeId(0), NodeId(1));
     let began = cluster.clock.now();

@@ -7,11 +7,11 @@ use std::io::{BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 
-use crate::support::WAIT_TIMEOUT;
-use crate::support::resp::{Client, Reply, ok};
+use super::WAIT_TIMEOUT;
+use super::resp::{Client, Reply, ok};
 
 /// The number of publishers.
-pub(crate) const PUBLISHERS: u8 = 100;
+const PUBLISHERS: u8 = 100;
 /// The number of clients that meanwhile write values of the same size.
 const WRITERS: usize = 10;
 /// The bytes after which a publisher waits for its replies.
