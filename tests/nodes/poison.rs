@@ -82,19 +82,19 @@ mod injected {
 
     #[test]
     fn a_command_that_panics_costs_one_node() {
-        let mut cluster = vulnerable_cluster();
-        let [primary, replica, third] = nodes_of(&cluster, "key");
+        // The first call ends the script at any node but the primary.
+        let script = "redis.call('type', KEYS[1]) redis.call('sadd', KEYS[1], 'inject:panic')";
         for command in [
             &["LPOS", "key", "inject:panic"][..],
             &["SET", "key", "inject:panic"],
-            &["EVAL", "return redis.call('sadd', KEYS[1], 'inject:panic')", "1", "key"],
+            &["EVAL", script, "1", "key"],
         ] {
+            let mut cluster = vulnerable_cluster();
+            let [primary, replica, third] = nodes_of(&cluster, "key");
             assert!(cluster.client(third).run(command).is_error());
             assert_eq!(cluster.nodes[primary].wait_exit(), None);
             assert_error(&cluster.client(replica).run(command), "quarantine");
             assert_eq!(cluster.client(third).run(&["GET", "{key}other"]), bulk("kept"));
-            cluster.nodes[primary].start();
-            cluster.wait_settled(3);
         }
     }
 
