@@ -54,8 +54,8 @@ impl Cache {
     /// own key, because it would wait for itself.
     ///
     /// The right to load is a key with the prefix `chickadee:loading:`. A second loader can start
-    /// during a network split, or if that key is evicted, which `memory.protect` can prevent. A node
-    /// loads for itself if that key cannot be written, or after two loads that stored nothing.
+    /// during a network split, or if that key is evicted, which `memory.protect` can prevent.
+    /// Each node loads for itself if that key cannot be written, or after two loads in vain.
     ///
     /// # Examples
     ///
