@@ -473,6 +473,10 @@ pub(crate) const STORE_SHARD_MIN: u64 = 1024 * 1024;
 /// less accurate.
 pub(crate) const STORE_SHARD_PAGES: u64 = 128;
 
+/// Entries of a shard from which writes are refused. A slot counts its keys in 32 bits, and the
+/// rest of that range is for writes that cannot be refused.
+pub(crate) const STORE_SHARD_ENTRIES_MAX: usize = 4_000_000_000;
+
 /// The smallest page, in bytes.
 pub(crate) const STORE_PAGE_MIN: usize = 2 * 1024;
 /// The largest page, in bytes. An entry's offset in its page has 16 bits.

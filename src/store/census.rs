@@ -123,7 +123,7 @@ impl Census<'_> {
         let Some(part) = parts.get(index) else { return false };
         // The order of a hash table is unrelated to names and sizes, so its first entries are a
         // fair sample.
-        let length = part.handles().len();
+        let length = part.len();
         let examined = (length * EXAMINED).div_ceil(keys).min(length);
         for handle in part.handles().take(examined) {
             let entry = shard.log.entry(handle);

@@ -127,7 +127,7 @@ impl Eviction {
     }
 
     /// Returns the page that is being emptied.
-    pub(super) fn victim(&self) -> Option<u16> {
+    pub(super) fn victim(&self) -> Option<u32> {
         self.victim.as_ref().map(|victim| victim.page)
     }
 }
@@ -135,7 +135,7 @@ impl Eviction {
 /// A page that is being emptied: its oldest segment, or all of it if it is cleaned.
 #[derive(Clone, Copy, Debug)]
 struct Victim {
-    page: u16,
+    page: u32,
     queue: Queue,
     /// The remainder of the segment.
     segment: Segment,
@@ -172,7 +172,7 @@ impl Shard {
     pub fn reserve(&mut self, need: usize) -> bool {
         let missing = need.saturating_sub(self.reserved);
         missing == 0
-            || !self.log.is_full()
+            || !self.is_full()
                 && (self.reserve_more(missing) || self.reserve_against_garbage(missing))
     }
 
@@ -276,23 +276,6 @@ impl Shard {
         }
     }
 
-    /// Returns a task that frees a page of this shard, ignoring the store-wide order. `skipped` is
-    /// the bytes of exempt entries that the caller has passed over since it last evicted anything.
-    /// Once that exceeds the shard's used bytes, no new eviction is proposed.
-    pub(super) fn local_task(&self, skipped: u64) -> Option<Task> {
-        if self.eviction.victim.is_some() || self.is_freeing() {
-            return Some(Task::Resume);
-        }
-        let has_pages = |queue: &Queue| self.log.pages_of(*queue) > 0;
-        let queue = [Queue::Small, Queue::Main].into_iter().find(has_pages);
-        let evict = queue.filter(|_| skipped <= self.used() as u64).map(Task::Evict);
-        match self.holes() {
-            Holes::Many => Some(Task::Clean),
-            Holes::Few => evict.or(Some(Task::Clean)),
-            Holes::None => evict,
-        }
-    }
-
     fn begin(&mut self, task: Task) -> Option<Victim> {
         match task {
             Task::Resume => None,
@@ -317,7 +300,7 @@ impl Shard {
     /// Takes the sparsest page out of its queue, if cleaning it is worth the cost.
     fn take_sparsest(&mut self) -> Option<Victim> {
         let live_max = self.budget.page_size() * SPARSE_EIGHTHS / 8;
-        let Some((page, _)) = self.log.sparsest().filter(|(_, live)| *live <= live_max) else {
+        let Some(page) = self.log.sparsest(live_max) else {
             self.eviction.scattered = self.log.dead();
             return None;
         };
@@ -388,7 +371,7 @@ impl Shard {
                 }
                 self.note_queue(slot, target.queue());
                 let moved = self.log.relocate(handle, target, uses);
-                self.slots[self.layout.local(slot)].table.replace(hash, handle, moved);
+                self.replace_handle(slot, hash, handle, moved);
                 self.eviction.counts.moved_bytes += length as u64;
                 self.sweep.note(expires_at);
             }
@@ -588,7 +571,8 @@ impl Shard {
         let kept = [Queue::Retained, Queue::Tombstones];
         let weight: usize = kept.map(|queue| self.log.weight(queue)).iter().sum();
         let entries: usize = kept.map(|queue| self.log.entries(queue)).iter().sum();
-        let tables = self.table_bytes * entries / self.entry_count.max(1);
+        let tables = self.table_bytes as u128 * entries as u128 / self.entry_count.max(1) as u128;
+        let tables = usize::try_from(tables).unwrap_or(self.table_bytes);
         self.used().saturating_sub(weight + tables + self.ghost.bytes())
     }
 

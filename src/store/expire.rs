@@ -30,7 +30,7 @@ pub(super) struct Sweep {
     /// The time, in wall-clock milliseconds, before which no page needs a scan.
     from: u64,
     /// Pages that are due.
-    due: Vec<u16>,
+    due: Vec<u32>,
     scan: Option<PageScan>,
     /// Whether a page is scanned as soon as any of its entries expires.
     is_prompt: bool,
@@ -39,7 +39,7 @@ pub(super) struct Sweep {
 /// A scan of one page that is in progress.
 #[derive(Debug)]
 struct PageScan {
-    page: u16,
+    page: u32,
     serial: u64,
     at: usize,
     /// A histogram of bytes by remaining time.
@@ -67,7 +67,7 @@ impl Sweep {
 }
 
 impl PageScan {
-    fn new(page: u16, serial: u64) -> Self {
+    fn new(page: u32, serial: u64) -> Self {
         Self { page, serial, at: 0, remaining: Box::new([0; SPANS]), bytes: 0 }
     }
 

@@ -107,13 +107,9 @@ impl Ghost {
         while self.buckets.len() * WAYS < wanted {
             self.buckets.extend_from_within(..);
         }
-        let ways = wanted.div_ceil(self.buckets.len()).clamp(1, WAYS);
-        if ways < self.ways {
-            for bucket in &mut self.buckets {
-                bucket[ways..].fill(0);
-            }
-        }
-        self.ways = ways;
+        // Positions that fall out of use are not cleared: in a large shard that takes too long, and
+        // an outdated fingerprint is harmless.
+        self.ways = wanted.div_ceil(self.buckets.len()).clamp(1, WAYS);
     }
 }
 

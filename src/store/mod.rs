@@ -8,7 +8,7 @@
 //!          └─ budget    one number of bytes, and one eviction order, for all shards
 //! ```
 //!
-//! A *handle* is the four-byte location of an entry in the pages. The index of a slot's shard is
+//! A *handle* is the location of an entry in the pages. The index of a slot's shard is
 //! the slot number modulo the number of shards. A reader or writer locks the shard, performs one
 //! operation and unlocks: code in this module must not wait for anything but a shard lock, call a
 //! peer or read a clock (`now` is an argument). The store keeps *entries*; callers pass in and get
@@ -28,7 +28,7 @@
 //!
 //! | subject | files |
 //! |---|---|
-//! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `digest`, `cursor`, `prefetch` |
+//! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `handle_set`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `arrival`, `watches` |
 //! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost` |
@@ -52,6 +52,7 @@ mod expire;
 mod garbage;
 mod ghost;
 mod handle;
+mod handle_set;
 mod header;
 mod header_sums;
 mod large_values;

@@ -99,7 +99,7 @@ impl Shard {
         self.open_for(target, shape.len);
         let new = self.log.append(target, record, shape, uses);
         if let Some(old) = old {
-            self.slots[self.layout.local(slot)].table.replace(hash, old, new);
+            self.replace_handle(slot, hash, old, new);
             self.log.kill(old);
         } else {
             self.insert(slot, hash, new);

@@ -121,7 +121,8 @@ impl Store {
     /// Returns `false` if the bytes cannot be freed. If that is known in advance, nothing is
     /// evicted.
     pub fn make_room(&self, need: usize, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
-        if !self.could_fit_beside(need, pins) || !self.free_page_numbers(pins, sink) {
+        let is_shard_full = pins.slot().is_some_and(|slot| self.lock(slot).is_full());
+        if is_shard_full || !self.could_fit_beside(need, pins) {
             return false;
         }
         // Claiming the bytes in the budget makes other writers evict for themselves instead of
@@ -131,22 +132,6 @@ impl Store {
             || [Scope::Replicas, Scope::LastResort]
                 .into_iter()
                 .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
-    }
-
-    /// Evicts from the shard that holds the pinned keys while that shard has the maximum number of
-    /// pages. There is a maximum because an entry's address (its handle) has only 16 bits for the
-    /// page number. Returns `false` if the shard stays full.
-    fn free_page_numbers(&self, pins: &Pins, sink: &mut dyn EvictionSink) -> bool {
-        let Some(slot) = pins.slot() else { return true };
-        let mut pass = Pass::new(self, Scope::LastResort, pins, sink);
-        loop {
-            let shard = self.lock(slot);
-            if !shard.log.is_full() {
-                return true;
-            }
-            let Some(task) = shard.local_task(pass.skipped) else { return false };
-            pass.step(shard, task);
-        }
     }
 
     /// Evicts entries of primary slots while the store is over its limit. Records from other nodes

@@ -11,6 +11,7 @@ use std::mem;
 use std::sync::Arc;
 
 use crate::hlc::{self, Hlc};
+use crate::limits::STORE_SHARD_ENTRIES_MAX;
 use crate::types::{
     BodyRef, Db, Draws, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot,
 };
@@ -292,6 +293,20 @@ impl Shard {
         self.entry_count += 1;
     }
 
+    /// Points a slot's table at the new location of an entry.
+    pub(super) fn replace_handle(&mut self, slot: Slot, hash: u64, old: Handle, new: Handle) {
+        let keys = KeyReader { log: &self.log, seeds: self.seeds };
+        let table = &mut self.slots[self.layout.local(slot)].table;
+        let before = table.bytes();
+        table.replace(keys, hash, old, new);
+        self.table_bytes = self.table_bytes + table.bytes() - before;
+    }
+
+    /// Returns whether the shard refuses to grow because of its number of entries.
+    pub(super) const fn is_full(&self) -> bool {
+        self.entry_count >= STORE_SHARD_ENTRIES_MAX
+    }
+
     /// Removes an entry from its slot's table and sums, and marks its space in the page as unused.
     pub(super) fn remove_entry(&mut self, slot: Slot, hash: u64, handle: Handle) {
         let entry = self.log.entry(handle);
@@ -329,7 +344,7 @@ impl Shard {
         self.sweep.note(entry.expires_at());
         self.open_for(Target::End(to), entry.len());
         let moved = self.log.relocate(from, Target::End(to), uses);
-        self.slots[self.layout.local(slot)].table.replace(hash, from, moved);
+        self.replace_handle(slot, hash, from, moved);
     }
 
     /// Starts a new page for `target` if an entry of `length` bytes does not fit its current one.

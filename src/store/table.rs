@@ -12,11 +12,9 @@
 //! parts are in ascending order. Each covers the hashes from its start to the next part's start,
 //! and the first starts at 0. No part is empty.
 //!
-//! The parts hold only *handles*: four-byte references to entries, which are stored in the pages of
+//! The parts hold only *handles*: references to entries, which are stored in the pages of
 //! the shard's `Log`. Keys are read from those pages, and their hashes are computed when needed.
 
-use allocator_api2::alloc::System;
-use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use crate::limits::STORE_PART_MAX;
@@ -24,6 +22,7 @@ use crate::limits::STORE_PART_MAX;
 use super::digest::Seeds;
 use super::entry::charged_for;
 use super::handle::Handle;
+use super::handle_set::HandleSet;
 use super::pages::Log;
 
 /// A full hash table is rebuilt rather than grown if deletion marks, which removals leave in its
@@ -53,14 +52,12 @@ impl KeyReader<'_> {
 /// The handles of a range of key hashes.
 pub(super) struct Part {
     start: u64,
-    /// The C library holds the table, as the budget assumes. An allocator with size classes adds
-    /// a fifth, and cannot reuse the memory of outgrown tables for larger ones.
-    handles: HashTable<Handle, System>,
+    handles: HandleSet,
 }
 
 impl Part {
     fn new(start: u64, capacity: usize) -> Self {
-        Self { start, handles: HashTable::with_capacity_in(capacity, System) }
+        Self { start, handles: HandleSet::with_capacity(capacity) }
     }
 
     fn bytes(&self) -> usize {
@@ -68,7 +65,7 @@ impl Part {
     }
 
     fn insert(&mut self, keys: KeyReader<'_>, hash: u64, handle: Handle) {
-        self.handles.insert_unique(table_hash(hash), handle, |handle| keys.table_hash(*handle));
+        self.handles.insert(table_hash(hash), handle, |handle| keys.table_hash(handle));
     }
 
     fn is_full(&self) -> bool {
@@ -94,11 +91,11 @@ impl Part {
             && self.handles.len() * MARKS_DIVISOR <= self.max_entries() * (MARKS_DIVISOR - 1)
     }
 
-    /// Clears the deletion marks by moving all handles to a new table of the same size.
+    /// Clears the deletion marks by moving all handles to a new table with as many buckets.
     fn clear_marks(&mut self, keys: KeyReader<'_>) {
-        let fresh = HashTable::with_capacity_in(self.max_entries(), System);
-        for handle in std::mem::replace(&mut self.handles, fresh) {
-            self.handles.insert_unique(keys.table_hash(handle), handle, |it| keys.table_hash(*it));
+        let fresh = HandleSet::with_capacity(self.max_entries());
+        for handle in std::mem::replace(&mut self.handles, fresh).iter() {
+            self.handles.insert(keys.table_hash(handle), handle, |it| keys.table_hash(it));
         }
     }
 
@@ -107,17 +104,21 @@ impl Part {
         &'a self,
         keys: KeyReader<'a>,
     ) -> impl Iterator<Item = (u64, Handle)> + 'a {
-        self.handles.iter().map(move |handle| (keys.key_hash(*handle), *handle))
+        self.handles.iter().map(move |handle| (keys.key_hash(handle), handle))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.handles.len()
     }
 
     /// Iterates over the handles in the order of the buckets.
-    pub(super) fn handles(&self) -> impl ExactSizeIterator<Item = Handle> {
-        self.handles.iter().copied()
+    pub(super) fn handles(&self) -> impl Iterator<Item = Handle> {
+        self.handles.iter()
     }
 
     /// Returns the handles in arbitrary order.
     pub(super) fn into_handles(self) -> Vec<Handle> {
-        self.handles.into_iter().collect()
+        self.handles.iter().collect()
     }
 }
 
@@ -151,19 +152,19 @@ impl SlotTable {
 
     /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
-        self.parts.iter().map(|part| part.handles.len()).sum()
+        self.parts.iter().map(Part::len).sum()
     }
 
     /// Looks up the entry of a key, which may be a tombstone or expired.
     pub(super) fn find(&self, log: &Log, hash: u64, key: &[u8]) -> Option<Handle> {
         let part = self.parts.get(self.part_index(hash))?;
-        part.handles.find(table_hash(hash), |handle| log.entry(*handle).key() == key).copied()
+        part.handles.find(table_hash(hash), |handle| log.entry(handle).key() == key)
     }
 
     /// Looks up an entry by the hash of its key alone.
     pub(super) fn find_hash(&self, keys: KeyReader<'_>, hash: u64) -> Option<Handle> {
         let part = self.parts.get(self.part_index(hash))?;
-        part.handles.find(table_hash(hash), |handle| keys.key_hash(*handle) == hash).copied()
+        part.handles.find(table_hash(hash), |handle| keys.key_hash(handle) == hash)
     }
 
     /// Prefetches the first part's header, which has the pointer to its buckets, into the CPU cache
@@ -176,41 +177,39 @@ impl SlotTable {
     pub(super) fn warm_bucket(&self, hash: u64) -> u8 {
         let Some(Part { handles, .. }) = self.parts.get(self.part_index(hash)) else { return 0 };
         let bucket = table_hash(hash) & (handles.num_buckets() as u64).saturating_sub(1);
-        u8::from(handles.get_bucket(usize::try_from(bucket).unwrap_or(0)).is_some())
+        u8::from(handles.is_occupied(usize::try_from(bucket).unwrap_or(0)))
     }
 
     /// Returns the first candidate that a lookup of this hash finds, for prefetching. Keys are not
     /// compared, so it may be the entry of another key.
     pub(super) fn probable(&self, hash: u64) -> Option<Handle> {
         let part = self.parts.get(self.part_index(hash))?;
-        part.handles.find(table_hash(hash), |_| true).copied()
+        part.handles.find(table_hash(hash), |_| true)
     }
 
-    /// Replaces the handle of an entry that has moved.
-    pub(super) fn replace(&mut self, hash: u64, old: Handle, new: Handle) {
+    /// Replaces the handle of an entry that has moved. The old entry is not read.
+    pub(super) fn replace(&mut self, keys: KeyReader<'_>, hash: u64, old: Handle, new: Handle) {
         let index = self.part_index(hash);
-        let part = self.parts.get_mut(index);
-        let found =
-            part.and_then(|part| part.handles.find_mut(table_hash(hash), |handle| *handle == old));
-        *found.expect("an entry of a page is in its slot's table") = new;
+        let handles = &mut self.parts[index].handles;
+        if !handles.replace(table_hash(hash), old, new) {
+            handles.remove(table_hash(hash), old);
+            self.insert(keys, hash, new);
+        }
     }
 
     /// Removes a handle from the table. The entry's bytes stay in their page, and can still be read
     /// through the handle.
     pub(super) fn remove(&mut self, keys: KeyReader<'_>, hash: u64, handle: Handle) {
         let index = self.part_index(hash);
-        let part = self.parts.get_mut(index);
-        let found = part
-            .and_then(|part| part.handles.find_entry(table_hash(hash), |it| *it == handle).ok());
-        found.expect("an entry of a page is in its slot's table").remove();
+        self.parts[index].handles.remove(table_hash(hash), handle);
         self.shrink_part(keys, index);
     }
 
     /// Returns an upper bound of the bytes by which the table grows if a new key with this hash is
-    /// inserted.
+    /// inserted. It omits the few kilobytes by which a part may widen its handles.
     pub(super) fn growth(&self, hash: u64) -> usize {
         let Some(part) = self.parts.get(self.part_index(hash)) else {
-            return charged_for(4 * (size_of::<Handle>() + 1) + 16);
+            return charged_for(4 * (size_of::<u32>() + 1) + 16);
         };
         if !part.is_full() {
             return 0;
@@ -238,8 +237,8 @@ impl SlotTable {
                 out.push(part);
             } else if let Some(part) = self.parts.get_mut(index) {
                 let mut picked = Part::new(start, 0);
-                let inside = |handle: &mut Handle| (first..=last).contains(&keys.key_hash(*handle));
-                for handle in part.handles.extract_if(inside) {
+                let inside = |handle| (first..=last).contains(&keys.key_hash(handle));
+                for handle in part.handles.extract(inside) {
                     picked.insert(keys, keys.key_hash(handle), handle);
                 }
                 if !picked.handles.is_empty() {
@@ -294,7 +293,9 @@ impl SlotTable {
         }
         let part = &mut self.parts[index];
         if part.is_full_of_marks() {
+            let before = part.bytes();
             part.clear_marks(keys);
+            self.bytes = self.bytes + part.bytes() - before;
         }
         if part.is_full() && part.handles.len() > STORE_PART_MAX / 2 && self.split(keys, index) {
             index = self.part_index(hash);
@@ -352,7 +353,7 @@ impl SlotTable {
         }
         if buckets >= 64 && entries * 8 < buckets {
             let before = part.bytes();
-            part.handles.shrink_to(entries * 2, |handle| keys.table_hash(*handle));
+            part.handles.shrink_to(entries * 2, |handle| keys.table_hash(handle));
             self.bytes = self.bytes + part.bytes() - before;
         }
     }

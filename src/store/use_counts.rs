@@ -84,7 +84,7 @@ impl Shard {
                 counts.push(UseCount { slot, hash: self.key_hash(entry.key()), uses });
             }
         }
-        (part.handles().len(), table.start_of(index + 1))
+        (part.len(), table.start_of(index + 1))
     }
 
     /// Raises an entry's use count to the one that its last primary had.

@@ -33,7 +33,7 @@ use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
 
 use super::budget::Budget;
 use super::entry::{self, EntryRef, Shape, SideNumbers, SideTables};
-use super::handle::{Handle, PAGES_MAX};
+use super::handle::Handle;
 use super::large_values::{OutsideValue, OutsideValues};
 use super::order::Order;
 use super::queue::{Queue, Target};
@@ -46,10 +46,6 @@ pub(super) use segments::Segment;
 
 /// An entry takes at most 1/N of its page; a larger value is stored outside the pages.
 const INSIDE_DIVISOR: usize = 8;
-/// The number of page numbers that are still free when a shard counts as full. They are for the
-/// entries that eviction moves to another page instead of evicting them, and for records from other
-/// nodes.
-const PAGES_MARGIN: usize = 4096;
 
 /// A page and its metadata.
 #[derive(Debug)]
@@ -72,6 +68,22 @@ struct Page {
     serial: u64,
 }
 
+impl Page {
+    fn new(bytes: Extent, queue: Queue, ticket: u64, serial: u64) -> Self {
+        Self {
+            bytes,
+            queue,
+            is_open: true,
+            used: 0,
+            live: 0,
+            scan_from: NEVER,
+            oldest: NEVER,
+            segments: Segments::new(ticket),
+            serial,
+        }
+    }
+}
+
 /// The pages of a shard.
 #[derive(Debug)]
 pub(super) struct Log {
@@ -79,10 +91,10 @@ pub(super) struct Log {
     order: Arc<Order>,
     pages: Vec<Page>,
     /// Numbers that have no page.
-    vacant: Vec<u16>,
-    queues: [VecDeque<u16>; Queue::COUNT],
-    open: [Option<u16>; Queue::COUNT],
-    compacted: [Option<u16>; Queue::COUNT],
+    vacant: Vec<u32>,
+    queues: [VecDeque<u32>; Queue::COUNT],
+    open: [Option<u32>; Queue::COUNT],
+    compacted: [Option<u32>; Queue::COUNT],
     /// Bytes of live entries by queue, including their outside values.
     weight: [usize; Queue::COUNT],
     /// Live entries by queue.
@@ -175,12 +187,6 @@ impl Log {
         key > usize::from(u8::MAX) || !self.is_inside(key + value)
     }
 
-    /// Returns whether the shard has as many pages as four-byte handles can address, less
-    /// `PAGES_MARGIN`.
-    pub(super) const fn is_full(&self) -> bool {
-        self.in_use + PAGES_MARGIN >= PAGES_MAX
-    }
-
     /// Returns the shape of a record in pages of this size.
     #[inline]
     pub(super) fn shape(&self, record: &RecordRef<'_>) -> Shape {
@@ -208,11 +214,11 @@ impl Log {
     /// Returns the bytes from the start of an entry to the end of its page.
     #[inline]
     pub(super) fn bytes_from(&self, handle: Handle) -> &[u8] {
-        &self.pages[usize::from(handle.page())].bytes[handle.offset()..]
+        &self.pages[handle.page() as usize].bytes[handle.offset()..]
     }
 
     fn bytes_mut(&mut self, handle: Handle) -> &mut [u8] {
-        &mut self.pages[usize::from(handle.page())].bytes[handle.offset()..]
+        &mut self.pages[handle.page() as usize].bytes[handle.offset()..]
     }
 
     /// Returns the queue of an entry.
@@ -221,8 +227,8 @@ impl Log {
     }
 
     /// Returns the queue of a page.
-    pub(super) fn queue_of_page(&self, number: u16) -> Queue {
-        self.pages[usize::from(number)].queue
+    pub(super) fn queue_of_page(&self, number: u32) -> Queue {
+        self.pages[number as usize].queue
     }
 
     /// Counts an access to an entry, for the eviction policy.
@@ -296,8 +302,8 @@ impl Log {
 
     /// Lowers a page's expiry and tombstone bounds, so that the scans for expired entries and for
     /// old tombstones do not skip the page.
-    fn lower_sweep_bounds(&mut self, page: u16, expires_at: Option<WallMillis>, clock: u64) {
-        let page = &mut self.pages[usize::from(page)];
+    fn lower_sweep_bounds(&mut self, page: u32, expires_at: Option<WallMillis>, clock: u64) {
+        let page = &mut self.pages[page as usize];
         if let Some(WallMillis(expiry)) = expires_at {
             page.scan_from = page.scan_from.min(expiry);
         }
@@ -306,7 +312,7 @@ impl Log {
         }
     }
 
-    pub(super) const fn open_page(&self, target: Target) -> Option<u16> {
+    pub(super) const fn open_page(&self, target: Target) -> Option<u32> {
         match target {
             Target::End(queue) => self.open[queue.index()],
             Target::Compacted(queue) => self.compacted[queue.index()],
@@ -316,7 +322,7 @@ impl Log {
     /// Returns the bytes that can be appended before a new page must be opened.
     pub(super) fn remaining(&self, target: Target) -> usize {
         self.open_page(target)
-            .map_or(0, |page| self.pool.page_size() - self.pages[usize::from(page)].used)
+            .map_or(0, |page| self.pool.page_size() - self.pages[page as usize].used)
     }
 
     /// Closes the target's open page and opens a new one. A compacted page is inserted into its
@@ -329,24 +335,12 @@ impl Log {
         let queue = target.queue();
         let position = position.filter(|_| matches!(target, Target::Compacted(_)));
         let ticket = position.map_or_else(|| self.order.advance(queue, 1), |it| it.ticket);
-        let bytes = self.pool.allocate_page();
-        let page = Page {
-            bytes,
-            queue,
-            is_open: true,
-            used: 0,
-            live: 0,
-            scan_from: NEVER,
-            oldest: NEVER,
-            segments: Segments::new(ticket),
-            serial: self.opened,
-        };
+        let page = Page::new(self.pool.allocate_page(), queue, ticket, self.opened);
         self.opened += 1;
         let number = self.vacant.pop().unwrap_or_else(|| {
-            assert!(self.pages.len() < PAGES_MAX, "BUG: a shard has more than 4 GiB of entries");
-            u16::try_from(self.pages.len()).unwrap_or(u16::MAX)
+            u32::try_from(self.pages.len()).expect("a shard has less than 256 TiB")
         });
-        match self.pages.get_mut(usize::from(number)) {
+        match self.pages.get_mut(number as usize) {
             Some(vacant) => *vacant = page,
             None => self.pages.push(page),
         }
@@ -394,12 +388,12 @@ impl Log {
     }
 
     /// Closes the target's open page, and returns its number.
-    fn close(&mut self, target: Target) -> Option<u16> {
+    fn close(&mut self, target: Target) -> Option<u32> {
         let number = match target {
             Target::End(queue) => self.open[queue.index()].take(),
             Target::Compacted(queue) => self.compacted[queue.index()].take(),
         }?;
-        let page = &mut self.pages[usize::from(number)];
+        let page = &mut self.pages[number as usize];
         page.is_open = false;
         self.dead += self.pool.page_size() - page.live;
         Some(number)
@@ -448,7 +442,7 @@ impl Log {
     /// Allocates `length` bytes in the target's open page, for an entry of this weight.
     fn extend(&mut self, target: Target, length: usize, weight: usize) -> Handle {
         let number = self.open_page(target).expect("the caller has opened a page");
-        let page = &mut self.pages[usize::from(number)];
+        let page = &mut self.pages[number as usize];
         let handle = Handle::new(number, page.used);
         page.used += length;
         page.live += length;
@@ -465,7 +459,7 @@ impl Log {
         self.weight[self.queue_of(from).index()] -= weight;
         self.entries[self.queue_of(from).index()] -= 1;
         let to = self.extend(target, length, weight);
-        let pages = [from, to].map(|handle| usize::from(handle.page()));
+        let pages = [from, to].map(|handle| handle.page() as usize);
         let [source, destination] =
             self.pages.get_disjoint_mut(pages).expect("an entry moves to another page");
         let bytes = &mut destination.bytes[to.offset()..];
@@ -520,8 +514,8 @@ impl Log {
         outside.map(|number| self.side_tables.outside.take(number))
     }
 
-    fn subtract_live(&mut self, number: u16, length: usize) {
-        let page = &mut self.pages[usize::from(number)];
+    fn subtract_live(&mut self, number: u32, length: usize) {
+        let page = &mut self.pages[number as usize];
         page.live -= length;
         if !page.is_open {
             self.dead += length;
@@ -531,8 +525,8 @@ impl Log {
 
     /// Frees a closed page that has no live entry. A page that eviction is emptying is in no queue,
     /// and is left for eviction to free.
-    fn free_if_empty(&mut self, number: u16) {
-        let page = &self.pages[usize::from(number)];
+    fn free_if_empty(&mut self, number: u32) {
+        let page = &self.pages[number as usize];
         if page.is_open || page.live > 0 {
             return;
         }
@@ -544,13 +538,13 @@ impl Log {
     }
 
     /// Frees a page that was taken out of its queue and has no live entry left.
-    pub(super) fn free(&mut self, number: u16) {
-        debug_assert_eq!(self.pages[usize::from(number)].live, 0, "BUG: a page has entries left");
+    pub(super) fn free(&mut self, number: u32) {
+        debug_assert_eq!(self.pages[number as usize].live, 0, "BUG: a page has entries left");
         self.vacate(number);
     }
 
-    fn vacate(&mut self, number: u16) {
-        let page = &mut self.pages[usize::from(number)];
+    fn vacate(&mut self, number: u32) {
+        let page = &mut self.pages[number as usize];
         let bytes = std::mem::take(&mut page.bytes);
         page.used = 0;
         page.scan_from = NEVER;
@@ -580,13 +574,13 @@ impl Log {
     }
 
     /// Returns the bytes of live entries in a page.
-    pub(super) fn live(&self, number: u16) -> usize {
-        self.pages[usize::from(number)].live
+    pub(super) fn live(&self, number: u32) -> usize {
+        self.pages[number as usize].live
     }
 
     /// Returns the next live entry of a page from offset `at`, and advances `at` past it.
-    pub(super) fn next_entry(&self, number: u16, at: &mut usize) -> Option<Handle> {
-        let page = &self.pages[usize::from(number)];
+    pub(super) fn next_entry(&self, number: u32, at: &mut usize) -> Option<Handle> {
+        let page = &self.pages[number as usize];
         while *at < page.used {
             let offset = *at;
             let bytes = &page.bytes[offset..];
@@ -601,11 +595,11 @@ impl Log {
     /// Returns the pages that are due for an expiry scan, and the time when the next one is due.
     /// `taken_out` is the page that eviction is emptying, if any: it is in no queue, but is
     /// considered too.
-    pub(super) fn due(&self, now: WallMillis, taken_out: Option<u16>) -> (Vec<u16>, u64) {
+    pub(super) fn due(&self, now: WallMillis, taken_out: Option<u32>) -> (Vec<u32>, u64) {
         let mut due = Vec::new();
         let mut next = NEVER;
         for number in self.queues.iter().flatten().chain(&taken_out) {
-            let scan_from = self.pages[usize::from(*number)].scan_from;
+            let scan_from = self.pages[*number as usize].scan_from;
             if scan_from <= now.0 {
                 due.push(*number);
             } else {
@@ -617,31 +611,31 @@ impl Log {
 
     /// Returns the serial that distinguishes a page from earlier ones with its number; `None` if
     /// the number is vacant.
-    pub(super) fn serial(&self, number: u16) -> Option<u64> {
-        let page = self.pages.get(usize::from(number)).filter(|page| !page.bytes.is_empty());
+    pub(super) fn serial(&self, number: u32) -> Option<u64> {
+        let page = self.pages.get(number as usize).filter(|page| !page.bytes.is_empty());
         page.map(|page| page.serial)
     }
 
     /// Sets the time at which a page is due for an expiry scan.
-    pub(super) fn set_scan_from(&mut self, number: u16, scan_from: u64) {
-        self.pages[usize::from(number)].scan_from = scan_from;
+    pub(super) fn set_scan_from(&mut self, number: u32, scan_from: u64) {
+        self.pages[number as usize].scan_from = scan_from;
     }
 
     /// Returns the time at which a page is due for an expiry scan.
-    pub(super) fn scan_from(&self, number: u16) -> u64 {
-        self.pages.get(usize::from(number)).map_or(NEVER, |page| page.scan_from)
+    pub(super) fn scan_from(&self, number: u32) -> u64 {
+        self.pages.get(number as usize).map_or(NEVER, |page| page.scan_from)
     }
 
     /// Returns the pages that may have a tombstone with a clock below `bound`.
-    pub(super) fn with_tombstones_below(&self, bound: u64) -> Vec<u16> {
+    pub(super) fn with_tombstones_below(&self, bound: u64) -> Vec<u32> {
         let order = &self.queues[Queue::Tombstones.index()];
-        let old = |number: &&u16| self.pages[usize::from(**number)].oldest < bound;
+        let old = |number: &&u32| self.pages[**number as usize].oldest < bound;
         order.iter().filter(old).copied().collect()
     }
 
     /// Sets the lowest clock of a page's tombstones.
-    pub(super) fn set_oldest(&mut self, number: u16, oldest: u64) {
-        if let Some(page) = self.pages.get_mut(usize::from(number)) {
+    pub(super) fn set_oldest(&mut self, number: u32, oldest: u64) {
+        if let Some(page) = self.pages.get_mut(number as usize) {
             page.oldest = oldest;
         }
     }
@@ -660,15 +654,21 @@ mod tests {
     use super::*;
 
     impl Log {
+        /// Makes the pages below this number count as taken, without allocating them.
+        pub(in super::super) fn skip_to_page(&mut self, number: usize) {
+            self.vacant.clear();
+            self.pages.resize_with(number, || Page::new(Extent::default(), Queue::Small, 0, 0));
+        }
+
         /// Verifies every sum, and returns the number of live entries.
-        pub(in super::super) fn check(&self, taken_out: Option<u16>) -> usize {
+        pub(in super::super) fn check(&self, taken_out: Option<u32>) -> usize {
             let mut weight = [0; Queue::COUNT];
             let mut dead = 0;
             let mut entries = 0;
             let mut outside = 0;
             let mut stamped = BTreeMap::<_, u32>::new();
             for number in self.queues.iter().flatten().chain(&taken_out) {
-                let page = &self.pages[usize::from(*number)];
+                let page = &self.pages[*number as usize];
                 let mut at = 0;
                 let mut bytes = 0;
                 while let Some(handle) = self.next_entry(*number, &mut at) {

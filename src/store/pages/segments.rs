@@ -19,6 +19,10 @@ use crate::store::queue::{Queue, Target};
 
 use super::Log;
 
+/// The number of pages that are compared to find a sparse one. In a large shard, comparing all
+/// would cost far more than the cleaning.
+const SEARCH_GROUP: usize = 2048;
+
 /// The start of a segment.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
@@ -65,7 +69,7 @@ impl Log {
             return;
         };
         let ticket = self.order.ticket(queue);
-        let Segments { first, later } = &mut self.pages[usize::from(handle.page())].segments;
+        let Segments { first, later } = &mut self.pages[handle.page() as usize].segments;
         if ticket.saturating_sub(later.last().unwrap_or(first).ticket) > self.order.segment_span() {
             later.push(Mark { offset: handle.offset(), ticket });
         }
@@ -78,29 +82,33 @@ impl Log {
     }
 
     /// Returns the oldest page of a queue.
-    pub(in crate::store) fn oldest(&self, queue: Queue) -> Option<u16> {
+    pub(in crate::store) fn oldest(&self, queue: Queue) -> Option<u32> {
         self.queues[queue.index()].front().copied()
     }
 
     /// Returns the ticket of the oldest segment of a queue.
     pub(in crate::store) fn oldest_ticket(&self, queue: Queue) -> Option<u64> {
-        self.oldest(queue).map(|page| self.pages[usize::from(page)].segments.first.ticket)
+        self.oldest(queue).map(|page| self.pages[page as usize].segments.first.ticket)
     }
 
-    /// Returns the closed page with the fewest live bytes, and their number. A page is *closed*
-    /// once entries are no longer appended to it. A partly evicted page is skipped: it is the next
-    /// to be freed anyway.
-    pub(in crate::store) fn sparsest(&self) -> Option<(u16, usize)> {
-        let numbers = self.queues.iter().flatten();
-        numbers
-            .map(|number| (*number, &self.pages[usize::from(*number)]))
-            .filter(|(_, page)| !page.is_open && page.segments.first.offset == 0)
-            .map(|(number, page)| (number, page.live))
-            .min_by_key(|(_, live)| *live)
+    /// Returns a closed page with at most `live_max` live bytes: the sparsest of the first group of
+    /// pages that has one. A page is *closed* once entries are no longer appended to it. A partly
+    /// evicted page is skipped: it is the next to be freed anyway. No page may be taken out.
+    pub(in crate::store) fn sparsest(&self, live_max: usize) -> Option<u32> {
+        let groups = self.pages.len().div_ceil(SEARCH_GROUP);
+        let first = usize::try_from(self.opened.checked_rem(groups as u64)?).ok()?;
+        let (number, _) = (first..groups).chain(0..first).find_map(|group| {
+            let pages = self.pages.iter().enumerate().skip(group * SEARCH_GROUP).take(SEARCH_GROUP);
+            pages
+                .filter(|(_, page)| !page.is_open && page.segments.first.offset == 0)
+                .filter(|(_, page)| !page.bytes.is_empty() && page.live <= live_max)
+                .min_by_key(|(_, page)| page.live)
+        })?;
+        u32::try_from(number).ok()
     }
 
     /// Closes a page and takes it out of its queue. The caller frees it or puts it back.
-    pub(in crate::store) fn take_out(&mut self, number: u16) -> Segment {
+    pub(in crate::store) fn take_out(&mut self, number: u32) -> Segment {
         let queue = self.queue_of_page(number);
         for target in [Target::End(queue), Target::Compacted(queue)] {
             if self.open_page(target) == Some(number) {
@@ -111,7 +119,7 @@ impl Log {
         let index = pages.iter().position(|queued| *queued == number);
         let index = index.expect("BUG: a page was taken out twice");
         pages.remove(index);
-        let Segments { first, later } = &self.pages[usize::from(number)].segments;
+        let Segments { first, later } = &self.pages[number as usize].segments;
         Segment {
             position: Position { index, ticket: first.ticket },
             start: first.offset,
@@ -120,8 +128,8 @@ impl Log {
     }
 
     /// Puts a page back at the front of its queue, without its oldest segment.
-    pub(in crate::store) fn put_back(&mut self, number: u16) {
-        let page = &mut self.pages[usize::from(number)];
+    pub(in crate::store) fn put_back(&mut self, number: u32) {
+        let page = &mut self.pages[number as usize];
         page.segments.first = page.segments.later.remove(0);
         self.queues[page.queue.index()].push_front(number);
     }

@@ -591,7 +591,7 @@ fn tombstones_use_a_bounded_share_of_the_budget_and_release_it() {
 
 #[test]
 fn empty_slots_cost_next_to_nothing() {
-    assert!(size_of::<shard::SlotData>() <= 176, "{}", size_of::<shard::SlotData>());
+    assert!(size_of::<shard::SlotData>() <= 184, "{}", size_of::<shard::SlotData>());
     assert_eq!(store(64, 1 << 30, Policy::Evict).totals(WallMillis(0)).used_bytes, 0);
 }
 
@@ -682,4 +682,30 @@ fn setting_the_expiry_of_an_outside_value_copies_nothing() {
     assert_eq!(store.lock(of).sweep(WallMillis(10_001), 1_000, &mut |_| Remains::Nothing), 50);
     assert!(store.lock(of).used() < 80_000);
     check(&store, of);
+}
+
+/// Handles of pages from number 65,536 on need more than four bytes.
+#[test]
+fn a_shard_has_more_pages_than_four_bytes_address() {
+    let store = store(1, 16 << 20, Policy::Refuse);
+    let of = slot(77);
+    let record = |number, length: usize| sized(&key_in(of, number), length as u64, length);
+    let put = |number, length| assert!(put_reserving(&store, of, &record(number, length)));
+    (0..3_000).for_each(|number| put(number, 100));
+    store.lock(of).log.skip_to_page(1 << 16);
+    // Moved entries widen the parts, and new ones split them.
+    (0..12_000).step_by(2).for_each(|number| put(number, 200));
+    assert!(store.lock(of).log.serial(1 << 16).is_some());
+    check(&store, of);
+    for number in (0..12_000).step_by(4) {
+        assert!(store.lock(of).remove(of, key_in(of, number).stored(), Version::MAX));
+    }
+    settle(&store);
+    check(&store, of);
+    let shard = store.lock(of);
+    assert!(shard.eviction_counts().cleaned > 0);
+    let old = (1..3_000).step_by(2).map(|number| record(number, 100));
+    for kept in old.chain((2..12_000).step_by(4).map(|number| record(number, 200))) {
+        assert_eq!(shard.find(of, kept.key.stored()).map(EntryRef::record), Some(kept.as_ref()));
+    }
 }
