@@ -9,11 +9,10 @@
 //!
 //! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
 //! the same age) at a time, a few entries per step. Entries that were used often enough move to the
-//! end of the main queue: that takes two uses in the small queue, and normally one in the main
-//! queue. The others are dropped unless they are exempt, and the ghost queue remembers the keys
-//! dropped from the small queue. A page is freed when its last entry is gone. If pages are sparse,
-//! the sparsest one is *cleaned* instead: its live entries are compacted into a page that takes its
-//! position in the queue.
+//! end of the main queue: that takes two uses in a short small queue, and normally one otherwise.
+//! The others are dropped unless they are exempt, and the ghost queue remembers their keys. A page
+//! is freed when its last entry is gone. If pages are sparse, the sparsest one is *cleaned*
+//! instead: its live entries are compacted into a page that takes its position in the queue.
 //!
 //! Entries whose primary is another node are evicted when that node says so, which this node can
 //! request ([`super::nominations`]). It drops them by itself only as a last resort. An entry may be
@@ -25,6 +24,7 @@ use std::ops::AddAssign;
 
 use crate::limits::STORE_EVICT_STEP;
 use crate::types::eviction::{Nominee, NomineeState};
+use crate::types::queue_share::{PROMOTING_USES, Tier};
 use crate::types::{BodyRef, RecordRef, Slot};
 
 use super::Policy;
@@ -43,8 +43,6 @@ const TIDY_DIVISOR: usize = 4;
 /// A page is worth cleaning if at most this many eighths of it are live. A filled page without dead
 /// entries is above this threshold, because an entry is smaller than an eighth of a page.
 const SPARSE_EIGHTHS: usize = 7;
-/// The use count that promotes an entry from the small queue to the main queue.
-pub(super) const PROMOTING_USES: u8 = 2;
 /// The number of `free_garbage` steps that a small write must take before it is allowed to exceed
 /// the memory limit.
 const FLUSHED_STEPS: usize = 16;
@@ -268,7 +266,7 @@ impl Shard {
         let resumed = self.eviction.victim;
         if let Some(victim) = resumed.or_else(|| self.begin(task)) {
             self.empty(victim, STORE_EVICT_STEP, step, evicted);
-            self.budget.order().settle(step.tally);
+            self.budget.order().settle(victim.queue, step.tally);
         }
         self.charge();
         if resumed.is_none() || self.eviction.victim.is_none() {
@@ -415,7 +413,7 @@ impl Shard {
             self.header_mut(slot).copy.suspend_reads();
         }
         if remembered {
-            self.remember(hash);
+            self.remember(hash, self.log.queue_of(handle).tier());
         }
         // Raise the eviction watermark on a replica too: this node may be the slot's primary by the
         // time another replica returns with its old data. The watermark then shows that this entry
@@ -429,14 +427,24 @@ impl Shard {
         self.eviction.keys = self.log.entries(Queue::Small) + self.log.entries(Queue::Main);
     }
 
-    fn remember(&mut self, hash: u64) {
+    /// Notes a request for a key that has no live value. If the key was evicted recently, its queue
+    /// gets more memory.
+    pub(crate) fn note_miss(&mut self, hash: u64) {
+        if let Some(tier) = self.ghost.mark_returned(hash) {
+            let bytes = self.log.weight(Queue::Small) + self.log.weight(Queue::Main);
+            let entries = self.log.entries(Queue::Small) + self.log.entries(Queue::Main);
+            self.budget.order().share.note_return(tier, (bytes / entries.max(1)) as u64);
+        }
+    }
+
+    fn remember(&mut self, hash: u64, tier: Tier) {
         // If the budget cannot hold the full ghost queue, the queue grows as pages become free. If
         // the budget cannot hold any of it, nothing is remembered.
         let mut keys = self.eviction.keys;
         while keys > 0 {
             let growth = self.ghost.growth(keys);
             if growth == 0 || self.reserve_more(growth) {
-                return self.ghost.insert(hash, keys);
+                return self.ghost.insert(hash, tier, keys);
             }
             keys /= 2;
         }
@@ -477,16 +485,22 @@ impl Shard {
             }
             None => {}
         }
+        let order = self.budget.order();
+        if victim.queue == Queue::Small && uses == 1 && order.promotes_early() {
+            step.tally.copied += entry.len();
+            return move_to(next, 0);
+        }
         if victim.queue != next {
             let is_promoted = uses >= PROMOTING_USES;
             return if is_promoted { move_to(next, 0) } else { Fate::Drop { remembered: true } };
         }
-        if u64::from(uses) <= self.budget.order().disregarded_uses() {
-            return Fate::Drop { remembered: false };
+        if u64::from(uses) <= order.disregarded_uses() {
+            return Fate::Drop { remembered: is_primary };
         }
         step.tally.spared += entry.charged();
         step.tally.copied += entry.len();
-        move_to(next, uses - 1)
+        let is_overdue = is_primary && order.aging.is_overdue(victim.segment.position.ticket);
+        move_to(next, if is_overdue { 0 } else { uses - 1 })
     }
 
     /// Notes that an entry of a slot is appended to a queue.

@@ -1,11 +1,14 @@
-//! The ghost queue of S3-FIFO: fingerprints of keys recently evicted from the small queue.
+//! The ghost queue: fingerprints of recently evicted keys, each with the queue that evicted it.
 //!
-//! S3-FIFO is the eviction policy: new entries start in a *small* queue, and move to the *main*
-//! queue if they are accessed again. A key that is written again while its fingerprint is here goes
-//! straight to the main queue. The ghost is a hash table whose buckets have eight positions for
-//! fingerprints, newest first. How many of those positions are used depends on the shard's number
-//! of entries, so that the ghost remembers about as many keys as the shard holds. The ghost is
-//! allocated at the first eviction, and costs about two bytes per entry.
+//! A request for such a key shows that its queue is too short. A victim of the small queue that is
+//! written again goes straight to the main queue.
+//!
+//! The ghost is a hash table whose buckets have eight positions for fingerprints, newest first. How
+//! many of those positions are used depends on the shard's number of entries, so that the ghost
+//! remembers about as many keys as the shard holds. The ghost is allocated at the first eviction,
+//! and costs about two bytes per entry.
+
+use crate::types::queue_share::Tier;
 
 use super::entry::charged_for;
 
@@ -17,8 +20,14 @@ const TENTHS: usize = 9;
 const OVERSIZED_FACTOR: usize = 4;
 /// The bits of the key hash from this position upwards select the bucket.
 const BUCKET_BITS_FROM: u32 = 24;
-/// The 16 bits of the key hash from this position upwards form the fingerprint.
+/// The 14 bits of the key hash from this position upwards form the fingerprint.
 const FINGERPRINT_BITS_FROM: u32 = 8;
+/// The bits of a position that hold the fingerprint.
+const FINGERPRINT: u16 = (1 << 14) - 1;
+/// The flag of a key that the main queue evicted.
+const FROM_MAIN: u16 = 1 << 14;
+/// The flag of a key that was requested after its eviction.
+const RETURNED: u16 = 1 << 15;
 
 /// An approximate set of recently evicted keys.
 #[derive(Debug, Default)]
@@ -39,8 +48,12 @@ const fn target_len(entries: usize) -> usize {
 
 /// Returns the fingerprint of a hash. It is never 0, which marks an empty position.
 fn fingerprint(hash: u64) -> u16 {
-    let bits = (hash >> FINGERPRINT_BITS_FROM) & u64::from(u16::MAX);
+    let bits = (hash >> FINGERPRINT_BITS_FROM) & u64::from(FINGERPRINT);
     u16::try_from(bits).unwrap_or_default().max(1)
+}
+
+const fn tier(known: u16) -> Tier {
+    if known & FROM_MAIN == 0 { Tier::Small } else { Tier::Main }
 }
 
 impl Ghost {
@@ -53,13 +66,13 @@ impl Ghost {
     }
 
     /// Remembers a key, after resizing for a shard with `entries` entries.
-    pub(super) fn insert(&mut self, hash: u64, entries: usize) {
+    pub(super) fn insert(&mut self, hash: u64, tier: Tier, entries: usize) {
         self.fit(entries);
         let index = self.bucket(hash);
         let ways = self.ways;
         let bucket = &mut self.buckets[index];
         bucket.copy_within(0..ways - 1, 1);
-        bucket[0] = fingerprint(hash);
+        bucket[0] = fingerprint(hash) | if tier == Tier::Main { FROM_MAIN } else { 0 };
     }
 
     /// Forgets all keys and frees the buckets if they are far too many for `entries` entries.
@@ -69,20 +82,32 @@ impl Ghost {
         }
     }
 
-    pub(super) fn contains(&self, hash: u64) -> bool {
-        let bucket = self.buckets.get(self.bucket(hash));
-        bucket.is_some_and(|bucket| bucket[..self.ways].contains(&fingerprint(hash)))
+    /// Returns the bucket of a key, and its position there.
+    fn find(&self, hash: u64) -> Option<(usize, usize)> {
+        let index = self.bucket(hash);
+        let bucket = &self.buckets.get(index)?[..self.ways];
+        let wanted = fingerprint(hash);
+        Some((index, bucket.iter().position(|known| known & FINGERPRINT == wanted)?))
+    }
+
+    /// Returns the queue that evicted a key, if the key is remembered.
+    pub(super) fn tier_of(&self, hash: u64) -> Option<Tier> {
+        self.find(hash).map(|(index, at)| tier(self.buckets[index][at]))
+    }
+
+    /// Like [`Self::tier_of`], but only once for each eviction, so that polling counts once.
+    pub(super) fn mark_returned(&mut self, hash: u64) -> Option<Tier> {
+        let (index, at) = self.find(hash)?;
+        let known = self.buckets[index][at];
+        self.buckets[index][at] |= RETURNED;
+        (known & RETURNED == 0).then_some(tier(known))
     }
 
     /// Removes a key. Returns whether it was present.
     pub(super) fn take(&mut self, hash: u64) -> bool {
-        let index = self.bucket(hash);
+        let Some((index, at)) = self.find(hash) else { return false };
         let ways = self.ways;
-        let Some(bucket) = self.buckets.get_mut(index) else { return false };
-        let wanted = fingerprint(hash);
-        let Some(at) = bucket[..ways].iter().position(|known| *known == wanted) else {
-            return false;
-        };
+        let bucket = &mut self.buckets[index];
         bucket.copy_within(at + 1..ways, at);
         bucket[ways - 1] = 0;
         self.hits += 1;
@@ -125,11 +150,12 @@ mod tests {
     fn about_as_many_keys_are_remembered_as_there_are_entries() {
         let mut ghost = Ghost::default();
         for number in 0..50_000 {
-            ghost.insert(hash(number), 10_000);
+            ghost.insert(hash(number), Tier::Small, 10_000);
         }
-        let known = (0..50_000).filter(|number| ghost.contains(hash(*number))).count();
+        let known = (0..50_000).filter(|number| ghost.tier_of(hash(*number)).is_some()).count();
         assert!((7_500..11_000).contains(&known), "{known}");
-        let latest = (45_000..50_000).filter(|number| ghost.contains(hash(*number))).count();
+        let latest =
+            (45_000..50_000).filter(|number| ghost.tier_of(hash(*number)).is_some()).count();
         assert!(latest > 4_500, "{latest}");
         assert!(ghost.bytes() < 10_000 * 4);
     }
@@ -139,12 +165,14 @@ mod tests {
         let mut ghost = Ghost::default();
         assert!(!ghost.take(hash(1)));
         for number in 0..20 {
-            ghost.insert(hash(number), 100);
+            ghost.insert(hash(number), Tier::Small, 100);
         }
-        let known: Vec<u64> = (0..20).filter(|number| ghost.contains(hash(*number))).collect();
+        let known: Vec<u64> =
+            (0..20).filter(|number| ghost.tier_of(hash(*number)).is_some()).collect();
         assert!(known.len() > 15, "{}", known.len());
-        ghost.insert(hash(100), 100_000);
-        assert!(known.iter().all(|number| ghost.contains(hash(*number))));
+        ghost.insert(hash(100), Tier::Main, 100_000);
+        assert_eq!([100; 2].map(|it| ghost.mark_returned(hash(it))), [Some(Tier::Main), None]);
+        assert!(known.iter().all(|number| ghost.tier_of(hash(*number)).is_some()));
         assert!(ghost.take(hash(known[0])) && !ghost.take(hash(known[0])));
         assert_eq!(ghost.hits, 1);
     }

@@ -31,11 +31,12 @@
 //! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `handle_set`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `arrival`, `watches` |
-//! | eviction | `budget`, `reclaim`, `order`, `evict`, `exempt`, `ghost` |
+//! | eviction | `budget`, `reclaim`, `order`, `aging`, `evict`, `exempt`, `ghost` |
 //! | eviction among copies | `balance`, `nominations`, `use_counts` |
 //! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
 //! | statistics | `header_sums`, `census` |
 
+mod aging;
 mod arrival;
 mod balance;
 mod blocks;

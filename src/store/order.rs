@@ -6,8 +6,8 @@
 //! *main* queue. Entries of other slots are in the *replica* queue. A page records its queue's
 //! clock as its *ticket*, so older pages have lower tickets. For each queue, every shard publishes
 //! its oldest ticket and its *weight*, the bytes of its entries, so the next page to evict is found
-//! without a lock: S3-FIFO picks the queue by the sums of the weights, and the lowest ticket picks
-//! the shard.
+//! without a lock: [`QueueShare`] and [`Aging`] pick the queue, and the lowest ticket picks the
+//! shard.
 //!
 //! What a shard has published (its `Summary`) may be about a page out of date. That only guides the
 //! choice: the chosen shard checks under its lock whether it can still do the chosen task. So all
@@ -17,20 +17,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::limits::STORE_SHARDS_MAX;
+use crate::types::queue_share::{QueueShare, Tier};
 
+use super::aging::Aging;
 use super::nominations::Nominations;
 use super::queue::Queue;
 
-/// Eviction prefers the small queue while it holds at least 1/N of the evictable bytes of primary
-/// slots.
-const SMALL_DIVISOR: u64 = 10;
 /// The small queue shrinks to 1/N of the evictable bytes while the debt `Order::spared` exceeds
 /// `DEBT_PAGES`, which means that eviction finds hardly any unused entry in the main queue.
 const SMALL_DIVISOR_IN_DEBT: u64 = 100;
 /// Bytes of used entries that eviction may keep and move for each byte that it evicts. Any excess
 /// accumulates as *debt*.
 const MOVES_PER_EVICTION: u64 = 32;
-/// The debt, in pages, above which `SMALL_DIVISOR_IN_DEBT` replaces `SMALL_DIVISOR`.
+/// The debt, in pages, above which `SMALL_DIVISOR_IN_DEBT` applies.
 const DEBT_PAGES: u64 = 32;
 /// The upper bound of `debt_per_use`: the bytes of the debt `Order::copied` for which eviction
 /// disregards one use of an entry. An entry's *use count* rises when the entry is used, and falls
@@ -223,6 +222,8 @@ pub(super) struct Order {
     /// Whether the last task was for inherited entries: entries in the replica queue whose slot now
     /// has this node as its primary.
     took_inherited: AtomicBool,
+    pub(super) share: QueueShare,
+    pub(super) aging: Aging,
     page_size: u64,
     debt_per_use: u64,
 }
@@ -240,6 +241,8 @@ impl Order {
             spared: Debt::default(),
             copied: Debt::default(),
             took_inherited: AtomicBool::new(false),
+            share: QueueShare::default(),
+            aging: Aging::default(),
             page_size: page_size as u64,
             debt_per_use: (limit / 2).clamp(1, DEBT_PER_USE_MAX),
         }
@@ -286,10 +289,20 @@ impl Order {
         }
     }
 
-    /// Updates the debts with the bytes that an eviction step has handled.
-    pub(super) fn settle(&self, tally: Tally) {
+    /// Records the bytes that an eviction step has handled in a queue.
+    pub(super) fn settle(&self, queue: Queue, tally: Tally) {
         self.spared.settle(tally.spared, tally.evicted);
         self.copied.settle(tally.copied, tally.evicted);
+        if tally.evicted > 0 && queue != Queue::Replica {
+            self.share.note_eviction(queue.tier(), tally.evicted as u64);
+            self.aging.note_eviction(tally.evicted as u64);
+        }
+    }
+
+    /// Returns whether one use promotes an entry of the small queue. The debt keeps a write from
+    /// waiting for the promotion of a whole cache that was read once.
+    pub(super) fn promotes_early(&self) -> bool {
+        self.share.promotes_early() && self.copied.get() < self.debt_per_use / 2
     }
 
     /// Returns the use count up to which an entry is not spared. This bounds the search for a
@@ -356,9 +369,19 @@ impl Order {
             // The unused entries among the inherited ones must go before any of the main queue.
             return survey.evict(Queue::Small).filter(|_| small * SMALL_DIVISOR_IN_DEBT >= all);
         }
-        let is_in_debt = self.spared.get() > DEBT_PAGES * self.page_size;
-        let part = if is_in_debt { SMALL_DIVISOR_IN_DEBT } else { SMALL_DIVISOR };
-        let small_first = small * part >= all || skipped > survey.weight(Queue::Main);
+        let main = survey.weight(Queue::Main);
+        // The jump of the clock makes later entries begin a new segment.
+        self.aging.advance(all, || {
+            self.clocks[Queue::Main.index()].fetch_add(self.segment_span() + 1, Relaxed) + 1
+        });
+        let tier = self.share.choose([small, main]);
+        let debt = self.spared.get();
+        // Overdue entries that are in use free nothing, so they are examined a few at a time.
+        let ages = debt == 0 && self.aging.is_overdue(survey.oldest[Queue::Main.index()].ticket);
+        let is_in_debt = debt > DEBT_PAGES * self.page_size;
+        let small_first = tier == Tier::Small && !ages
+            || is_in_debt && small * SMALL_DIVISOR_IN_DEBT >= all
+            || skipped > main;
         let queues =
             if small_first { [Queue::Small, Queue::Main] } else { [Queue::Main, Queue::Small] };
         queues.into_iter().find_map(|queue| survey.evict(queue))

@@ -4,6 +4,7 @@
 //! The destination is computed once, as a [`Plan`]. A plan also determines the bytes needed, and is
 //! valid until the shard's entries change.
 
+use crate::types::queue_share::Tier;
 use crate::types::{RecordRef, Slot, Version};
 
 use super::digest::db_of;
@@ -93,7 +94,10 @@ impl Shard {
     fn append(&mut self, plan: &Plan, queue: Queue, old: Option<Handle>, record: &RecordRef<'_>) {
         let Plan { slot, hash, shape, .. } = *plan;
         let uses = old.map_or(0, |handle| self.log.entry(handle).uses() + 1);
-        self.ghost.take(hash);
+        if self.ghost.tier_of(hash).is_some() {
+            self.note_miss(hash);
+            self.ghost.take(hash);
+        }
         let target = Target::End(queue);
         self.note_queue(slot, queue);
         self.open_for(target, shape.len);
@@ -110,8 +114,9 @@ impl Shard {
     /// lasting exemption from eviction (by the eviction policy, by a protected prefix, or as a
     /// ledger), and one for entries of slots for which this node is not the primary. Any other
     /// entry goes to one of S3-FIFO's two queues, small and main. It stays in the one that holds
-    /// the key's old entry. Otherwise it goes to the main queue if its key is in the ghost queue,
-    /// and to the small queue if not.
+    /// the key's old entry. Otherwise it goes to the main queue if the small queue has recently
+    /// evicted its key, and to the small queue if not. Readmitting the victims of the main queue
+    /// would let a loop over too many keys evict each of them just before its use.
     #[inline]
     pub(super) fn queue_for(
         &self,
@@ -130,7 +135,7 @@ impl Shard {
         }
         match old.map(|handle| self.log.queue_of(handle)) {
             Some(queue @ (Queue::Small | Queue::Main)) => queue,
-            _ if self.ghost.contains(candidate.hash) => Queue::Main,
+            _ if self.ghost.tier_of(candidate.hash) == Some(Tier::Small) => Queue::Main,
             _ => Queue::Small,
         }
     }

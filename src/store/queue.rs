@@ -1,13 +1,15 @@
 //! The queues of pages, which determine the eviction order and where entries are appended. A *page*
 //! is a fixed-size buffer of a shard's entries.
 
+use crate::types::queue_share::Tier;
+
 /// A FIFO queue of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Queue {
     /// Recently added entries of slots whose primary is this node: S3-FIFO's small queue.
     Small,
     /// Entries of slots whose primary is this node that were used after they were added, or whose
-    /// key was written again soon after its eviction: S3-FIFO's main queue.
+    /// key was written again soon after the small queue evicted it: S3-FIFO's main queue.
     Main,
     /// Entries of slots whose primary is another node. That node normally decides their eviction;
     /// this node evicts them only if evicting the entries of its primary slots frees too little.
@@ -24,6 +26,12 @@ impl Queue {
     pub(super) const EVICTABLE: [Self; 3] = [Self::Small, Self::Main, Self::Replica];
     /// The queues that hold values.
     pub(super) const VALUES: [Self; 4] = [Self::Small, Self::Main, Self::Replica, Self::Retained];
+
+    /// Returns the part that the queue plays in eviction. Only the main queue is known to hold used
+    /// entries.
+    pub(super) const fn tier(self) -> Tier {
+        if matches!(self, Self::Main) { Tier::Main } else { Tier::Small }
+    }
 
     pub(super) const fn index(self) -> usize {
         self as usize

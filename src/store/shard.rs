@@ -198,6 +198,7 @@ impl Shard {
         let found = self.find_at(place);
         let Some(handle) = found.filter(|handle| self.log.entry(*handle).is_live(now)) else {
             self.reads.misses += 1;
+            self.note_miss(place.hash());
             return None;
         };
         self.reads.hits += 1;

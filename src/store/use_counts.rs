@@ -3,9 +3,9 @@
 
 use crate::types::Slot;
 use crate::types::eviction::{Nominee, NomineeState, UseCount};
+use crate::types::queue_share::PROMOTING_USES;
 
 use super::entry::EntryRef;
-use super::evict::PROMOTING_USES;
 use super::exempt::{Candidate, Pins};
 use super::handle::Handle;
 use super::queue::Queue;

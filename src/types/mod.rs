@@ -23,6 +23,7 @@ pub mod level;
 pub mod member;
 pub mod node;
 pub mod notices;
+pub(crate) mod queue_share;
 pub mod receipt;
 pub mod record;
 pub mod slot;

@@ -152,7 +152,8 @@ impl ReplicaReader {
                 Box::new(ReadSample { db: run.db, name, is_hit, weight, bytes })
             });
             let is_use = has_used && is_reported;
-            if is_use || sample.is_some() {
+            // The primary adapts its eviction to the misses on keys that it has evicted.
+            if is_use || !is_hit && terms.reports_all_hits || sample.is_some() {
                 self.leases.add_unreported(ReportedRead { slot: run.slot, hash, is_use, sample });
             }
         }

@@ -193,8 +193,9 @@ impl Usage {
             self.recorder.record(Sample { db, outcome, weight, bytes, ..hit }, name);
         }
         let mut shard = self.context.store.lock(slot);
-        if is_use
-            && let Some(entry) = shard.count_use(slot, hash)
+        if !is_use {
+            shard.note_miss(hash);
+        } else if let Some(entry) = shard.count_use(slot, hash)
             && self.recorder.tracks(fingerprint)
         {
             self.recorder.simulate(&hit, Some(stored_value(entry)), shard.primary_capacity());

@@ -47,7 +47,7 @@ impl Segments {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Position {
     pub(super) index: usize,
-    pub(super) ticket: u64,
+    pub(in crate::store) ticket: u64,
 }
 
 /// The result of taking a page out of its queue: the page's oldest segment.

@@ -8,6 +8,7 @@ mod exemptions;
 mod memory;
 mod order;
 mod policy;
+mod shifts;
 
 use std::collections::{BTreeMap, BTreeSet};
 

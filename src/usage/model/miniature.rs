@@ -1,25 +1,16 @@
 //! A cache that stores only the sizes of its values, and evicts by S3-FIFO as the store does: a new
 //! key enters the *small* queue, and moves to the *main* queue if it is used often enough there.
 //! Otherwise it is evicted and remembered in the ghost queue; if it is written again while it is
-//! remembered, it enters the main queue directly.
+//! remembered, it enters the main queue directly. [`QueueShare`] divides the memory.
 
 use std::collections::VecDeque;
 
 use crate::types::WallMillis;
+use crate::types::queue_share::{PROMOTING_USES, QueueShare, TURNOVERS_MAX, Tier};
 
 use super::StoredValue;
 
-/// Eviction takes from the small queue while that queue holds at least 1/N of the bytes.
-const SMALL_DIVISOR: u64 = 10;
-/// The use count that promotes a value from the small queue to the main queue.
-const PROMOTING_USES: u8 = 2;
 const USES_MAX: u8 = 3;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Queue {
-    Small,
-    Main,
-}
 
 /// The state of one key.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,21 +20,24 @@ struct Cell {
     expires_at: WallMillis,
     uses: u8,
     /// The queue that lists the key. A removed value stays listed until the next sweep.
-    queue: Option<Queue>,
-    /// The value of `Miniature::ghosts` just after the key was evicted from the small queue; 0 if
-    /// the key is not remembered as evicted.
-    ghost: u32,
+    queue: Option<Tier>,
+    /// The queue that evicted the key, if it has not been written since.
+    ghost: Option<Tier>,
+    /// Whether the key was requested after its eviction.
+    has_returned: bool,
+    /// The value of `Miniature::evictions` when the key entered its queue, or was evicted.
+    since: u32,
 }
 
 /// A simulated cache. Keys are small indexes.
 #[derive(Debug, Default)]
 pub(super) struct Miniature {
     cells: Vec<Cell>,
-    /// The keys in each [`Queue`]. The field `bytes` has the total size of each queue's values.
+    /// The keys in each [`Tier`]. The field `bytes` has the total size of each queue's values.
     queues: [VecDeque<u16>; 2],
     bytes: [u64; 2],
-    /// The number of evictions from the small queue.
-    ghosts: u32,
+    evictions: u32,
+    share: QueueShare,
 }
 
 impl Miniature {
@@ -63,14 +57,31 @@ impl Miniature {
     }
 
     /// Returns whether a key is in the ghost queue. That queue is implicit: it covers as many of
-    /// the latest evictions from the small queue as the small and main queues have keys together.
+    /// the latest evictions as the small and main queues have keys together.
     fn is_ghost(&self, cell: Cell) -> bool {
-        let length: usize = self.queues.iter().map(VecDeque::len).sum();
-        cell.ghost > 0 && (self.ghosts.wrapping_sub(cell.ghost) as usize) < length
+        cell.ghost.is_some() && self.age(cell) < self.key_count()
+    }
+
+    fn key_count(&self) -> u64 {
+        self.queues.iter().map(|queue| queue.len() as u64).sum()
+    }
+
+    fn age(&self, cell: Cell) -> u64 {
+        u64::from(self.evictions.wrapping_sub(cell.since))
+    }
+
+    /// Counts the first request for a key in the ghost queue.
+    fn note_request(&mut self, key: u16) {
+        let cell = self.cell(key);
+        if let Some(tier) = cell.ghost.filter(|_| self.is_ghost(cell) && !cell.has_returned) {
+            self.cells[usize::from(key)].has_returned = true;
+            self.share.note_return(tier, self.bytes.iter().sum::<u64>() / self.key_count().max(1));
+        }
     }
 
     /// Returns whether a key has a live value, and if so counts a use of it.
     pub(super) fn read(&mut self, key: u16, now: WallMillis) -> bool {
+        self.note_request(key);
         let is_hit = self.holds(key, now);
         if is_hit {
             let cell = &mut self.cells[usize::from(key)];
@@ -82,7 +93,9 @@ impl Miniature {
     /// Stores a value without evicting. The caller makes room afterwards, with [`Self::shrink_to`].
     pub(super) fn write(&mut self, key: u16, value: StoredValue) {
         let old = self.cell(key);
-        let first_queue = if self.is_ghost(old) { Queue::Main } else { Queue::Small };
+        self.note_request(key);
+        let is_readmitted = self.is_ghost(old) && old.ghost == Some(Tier::Small);
+        let first_queue = if is_readmitted { Tier::Main } else { Tier::Small };
         let queue = old.queue.unwrap_or(first_queue);
         if old.queue.is_none() {
             self.queues[queue as usize].push_back(key);
@@ -95,7 +108,8 @@ impl Miniature {
             expires_at: value.expires_at.unwrap_or(WallMillis(u64::MAX)),
             uses: if old.bytes > 0 { USES_MAX.min(old.uses + 1) } else { 0 },
             queue: Some(queue),
-            ghost: 0,
+            since: if old.queue.is_some() { old.since } else { self.evictions },
+            ..Cell::default()
         };
     }
 
@@ -111,7 +125,7 @@ impl Miniature {
     pub(super) fn forget(&mut self, key: u16) {
         self.remove(key);
         if let Some(cell) = self.cells.get_mut(usize::from(key)) {
-            cell.ghost = 0;
+            cell.ghost = None;
         }
     }
 
@@ -136,24 +150,29 @@ impl Miniature {
             if small + main <= capacity {
                 return;
             }
-            let queue =
-                if small * SMALL_DIVISOR >= small + main { Queue::Small } else { Queue::Main };
+            let oldest = self.queues[Tier::Main as usize].front();
+            let age_max = TURNOVERS_MAX * self.key_count();
+            let is_overdue = oldest.is_some_and(|key| self.age(self.cell(*key)) > age_max);
+            let queue = if is_overdue { Tier::Main } else { self.share.choose(self.bytes) };
             let Some(key) = self.queues[queue as usize].pop_front() else { return };
             let cell = self.cell(key);
             self.bytes[queue as usize] -= u64::from(cell.bytes);
-            let moved = |uses| Cell { uses, queue: Some(Queue::Main), ..cell };
+            let since = self.evictions;
+            let moved = |uses| Cell { uses, since, queue: Some(Tier::Main), ..cell };
             let next = match queue {
                 _ if !self.holds(key, now) => Cell::default(),
-                Queue::Small if cell.uses >= PROMOTING_USES => moved(0),
-                Queue::Small => {
-                    self.ghosts = self.ghosts.wrapping_add(1);
-                    Cell { ghost: self.ghosts, ..Cell::default() }
+                Tier::Small if cell.uses >= PROMOTING_USES => moved(0),
+                Tier::Small if cell.uses > 0 && self.share.promotes_early() => moved(0),
+                Tier::Main if cell.uses > 0 => moved(if is_overdue { 0 } else { cell.uses - 1 }),
+                Tier::Small | Tier::Main => {
+                    self.evictions = since.wrapping_add(1);
+                    self.share.note_eviction(queue, u64::from(cell.bytes));
+                    Cell { ghost: Some(queue), since, ..Cell::default() }
                 }
-                Queue::Main => cell.uses.checked_sub(1).map(moved).unwrap_or_default(),
             };
             if next.queue.is_some() {
-                self.queues[Queue::Main as usize].push_back(key);
-                self.bytes[Queue::Main as usize] += u64::from(next.bytes);
+                self.queues[Tier::Main as usize].push_back(key);
+                self.bytes[Tier::Main as usize] += u64::from(next.bytes);
             }
             self.cells[usize::from(key)] = next;
         }
