@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The flags of scripts and functions, in the order of their bits. Only `no-writes` has an effect.
+/// The flags of scripts and functions, in the order of their bits. The first two have an effect.
 pub(crate) const FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -21,6 +21,11 @@ impl FunctionInfo {
     /// Returns whether the function has declared that it does not write.
     pub(crate) const fn is_read_only(&self) -> bool {
         self.flags & 1 != 0
+    }
+
+    /// Returns whether the function has declared that it may write when the memory is full.
+    pub(crate) const fn allows_oom(&self) -> bool {
+        self.flags & 2 != 0
     }
 
     pub(crate) fn flag_names(&self) -> impl Iterator<Item = &'static str> + Clone {

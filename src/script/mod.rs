@@ -115,6 +115,9 @@ pub trait Commands {
         self.run(row, args, reply)
     }
 
+    /// Lets the script write although the memory is full.
+    fn allow_oom(&mut self) {}
+
     /// Returns the reading of a monotonic clock, for `os.clock`.
     fn clock(&self) -> Duration {
         Duration::ZERO
@@ -176,7 +179,7 @@ pub fn run(
 /// # Errors
 /// Returns the error reply that describes the problem.
 pub(crate) fn check(text: &[u8]) -> Result<(), String> {
-    shebang::is_read_only(text)?;
+    shebang::flags(text)?;
     ENGINE.with_borrow_mut(|engine| engine.compiled.script(text).map(drop))
 }
 
@@ -261,11 +264,14 @@ impl Engine {
     ) -> Result<(), Stop> {
         let Self { library, loader, json_settings, compiled } = self;
         let prepared = match call.function {
-            Some(_) => compiled.library(call.text).map(|chunk| (chunk, false)),
-            None => shebang::is_read_only(call.text)
-                .and_then(|is_read_only| Ok((compiled.script(call.text)?, is_read_only))),
+            Some(_) => {
+                compiled.library(call.text).map(|chunk| (chunk, shebang::ScriptFlags::default()))
+            }
+            None => {
+                shebang::flags(call.text).and_then(|flags| Ok((compiled.script(call.text)?, flags)))
+            }
         };
-        let (chunk, declares_no_writes) = match prepared {
+        let (chunk, flags) = match prepared {
             Ok(prepared) => prepared,
             Err(text) => {
                 reply.error(text);
@@ -277,7 +283,10 @@ impl Engine {
             reply.error("NOPERM the rights of the user could not be read at the script's node");
             return Ok(());
         };
-        let is_read_only = declares_no_writes || call.is_read_only;
+        if flags.allow_oom {
+            commands.allow_oom();
+        }
+        let is_read_only = flags.no_writes || call.is_read_only;
         let mut session = Session { commands, proto: Proto::Resp2, is_read_only, rights };
         library.seed_random(call.random_seed);
         let mut vm = Vm::new(library, &mut session, call.memory);
@@ -329,6 +338,9 @@ fn call_function(
         Ok(Some((info, callback))) => {
             if info.is_read_only() {
                 vm.host().forbid_writes();
+            }
+            if info.allows_oom() {
+                vm.host().allow_oom();
             }
             let ended = vm.call_for_one(&callback, arguments);
             return encode_result(vm, call, ended, reply);
@@ -424,6 +436,10 @@ impl Host for Session<'_> {
 
     fn clock(&self) -> f64 {
         self.commands.clock().as_secs_f64()
+    }
+
+    fn allow_oom(&mut self) {
+        self.commands.allow_oom();
     }
 
     fn forbid_writes(&mut self) {

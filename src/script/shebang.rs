@@ -2,13 +2,20 @@
 
 use crate::command::function::FLAGS;
 
-/// Returns whether a script declares that it does not write.
+/// The flags of a script that have an effect.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ScriptFlags {
+    pub(super) no_writes: bool,
+    pub(super) allow_oom: bool,
+}
+
+/// Returns the flags that a script declares.
 ///
 /// # Errors
 /// Returns the error reply for an invalid first line.
-pub(super) fn is_read_only(text: &[u8]) -> Result<bool, String> {
+pub(super) fn flags(text: &[u8]) -> Result<ScriptFlags, String> {
     if !text.starts_with(b"#!") {
-        return Ok(false);
+        return Ok(ScriptFlags::default());
     }
     let Some(end) = text.iter().position(|byte| *byte == b'\n') else {
         return Err("ERR Invalid script shebang".to_owned());
@@ -19,7 +26,7 @@ pub(super) fn is_read_only(text: &[u8]) -> Result<bool, String> {
     if engine != "#!lua" {
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
-    let mut is_read_only = false;
+    let mut declared = ScriptFlags::default();
     for word in words {
         let Some(flags) = word.strip_prefix("flags=") else {
             return Err(format!("ERR Unknown lua shebang option: {word}"));
@@ -28,10 +35,11 @@ pub(super) fn is_read_only(text: &[u8]) -> Result<bool, String> {
             if !FLAGS.contains(&flag) {
                 return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
             }
-            is_read_only |= flag == "no-writes";
+            declared.no_writes |= flag == "no-writes";
+            declared.allow_oom |= flag == "allow-oom";
         }
     }
-    Ok(is_read_only)
+    Ok(declared)
 }
 
 /// Returns the script without its shebang. The line break is kept, so line numbers do not change.

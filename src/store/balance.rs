@@ -74,8 +74,12 @@ impl Census {
 impl Store {
     /// Adapts the eviction to the roles of the slots: sets the margin, and schedules a search for
     /// entries that this node stored as a replica, in slots of which it has since become the
-    /// primary. Call it a few times a second.
+    /// primary. It also ends the overdraft of a store that is no longer full. Call it a few times a
+    /// second.
     pub fn balance(&self) {
+        if self.excess() == 0 {
+            self.budget.end_overdraft();
+        }
         if !self.evicts() || self.used() < self.limit() / 2 {
             return self.budget.set_margin(0);
         }

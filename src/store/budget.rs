@@ -28,6 +28,8 @@ use super::slabs::SlabPool;
 const RESERVE_QUARTERS: u64 = 5;
 /// The reserve is at most 1/N of the limit.
 const RESERVE_DIVISOR: u64 = 16;
+/// The overdraft is 1/N of the limit.
+const OVERDRAFT_DIVISOR: u64 = 8;
 
 /// The budget, shared by all shards.
 #[derive(Debug)]
@@ -50,6 +52,9 @@ pub(super) struct Budget {
     claimed: AtomicU64,
     /// Bytes of tombstones.
     tombstones: AtomicU64,
+    /// The lowest usage at which a write has asked for the overdraft since the store became full;
+    /// `u64::MAX` if none has.
+    overdrawn_from: AtomicU64,
 }
 
 fn soft_limit(limit: u64, reserve: u64) -> u64 {
@@ -73,6 +78,7 @@ impl Budget {
             used: AtomicU64::new(0),
             claimed: AtomicU64::new(0),
             tombstones: AtomicU64::new(0),
+            overdrawn_from: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -96,7 +102,9 @@ impl Budget {
 
     /// Changes the limit. The page size stays the one that suited the first limit.
     pub(super) fn set_limit(&self, limit: u64) {
-        self.limit.store(limit, Ordering::Relaxed);
+        if self.limit.swap(limit, Ordering::Relaxed) != limit {
+            self.end_overdraft();
+        }
         self.soft.store(soft_limit(limit, self.reserve), Ordering::Relaxed);
     }
 
@@ -162,6 +170,19 @@ impl Budget {
     /// Returns whether `bytes` more fit below the limit.
     pub(super) fn fits(&self, bytes: usize) -> bool {
         self.staying().saturating_add(bytes as u64) <= self.limit()
+    }
+
+    /// Returns whether `bytes` more fit into the overdraft. A store that replicated writes or a
+    /// lowered limit have left above its limit gets the overdraft on top of that usage.
+    pub(super) fn fits_overdraft(&self, bytes: usize) -> bool {
+        let used = self.staying();
+        let lowest = self.overdrawn_from.fetch_min(used, Ordering::Relaxed).min(used);
+        let base = lowest.max(self.limit());
+        used.saturating_add(bytes as u64).saturating_sub(base) <= self.limit() / OVERDRAFT_DIVISOR
+    }
+
+    pub(super) fn end_overdraft(&self) {
+        self.overdrawn_from.store(u64::MAX, Ordering::Relaxed);
     }
 
     /// Returns whether `bytes` more fit without eviction.

@@ -134,6 +134,12 @@ impl Store {
                 .any(|scope| Pass::new(self, scope, pins, sink).run(|| self.budget.fits(need)))
     }
 
+    /// Returns whether `need` bytes fit into the *overdraft*: memory beyond the limit, for the
+    /// writes by which clients drain a full store.
+    pub(crate) fn fits_overdraft(&self, need: usize) -> bool {
+        self.budget.fits_overdraft(need)
+    }
+
     /// Evicts entries of primary slots while the store is over its limit. Records from other nodes
     /// can push it over the limit.
     pub fn return_to_limit(&self, sink: &mut dyn EvictionSink) {

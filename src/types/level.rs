@@ -71,6 +71,8 @@ pub(crate) enum Feature {
     WatchHistory,
     /// Cluster ids, and the refusal of nodes that have another one.
     ClusterIds,
+    /// A bound on the memory that scripts take beyond the limit.
+    Overdraft,
     /// Reads at replicas, under leases.
     ReadLeases,
     /// Shared knowledge of what clients were told: Sentinel masters and slot maps.
@@ -115,7 +117,7 @@ impl Feature {
             | Self::Forwarding
             | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
-            Self::Exclusions | Self::Quarantine | Self::ClusterIds => 4,
+            Self::Exclusions | Self::Quarantine | Self::ClusterIds | Self::Overdraft => 4,
         }
     }
 

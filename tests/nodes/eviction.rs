@@ -212,3 +212,55 @@ fn deletions_evict_nothing_while_a_node_is_away_and_reach_it_afterwards() {
     assert_eq!(count(&mut client, "session:", 0..100), 0);
     assert_eq!(count(&mut client, "session:", 100..1_600), 1_500);
 }
+
+/// Returns a node that refuses writes, with 500 jobs in the list `q`.
+fn full_node() -> (Cluster, Client) {
+    let cluster = Cluster::started(1, &["memory.limit=8MiB", "memory.policy=refuse"]);
+    let mut client = cluster.client(0);
+    let push = |job| vec!["RPUSH".to_owned(), "q".to_owned(), format!("{job:0500}")];
+    assert_eq!(client.pipeline(&(0..500).map(push).collect::<Vec<_>>())[499], Reply::Int(500));
+    assert_eq!(client.run(&["SADD", "{s}from", "a", "b"]), Reply::Int(2));
+    assert_eq!(fill(&mut client, "kept:", 0..1_000, None), 1_000);
+    assert_eq!(client.run(&["CONFIG", "SET", "maxmemory", "4194304"]), ok());
+    wait_for("writes are refused", || is_oom(&client.run(&["SET", "k", "v"])).then_some(()));
+    (cluster, client)
+}
+
+#[test]
+fn workers_drain_a_full_node_while_producers_are_refused() {
+    let (_cluster, mut client) = full_node();
+    let take = "return redis.call('ZADD', KEYS[2], 1, redis.call('LPOP', KEYS[1]))";
+    let add = "redis.call('RPUSH', KEYS[1], 'job') redis.call('DEL', KEYS[2])";
+    for reserved in ["{q}:reserved", "q:reserved"] {
+        // A pipeline's programs over several slots share a draft, but not the overdraft.
+        let eval = |script| vec!["EVAL", script, "2", "q", reserved];
+        let replies = client.pipeline(&[take, add, take, add].map(eval));
+        assert!(
+            replies.chunks(2).all(|it| it[0] == Reply::Int(1) && is_oom(&it[1])),
+            "{replies:?}"
+        );
+        let multi = [vec!["MULTI"], eval(take), vec!["RPUSH", "q", "job"], vec!["EXEC"]];
+        assert!(is_oom(&client.pipeline(&multi)[3]));
+    }
+    assert_eq!(client.run(&["LLEN", "q"]), Reply::Int(496));
+    assert_eq!(client.run(&["SMOVE", "{s}from", "{s}to", "a"]), Reply::Int(1));
+    for key in ["q", "{s}to", "kept:0"] {
+        assert_eq!(client.run(&["EXPIRE", key, "3600"]), Reply::Int(1), "{key}");
+    }
+}
+
+#[test]
+fn scripts_exceed_the_memory_limit_by_a_bounded_amount() {
+    let (_cluster, mut client) = full_node();
+    let set = "return redis.call('SET', 'k', 'v')";
+    assert_eq!(client.run(&["EVAL", &format!("#!lua flags=allow-oom\n{set}"), "1", "k"]), ok());
+    let library = format!(
+        "#!lua name=l\nredis.register_function{{function_name='f', flags={{'allow-oom'}}, \
+         callback=function() {set} end}}"
+    );
+    assert_eq!(client.run(&["FUNCTION", "LOAD", &library]), bulk("l"));
+    assert_eq!(client.run(&["FCALL", "f", "1", "k"]), ok());
+    let leak = "redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], string.rep('v', 5e4))";
+    let refused = (0..20).find(|key| is_oom(&client.run(&["EVAL", leak, "1", &key.to_string()])));
+    assert!(refused.is_some_and(|count| (5..=13).contains(&count)), "{refused:?}");
+}

@@ -12,7 +12,7 @@ use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::primary::watch::{self, state_of};
 use crate::cluster::view::View;
 use crate::command::transaction::{Step, steps};
-use crate::command::{CommandError, Keyspace, OwnedCommand, WatchedState, table};
+use crate::command::{CommandError, CommandSpec, Keyspace, OwnedCommand, WatchedState, table};
 use crate::types::level::Feature;
 
 use crate::peer::wire::raw::Raw;
@@ -168,9 +168,16 @@ impl SlotExecutor {
         if let Some(refusal) = self.replication.refusal(slot) {
             return Err(refusal);
         }
+        let adds =
+            |it: Effect<'_>| table::by_number(it.command).is_some_and(CommandSpec::needs_memory);
+        if !writes.needs_memory && !writes.effects().any(adds) {
+            return Ok(());
+        }
         let keys = writes.keys.iter().map(|written| written.key.0);
-        let need = || room_for(writes) + padding_of(&self.context.store, slot, writes);
-        if writes.needs_memory && !self.primary.free_memory_for_keys(slot, keys, need(), to_drive) {
+        let need = room_for(writes) + padding_of(&self.context.store, slot, writes);
+        let fits = self.primary.free_memory_for_keys(slot, keys, need, to_drive)
+            || !writes.needs_memory && self.context.store.fits_overdraft(need);
+        if !fits {
             self.context.metrics.store.refused.increment(1);
             return Err(errors::OOM);
         }

@@ -35,6 +35,7 @@ use crate::types::{
 };
 
 use super::base::{BaseValue, FETCH_COST};
+use super::overdraft::Overdraft;
 use super::string_layer::StringLayer;
 
 /// Bytes that a key takes in a draft, apart from its name and value.
@@ -70,6 +71,7 @@ pub(super) struct Draft<'d> {
     options: DraftOptions,
     db: Db,
     command: Id,
+    pub(super) overdraft: Overdraft,
     writer: Option<WriterTag>,
     entries: Vec<Entry>,
     positions: BTreeMap<Key, usize>,
@@ -230,6 +232,7 @@ impl<'d> Draft<'d> {
             options,
             db: Db::default(),
             command: Id::Get,
+            overdraft: Overdraft::Denied,
             writer: None,
             entries: Vec::new(),
             positions: BTreeMap::new(),
@@ -437,7 +440,9 @@ impl<'d> Draft<'d> {
             Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
-        writes.needs_memory |= self.command.row().needs_memory();
+        let may_overdraw = self.overdraft == Overdraft::Granted
+            && Feature::Overdraft.is_at(self.options.cluster_level);
+        writes.needs_memory |= self.command.row().needs_memory() && !may_overdraw;
         let is_void = matches!(change, Change::Remove)
             && entry.base.as_ref().is_some_and(|base| !base.seen().is_live);
         // After a failover, an early tombstone of a watched key would abort the next attempt.

@@ -3,6 +3,7 @@
 //! - `steps`, `runner`: the commands of a program, and one run of them.
 //! - `draft`, `base`: the buffered writes, and the values that they apply to.
 //! - `string_layer`: the parts of a large string that a draft uses.
+//! - `overdraft`: the writes that may exceed the memory limit.
 //! - `history`: the replies of the parts of a script that are already committed.
 //! - `group`: one run of several programs on a common draft.
 //! - `listing`, `undeclared`, `time`: repeated `KEYS`, the keys that a script will probably use,
@@ -16,6 +17,7 @@ pub(super) mod group;
 pub(super) mod history;
 mod info;
 pub(super) mod listing;
+mod overdraft;
 pub(super) mod runner;
 mod running;
 pub(super) mod scripts;

@@ -46,6 +46,7 @@ use super::base::BaseValue;
 use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
 use super::history::{History, Record, as_scan};
 use super::info::info;
+use super::overdraft::Overdraft;
 use super::scripts::{ScriptLimits, stop_error};
 use super::time::write_time;
 use super::{Programs, steps as program};
@@ -334,6 +335,7 @@ impl Runner<'_> {
         begin_stage(Stage::Draft);
         let RunOptions { proto, reply_limit, context, .. } = self.options;
         self.draft.tag_events(context.writer);
+        self.draft.overdraft = Overdraft::Denied;
         let max_value = self.programs.context.options.max_value();
         let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
         let mut reply = Vec::new();
@@ -359,6 +361,7 @@ impl Runner<'_> {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
+        self.draft.overdraft = Overdraft::Denied;
         let trace = self.script_trace.take();
         // The coordinator of the `MULTI` counts the receivers of a message.
         let result = if is_message(row) {
@@ -395,6 +398,7 @@ impl Runner<'_> {
             return self.interrupt(RunResult::Long);
         }
         self.scripts += 1;
+        self.draft.overdraft = Overdraft::Undecided;
         self.first_reading = None;
         Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
     }
@@ -640,6 +644,10 @@ impl Commands for Runner<'_> {
         self.programs.context.clock.now().saturating_since(Instant::default())
     }
 
+    fn allow_oom(&mut self) {
+        self.draft.overdraft = Overdraft::Granted;
+    }
+
     fn run_for_effect(
         &mut self,
         row: &'static CommandSpec,
@@ -675,6 +683,7 @@ impl Commands for Runner<'_> {
     ) -> Result<(), Stop> {
         let history = self.options.history;
         self.position += 1;
+        self.draft.overdraft.note_command(row);
         if let Some(trace) = &mut self.script_trace {
             trace.record(row, self.draft.db(), args);
         }

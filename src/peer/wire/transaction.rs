@@ -231,7 +231,8 @@ pub struct ValueHead {
 pub(crate) struct Writes<'a> {
     /// The wall-clock time at which the transaction's commands ran.
     pub now: WallMillis,
-    /// Whether the writes are refused when the memory is full.
+    /// Whether the writes are refused when the memory is full. If not, those that add data may use
+    /// the overdraft.
     pub needs_memory: bool,
     /// The written keys.
     #[serde(borrow)]

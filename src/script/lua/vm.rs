@@ -58,6 +58,9 @@ pub(crate) trait Host {
         0.0
     }
 
+    /// Lets later commands write although the memory is full.
+    fn allow_oom(&mut self) {}
+
     /// Refuses all later commands that write.
     fn forbid_writes(&mut self);
 

@@ -94,7 +94,7 @@ impl SlotKeyspace<'_> {
         // command that removes data), if its operation has already written something, or if
         // `may_exceed_limit` allows it.
         let command = self.command;
-        let may_pass = self.wrote || self.may_exceed_limit(false, 0);
+        let may_pass = self.wrote || self.may_exceed_limit(0);
         let takes = || !command.row().needs_memory();
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();

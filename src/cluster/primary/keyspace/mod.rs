@@ -415,16 +415,14 @@ impl<'a> SlotKeyspace<'a> {
         let Some(entry) = self.shard.look(&place).filter(|_| self.shortage.is_none()) else {
             return Ok(());
         };
-        let had_expiry = entry.expires_at().is_some();
         let length = edit.length(entry.body().len());
         let is_change = self.is_replicated && self.can_send_delta(length, edit.part.len());
         if self.is_replicated && !is_change && !has_begun {
             self.reserve_transient(length)?;
         }
-        // Changing or removing an expiry is never refused for lack of memory. Adding one to a key
-        // that had none can be refused, but only if the policy allows no eviction.
-        let is_light = edit.part.is_empty() && (had_expiry || edit.expires_at.is_none());
-        let may_pass = has_begun || is_light || self.may_exceed_limit(edit.part.is_empty(), length);
+        // A change of the expiry alone is never refused: it adds at most a few bytes to a key, and
+        // is a way to free memory.
+        let may_pass = has_begun || edit.part.is_empty() || self.may_exceed_limit(length);
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass;
         match self.shard.edit(&place, edit, make_room, stamp) {
@@ -443,23 +441,21 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Returns whether the store may briefly exceed its limit. With eviction enabled, it may do so
     /// for an operation that cannot run again, if eviction could free `bytes` afterwards: that is
-    /// better than refusing the operation. It may also do so if `is_light`, which means that the
-    /// edit writes no bytes of the value.
-    fn may_exceed_limit(&self, is_light: bool, bytes: usize) -> bool {
+    /// better than refusing the operation.
+    fn may_exceed_limit(&self, bytes: usize) -> bool {
         let store = &self.primary.context.store;
-        // These commands remove their source key under the same lock, so they need no additional
-        // memory in the end.
-        let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move);
+        // These commands remove their source under the same lock, so they need hardly any
+        // additional memory in the end.
+        let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move | Id::SMove);
         self.is_committed
             || only_moves
-            || store.evicts()
-                && (is_light || (self.wrote || !self.may_repeat) && store.could_fit(bytes))
+            || store.evicts() && (self.wrote || !self.may_repeat) && store.could_fit(bytes)
     }
 
     /// Reserves memory in the store.
     fn reserve(&mut self, bytes: usize) -> Result<(), CommandError> {
         let has_room = self.shard.reserve(bytes);
-        if has_room || self.may_exceed_limit(false, bytes) {
+        if has_room || self.may_exceed_limit(bytes) {
             Ok(())
         } else {
             Err(self.out_of_memory(bytes))
