@@ -193,6 +193,11 @@ impl Deployment {
         self.status_kib("VmRSS:")
     }
 
+    /// Like [`Self::resident_kib`], without the pages of the program's code.
+    pub(crate) fn anonymous_kib(&self) -> f64 {
+        self.status_kib("RssAnon:")
+    }
+
     /// Returns the sum of the highest resident memory that each process has had, in KiB.
     pub(crate) fn peak_resident_kib(&self) -> f64 {
         self.status_kib("VmHWM:")
