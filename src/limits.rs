@@ -278,6 +278,10 @@ pub(crate) const SMALL_MESSAGE_MAX: usize = LANE_PAYLOAD_MAX / 8;
 /// Maximum messages or queries of one script, `MULTI` or spool that are in flight.
 pub(crate) const MESSAGES_IN_FLIGHT_MAX: usize = 256;
 
+/// The bytes of messages that one script or `MULTI` has in flight, on average. The requests of
+/// other transactions queue behind them, while their leases run.
+pub(crate) const MESSAGE_BATCH_BYTES: usize = 64 * 1024;
+
 /// How long a large message waits for a subscriber's mailbox to drain from half to a quarter of its
 /// capacity. So one subscriber cannot slow the publishers below 16 MiB a second.
 pub(crate) const SUBSCRIBER_WAIT: Duration = Duration::from_millis(500);
