@@ -13,12 +13,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::node::{Cache, Error};
+use crate::runtime::clock::timer_now;
 
 use flights::{LoadEnd, Reading};
 use lease::Claim;
 
 /// The most loads that a caller waits for. The second keeps one failure from failing all callers.
 const AWAITED_MAX: u64 = 2;
+/// The shortest wait that ends in a shared failure. A loader that fails at once, for example on an
+/// invalid id, thus gives each caller its own error.
+const FAILING_WAIT_MIN: Duration = Duration::from_millis(100);
 
 /// The reason why [`Cache::get_or_load`] returned no value.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +44,7 @@ impl Cache {
     /// |---|---|
     /// | the loader takes long | the others keep waiting, so give it a timeout |
     /// | it fails, panics or is cancelled | only its caller fails, and another caller loads |
-    /// | that load fails too | those who waited for both get [`Error::LoadFailed`] |
+    /// | that load fails too | those who waited for both, and for 100 ms, get [`Error::LoadFailed`] |
     /// | the value cannot be stored | it is returned all the same, and the log has a warning |
     /// | its node dies or stops | another caller loads after about 5 seconds |
     /// | the key is written meanwhile | that value stays, and is returned |
@@ -81,6 +85,7 @@ impl Cache {
             return Ok(value);
         }
         let key = Bytes::copy_from_slice(key.as_ref());
+        let arrival = timer_now();
         let caller = self.flights.join(self.db, key.clone());
         let turn = caller.wait_for_turn().await;
         if let Some(value) = turn.shared_value() {
@@ -88,7 +93,7 @@ impl Cache {
         }
         let grant = loop {
             let awaited = turn.awaited();
-            if awaited.failed >= AWAITED_MAX {
+            if awaited.failed >= AWAITED_MAX && timer_now() >= arrival + FAILING_WAIT_MIN {
                 return Err(Error::LoadFailed.into());
             }
             match lease::claim(self, key.clone(), ttl, awaited.all < AWAITED_MAX).await {
