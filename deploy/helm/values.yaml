@@ -18,7 +18,7 @@ resources:
     cpu: 500m
   limits:
     memory: 1Gi
-# Accepts a settings.memory.limit or a persistence.size that does not fit.
+# Installs with sizes that do not fit into the container or the volume. An upgrade only warns.
 skipSizeChecks: false
 
 # Settings of the nodes, by section; see src/manual/settings.md.

@@ -6,7 +6,7 @@
 {{- divf (mulf $number (get $units (trimPrefix $number $text))) 1048576 | int -}}
 {{- end -}}
 
-{{/* The sizes of a node in MiB, as YAML. Fails if they do not fit into the container. */}}
+{{/* The sizes of a node in MiB, as YAML. `shortfall` says if the container is too small. */}}
 {{- define "chickadee.sizes" -}}
 {{- $container := include "chickadee.quantity" .Values.resources.limits.memory | int -}}
 {{- if lt $container 320 -}}
@@ -31,12 +31,16 @@ quarter of memory.limit, and at least twice client.max_value_size.
 {{- $share := ternary 0 0.25 (hasKey $given "buffers_limit") -}}
 {{- $buffers := $given.buffers_limit | default (mulf 2 ($given.max_value_size | default 64)) -}}
 {{- $fitting := min (divf (sub $container 150) (addf 1.25 $share)) (divf (subf $container 150 $buffers) 1.25) -}}
-{{- $limit := $given.limit | default (max $fitting 32) -}}
-{{- $needed := addf (mulf 1.25 $limit) (maxf $buffers (mulf $share $limit)) 150 | ceil | int -}}
-{{- if and (gt $needed $container) (not (and .Values.skipSizeChecks $given.limit)) -}}
-  {{- fail (printf "a node with these settings needs %dMi: raise resources.limits.memory, or lower memory.limit, client.buffers_limit or client.max_value_size" $needed) -}}
+{{- /* If the buffers leave no space, assume that they are not filled. */ -}}
+{{- if lt $fitting 32 -}}
+  {{- $fitting = min (divf (sub $container 150) 1.5) (divf (sub $container 278) 1.25) -}}
 {{- end -}}
+{{- $limit := $given.limit | default $fitting -}}
+{{- $needed := addf (mulf 1.25 $limit) (maxf $buffers (mulf $share $limit)) 150 | ceil | int -}}
 limit: {{ int $limit }}
+{{- if and (gt $needed $container) (not .Values.skipSizeChecks) }}
+shortfall: "a node with these settings needs {{ $needed }}Mi: raise resources.limits.memory, or lower memory.limit, client.buffers_limit or client.max_value_size"
+{{- end }}
 volume: {{ mulf 2 $limit | ceil | int }}
 {{- end -}}
 

@@ -1,5 +1,8 @@
 {{- $name := include "chickadee.name" . -}}
-{{- /* An upgrade cannot change the claim template, so it gets a warning in the notes instead. */ -}}
+{{- /* A running release must stay upgradable, so it gets warnings in the notes instead. */ -}}
+{{- with and .Release.IsInstall (include "chickadee.sizes" . | fromYaml).shortfall -}}
+  {{- fail . -}}
+{{- end -}}
 {{- with and .Release.IsInstall (include "chickadee.volumeShortfall" .) -}}
   {{- fail (print . ": raise it, or expand the existing claims and set skipSizeChecks") -}}
 {{- end -}}
