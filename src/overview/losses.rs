@@ -14,6 +14,8 @@ use super::scene::{Member, Scene};
 
 /// The difference of uptimes up to which two nodes count as started together, in seconds.
 const STARTED_TOGETHER: u64 = 5;
+/// The time within which all connected nodes learn of a loss.
+const SPREAD_MILLIS: u64 = 5_000;
 
 /// The time of the last loss in a series, and the total of that series. A series ends after
 /// `SHOWN_MILLIS` without a loss.
@@ -68,6 +70,17 @@ impl LossLedger {
         self.inherited.values().copied().fold(self.witnessed, overlay)
     }
 
+    /// Takes a loss that this node saw at `seen` out of the inherited sums that can include it. A
+    /// process that has ended cannot do so itself.
+    fn retract_inherited(&mut self, amount: u64, seen: WallMillis) {
+        for series in self.inherited.values_mut() {
+            let includes = |it: &(WallMillis, u64)| seen.saturating_since(it.0) <= SPREAD_MILLIS;
+            if let Some((at, total)) = series.filter(includes) {
+                *series = (total > amount).then(|| (at, total - amount));
+            }
+        }
+    }
+
     /// Records a scene, and returns the size of the new losses.
     fn observe(&mut self, scene: &Scene, kind: &LossKind) -> u64 {
         let Some(own) = scene.members.iter().find(|member| member.is_self) else { return 0 };
@@ -86,6 +99,8 @@ impl LossLedger {
             if count > before {
                 at = scene.now;
                 news = news.saturating_add(count - before);
+            } else if count < before {
+                self.retract_inherited(before - count, at);
             }
             total = total.saturating_add(count).saturating_sub(before);
             if run < Run::of(own) {
@@ -207,6 +222,7 @@ mod tests {
         assert_eq!(nodes.lost_after(1_000), [200; 3]);
         for node in [1, 0, 2, 0, 1, 2] {
             nodes.restart(node);
+            nodes.lost_after(0);
             assert_eq!(nodes.lost_after(MINUTE), [200; 3], "after the restart of {node}");
         }
         assert_eq!(nodes.lost_after(4 * MINUTE), [0; 3]);

@@ -5,7 +5,7 @@ use crate::types::{FigureId, Phase};
 
 use super::Level;
 use super::scene::{Member, Scene};
-use super::verdict::{Verdict, named};
+use super::verdict::{NOT_NOW, Verdict, named};
 use super::words::names;
 
 pub(super) fn reporting(scene: &Scene, figure: FigureId) -> impl Iterator<Item = &Member> {
@@ -43,7 +43,7 @@ pub(super) fn lacks_cpu_time(scene: &Scene) -> Option<Verdict> {
         said: format!("{nodes} {verb} CPU time."),
         cost: format!("The process is stalled for {percent} % of the time, which delays commands."),
         advice: format!(
-            "Check the CPU limit, steal time, swapping and other processes on {nodes}."
+            "Check the CPU limit, steal time, swapping and other processes on {nodes}. {NOT_NOW}"
         ),
     })
 }

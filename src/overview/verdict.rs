@@ -54,7 +54,7 @@ pub(super) struct Observations {
     pub(super) failures: u64,
 }
 
-const NOT_NOW: &str = "Do not restart another node now.";
+pub(super) const NOT_NOW: &str = "Do not restart another node now.";
 
 /// Returns the verdict on a scene.
 pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
