@@ -68,7 +68,8 @@ fn a_key_becomes_a_victim_with_its_expiry_and_ceases_to_be_one_without() {
             assert_eq!(edited, EditOutcome::Done(version(1), version(2)));
         }
     }
-    expiring_writer().write(&store, 2 * LIMIT);
+    // The edits count as uses, so the keys have to age out of the main queue.
+    expiring_writer().write(&store, 7 * LIMIT);
     let is_there = |number| store.lock(of).find(of, key_in(of, number).stored()).is_some();
     assert_eq!([0, 1, 2, 3].map(is_there), [false, true, false, true]);
     check(&store, of);
